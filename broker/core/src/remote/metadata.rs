@@ -49,13 +49,13 @@ pub fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) ->
             == Some(partition.leader_epoch)
 }
 
-/// Repeats the cluster-wide keys of a running import for a broker that registers. Raft cannot distinguish a metadata log from
-/// before the restore if the cluster id and the epochs are equal, so that broker may have skipped the restore's records.
+/// Repeats the timeline and a running import for a broker that registers. Raft cannot distinguish a metadata log from before a
+/// restore if the cluster id and the epochs are equal, so that broker may have skipped the restore's records.
 pub(crate) fn import_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let cluster = ConfigResource::new(ResourceType::Broker, "");
-    let Some(values) = image.config(&cluster).filter(|_| is_importing(image)) else { return Vec::new() };
-    let repeat = |name: &str| state_record(&cluster, name, values.get(name).map(ToString::to_string));
-    vec![repeat(TIMELINE_KEY), repeat(IMPORTING_KEY)]
+    let Some(values) = image.config(&cluster) else { return Vec::new() };
+    let repeat = |name: &str| Some(state_record(&cluster, name, Some(values.get(name)?.to_string())));
+    [TIMELINE_KEY, IMPORTING_KEY].into_iter().filter_map(repeat).collect()
 }
 
 fn importing_value(image: &MetadataImage) -> Option<&str> {

@@ -114,6 +114,17 @@ fn first_replica_is_elected_cleanly_even_if_it_crashes_and_starts_last() {
 }
 
 #[test]
+fn registration_repeats_the_timeline_after_the_import() {
+    let mut quorum = restore(&original(), &[]).unwrap();
+    quorum.send(ControllerRequest::FinishImport(FinishImport));
+    let request = BrokerRegistration { request: incarnation(2, 1000), tells_previous_epoch: false };
+    let records = quorum.send(ControllerRequest::BrokerRegistration(request)).0;
+    let mut image = MetadataImage::default();
+    image.replay(image.next_offset(), &records[0]).unwrap();
+    assert_eq!(Timeline::of(&image), Some(Timeline::new(Timestamp(5), 1)));
+}
+
+#[test]
 fn topic_is_placed_again_only_if_a_broker_is_missing() {
     let placed = |brokers: &[i32]| {
         let quorum = restore(&original(), brokers).unwrap();
