@@ -4,6 +4,7 @@
 //! quorum's thread, so elections and fetches continue. It retries every error of the bucket: only a search that succeeds can
 //! show that there is no backup. A loss of leadership cancels the search, and the next leader starts its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,6 +113,7 @@ impl Restorer {
         attempt.begin(&plan, &self.cluster_id).await?;
         submit.send(()).ok();
         tracing::info!(source = %plan.source, time_ms = plan.point.time.0, %timeline, "restoring the cluster from a backup");
+        tracing::info!(brokers = ?first_replicas(&records), "the restored partitions are offline until these brokers start");
         Ok(Some(records))
     }
 
@@ -154,6 +156,14 @@ pub(super) async fn discard_if_unused(
     if let Err(error) = result {
         tracing::warn!(%error, %timeline, "cannot delete an unused timeline; its pins expire after a week");
     }
+}
+
+fn first_replicas(records: &[MetadataRecord]) -> BTreeSet<i32> {
+    let first = |record: &MetadataRecord| match record {
+        MetadataRecord::PartitionRecord(partition) => partition.replicas.first().copied(),
+        _ => None,
+    };
+    records.iter().filter_map(first).collect()
 }
 
 /// A committed feature level that this version does not support would stop every node.
