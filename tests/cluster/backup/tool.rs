@@ -40,4 +40,8 @@ fn backup_is_listed_described_and_verified_without_a_broker() {
     assert_tool_fails(storage, &["verify"], damage(&chunks[1].1, |_| 7));
     fs::remove_file(&chunks[1].1).unwrap();
     assert_tool_fails(storage, &["verify"], "damaged");
+
+    let root = chunks[1].1.ancestors().find(|path| path.ends_with(&timeline)).unwrap();
+    fs::remove_file(root.join("start")).unwrap();
+    assert_tool_fails(storage, &["list"], "start: the object is missing");
 }

@@ -118,7 +118,7 @@ async fn own_plan(
 ) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
     let point = if is_partial { partial_point(search, origin).await? } else { search.last_point().await? };
     if point.is_none() || !is_partial {
-        check_discarded(search, point.as_ref()).await?;
+        check_discarded(search, point.as_ref(), is_partial).await?;
     }
     let Some(point) = point else { return Ok(None) };
     let image = search.image(point.metadata).await?;
@@ -131,16 +131,23 @@ async fn partial_point(search: &mut Search, origin: Option<&Plan>) -> Result<Opt
     let Some(mut point) = search.partial().await? else { return Ok(None) };
     check_horizon(&search.archive, point.time).await?;
     let image = search.image(point.metadata).await?;
+    let unfinished = if search.archive.is_imported().await? { None } else { origin };
+    if let Some(origin) = unfinished {
+        partial::inherit(&mut point, &image, origin);
+    }
     partial::extend(&search.archive, &mut point, &image, search.limit).await?;
-    let is_incomplete = origin.is_some_and(|origin| partial::lacks_restored_records(&point, &image, origin));
-    if is_incomplete && !search.archive.is_imported().await? {
+    if unfinished.is_some_and(|origin| partial::lacks_restored_records(&point, &image, origin)) {
         search.reason = "some restored partitions exist only in its source".to_owned();
         return Ok(None);
     }
     Ok(Some(point))
 }
 
-async fn check_discarded(search: &mut Search, point: Option<&Point>) -> Result<(), ArchiveError> {
+async fn check_discarded(
+    search: &mut Search,
+    point: Option<&Point>,
+    is_partial: bool,
+) -> Result<(), ArchiveError> {
     let from = point.map_or(search.horizon.unwrap_or(EARLIEST), |point| point.time.plus_ms(1));
     let (Some(first), Some(last)) = (search.oldest(from).await?, search.newest().await?) else {
         return Ok(());
@@ -153,10 +160,10 @@ async fn check_discarded(search: &mut Search, point: Option<&Point>) -> Result<(
         Some(point) => format!("restore.time={}", format_time(search.restore_time(point.time).await?)),
         None => "restore.timeline to an older timeline".to_owned(),
     };
+    let alternative = if is_partial { "" } else { ", or restore.partial=true to restore all that exist" };
     let (first, last) = (format_time(first), format_time(last));
     Err(search.archive.rejected(format!(
-        "has no complete backup from {first} to {last} ({reason}); set {choice} to discard these records, \
-         or restore.partial=true to restore all that exist"
+        "has no complete backup from {first} to {last} ({reason}); set {choice} to discard these records{alternative}"
     )))
 }
 

@@ -20,9 +20,6 @@ impl Archive {
             return Err(self.rejected("does not exist"));
         }
         self.check_unpinned(now).await?;
-        if !self.has_start().await? {
-            return Ok(());
-        }
         let mut search = Search::open(self.clone(), None).await?;
         let times = search.times(EARLIEST..=LATEST, Order::NewestFirst, 2).await?;
         let interval_ms = if let [last, previous] = times[..] { last.ms_since(previous) } else { 0 };
@@ -78,8 +75,11 @@ impl Archive {
     }
 
     async fn check_unpinned(&self, now: Timestamp) -> Result<(), ArchiveError> {
-        if self.is_pinned(now).await? {
-            return Err(self.rejected("is pinned: a restored cluster still reads it"));
+        if let Some(owner) = self.pinned_by(now).await? {
+            return Err(self.rejected(format!(
+                "is pinned by timeline {owner}; if its cluster is gone, delete that timeline or its objects in {}",
+                self.timeline.pins_prefix()
+            )));
         }
         Ok(())
     }

@@ -17,6 +17,27 @@ use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently, damaged
 /// The journal of a cut that needs none.
 const NO_JOURNAL: JournalName = JournalName { node: NodeId::NONE, time: EARLIEST, run: 0, sequence: 0 };
 
+/// Adds the partitions that no journal claims and that the restore `origin` still imports. Their chunks can be incomplete.
+pub(super) fn inherit(point: &mut Point, image: &MetadataImage, origin: &Plan) {
+    for (key, restored) in &origin.point.partitions {
+        if restored.is_downloaded || image.topic_by_id(key.topic_id).is_none() {
+            continue;
+        }
+        let History { epochs, end } = restored.history(origin.epoch);
+        point.partitions.entry(*key).or_insert(PartitionCut {
+            epoch: origin.epoch,
+            end,
+            epochs,
+            chunked: end,
+            journal: NO_JOURNAL,
+            journaled_from: Timestamp::NONE,
+            reverted: Vec::new(),
+            added: Vec::new(),
+            ..*restored
+        });
+    }
+}
+
 /// Replaces each cut that the chunks from up to `limit` exceed, and adds the partitions that have only chunks.
 pub(super) async fn extend(
     archive: &Archive,
@@ -49,8 +70,11 @@ pub(super) async fn extend(
 /// Returns whether `point` lacks records that the restore `origin` had put into its timeline.
 pub(super) fn lacks_restored_records(point: &Point, image: &MetadataImage, origin: &Plan) -> bool {
     origin.point.partitions.iter().any(|(key, restored)| {
-        let end = point.partitions.get(key).map_or(Offset::ZERO, |cut| cut.end);
-        image.topic_by_id(key.topic_id).is_some() && end == Offset::ZERO && restored.end > end
+        let is_short = point.partitions.get(key).map_or(restored.end > Offset::ZERO, |cut| {
+            // After an unclean election, a leader can claim a shorter log.
+            cut.end < restored.end && (cut.end == Offset::ZERO || cut.journal == NO_JOURNAL)
+        });
+        is_short && image.topic_by_id(key.topic_id).is_some()
     })
 }
 

@@ -17,7 +17,12 @@ const PIN_OVERLAP_MS: i64 = 3_600_000;
 impl Archive {
     /// Returns whether the timeline has a pin that has not expired.
     pub async fn is_pinned(&self, now: Timestamp) -> Result<bool, ArchiveError> {
-        Ok(self.pins().await?.iter().any(|(_, renewed)| now.ms_since(*renewed) < PIN_LIFETIME_MS))
+        Ok(self.pinned_by(now).await?.is_some())
+    }
+
+    pub(super) async fn pinned_by(&self, now: Timestamp) -> Result<Option<Timeline>, ArchiveError> {
+        let pins = self.pins().await?;
+        Ok(pins.into_iter().find(|(_, renewed)| now.ms_since(*renewed) < PIN_LIFETIME_MS).map(|it| it.0))
     }
 
     /// Creates or renews the pin of the timeline `by`.

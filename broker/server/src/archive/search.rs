@@ -96,8 +96,13 @@ impl Search {
     /// Returns the lowest `restore.time` at which all journals of the point count.
     pub(super) async fn restore_time(&mut self, point: Timestamp) -> Result<Timestamp, ArchiveError> {
         self.load(point, point).await?;
-        let mut limits: Vec<Timestamp> =
-            self.footers().filter(|it| it.name.time >= point).map(|it| it.taken.max(it.name.time)).collect();
+        // An earlier time selects an older timeline. A broker's clock can be behind that of the controller.
+        let started = self.archive.timeline.started();
+        let mut limits: Vec<Timestamp> = self
+            .footers()
+            .filter(|it| it.name.time >= point)
+            .map(|it| it.taken.max(it.name.time).max(started))
+            .collect();
         limits.sort();
         limits.dedup();
         let highest = limits.pop().unwrap_or(point);

@@ -78,7 +78,10 @@ async fn put(archive: &Archive, key: String, object: Bytes) {
 
 /// Stores a timeline in which each node has a journal for each of its seconds.
 async fn backup(memory: &MemoryBucket, seconds: [Range<i64>; 2]) -> Archive {
-    let archive = mk_archive(memory, seconds[0].start);
+    fill(mk_archive(memory, seconds[0].start), seconds).await
+}
+
+async fn fill(archive: Archive, seconds: [Range<i64>; 2]) -> Archive {
     let mut image = MetadataImage::default();
     image.replay(Offset(0), &TopicRecord { name: "orders".into(), topic_id: TOPIC }.into()).unwrap();
     for partition_id in 0..2 {
@@ -197,6 +200,15 @@ async fn both_ends_of_the_range_can_be_restored_and_no_earlier_time() {
 }
 
 #[tokio::test]
+async fn range_selects_its_timeline_if_the_clocks_of_the_brokers_are_behind() {
+    let memory = MemoryBucket::new(0);
+    backup(&memory, [0..9, 0..9]).await;
+    let archive = fill(mk_archive(&memory, 25), [20..30, 20..30]).await;
+    let (from, _) = archive.range().await.unwrap().unwrap();
+    assert_eq!(restore(&memory, 100, until(from)).await.unwrap().unwrap().source, archive.timeline);
+}
+
+#[tokio::test]
 async fn point_before_a_long_outage_is_found_by_samples_and_needs_consent() {
     let (memory, metrics) = (MemoryBucket::new(0), Arc::new(ObjectStorageMetrics::default()));
     let mut archive = backup(&memory, [0..3000, 0..700]).await;
@@ -210,18 +222,16 @@ async fn point_before_a_long_outage_is_found_by_samples_and_needs_consent() {
     assert_eq!(restore(&memory, 4000, until(taken_at(699))).await.unwrap().unwrap().point.time, at(699));
 }
 
-#[tokio::test]
-async fn partial_restore_uses_the_chunks_of_a_node_without_journals() {
-    let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..70, 0..0]).await;
-    let (Key { topic_id, partition }, base, end, epoch) = (key(1), Offset::ZERO, Offset(40), LeaderEpoch(8));
+/// Stores a chunk of partition 1.
+async fn put_chunk(archive: &Archive, base: Offset, end: Offset) {
+    let (Key { topic_id, partition }, epoch) = (key(1), LeaderEpoch(8));
     let epochs = vec![EpochStart { epoch, start_offset: base }];
     let info = ChunkInfo {
         topic_id,
         partition,
         base,
         end,
-        log_start: base,
+        log_start: Offset::ZERO,
         epochs,
         producers: Vec::new(),
         aborted: Vec::new(),
@@ -229,6 +239,30 @@ async fn partial_restore_uses_the_chunks_of_a_node_without_journals() {
     let object = ChunkFooter::build(info, &Bytes::new()).unwrap().encode().unwrap();
     let chunk = Chunk { base, end, epoch, max_timestamp: Timestamp::NONE, written: at(5), size_bytes: 0 };
     put(&archive, archive.timeline.chunk_key(key(1), &chunk), object).await;
+}
+
+#[tokio::test]
+async fn partial_restore_keeps_the_records_that_an_import_has_not_copied() {
+    for (base, end, is_downloaded) in [(0, 10, false), (30, 40, false), (0, 10, true)] {
+        let (memory, partial) = (MemoryBucket::new(0), RestoreSettings { is_partial: true, ..latest() });
+        put_chunk(&backup(&memory, [0..9, 0..0]).await, Offset::ZERO, Offset(40)).await;
+        let mut origin = restore(&memory, 100, partial.clone()).await.unwrap().unwrap();
+        origin.point.partitions.get_mut(&key(1)).unwrap().is_downloaded = is_downloaded;
+        let importing = backup(&memory, [100..109, 0..0]).await;
+        let start = pack::encode_restored_start("new", &origin.encode()).unwrap();
+        put(&importing, importing.timeline.start_key(), start).await;
+        put_chunk(&importing, Offset(base), Offset(end)).await;
+        let plan = restore(&memory, 200, partial).await.unwrap().unwrap();
+        let cut = &plan.point.partitions[&key(1)];
+        assert_eq!((cut.log_start, cut.end), (Offset::ZERO, Offset(40)));
+        assert_eq!(plan.source, if is_downloaded { origin.source } else { importing.timeline });
+    }
+}
+
+#[tokio::test]
+async fn partial_restore_uses_the_chunks_of_a_node_without_journals() {
+    let (memory, end) = (MemoryBucket::new(0), Offset(40));
+    put_chunk(&backup(&memory, [0..70, 0..0]).await, Offset::ZERO, end).await;
     assert_fails(restore(&memory, 100, latest()).await, "restore.partial");
     let plan =
         restore(&memory, 100, RestoreSettings { is_partial: true, ..latest() }).await.unwrap().unwrap();
@@ -252,10 +286,23 @@ async fn timeline_is_deleted_only_if_it_is_neither_live_nor_needed() {
     let archive = backup(&memory, [0..9, 0..9]).await;
     assert_fails(archive.delete(at(30)).await, "is live");
     restore(&memory, 100, latest()).await.unwrap();
-    assert_fails(archive.delete(at(200)).await, "is pinned");
+    assert_fails(
+        archive.delete(at(200)).await,
+        &format!("is pinned by timeline {}", mk_archive(&memory, 100).timeline),
+    );
     assert!(!archive.is_pinned(next_week).await.unwrap());
     assert_fails(archive.delete(next_week).await, "unfinished import");
     mk_archive(&memory, 100).delete(at(200)).await.unwrap();
+    archive.delete(at(200)).await.unwrap();
+    assert!(memory.keys().is_empty());
+}
+
+#[tokio::test]
+async fn timeline_without_its_start_object_is_deleted_only_if_it_is_not_live() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..9, 0..9]).await;
+    archive.bucket.delete(&archive.timeline.start_key()).await.unwrap();
+    assert_fails(archive.delete(at(30)).await, "is live");
     archive.delete(at(200)).await.unwrap();
     assert!(memory.keys().is_empty());
 }

@@ -106,7 +106,7 @@ async fn list(
     }
     let (mut table, mut failed) = (Table::new(["timeline", "from", "until"]), Vec::new());
     for archive in archives {
-        match archive.range().await {
+        match restorable_range(&archive).await {
             Ok(range) => {
                 let (from, until) =
                     range.map(|(from, until)| (format_time(from), format_time(until))).unzip();
@@ -117,6 +117,15 @@ async fn list(
     }
     table.print(format, out)?;
     if failed.is_empty() { Ok(()) } else { Err(Failure::Failed(failed.join("\n"))) }
+}
+
+async fn restorable_range(archive: &Archive) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
+    let range = archive.range().await?;
+    if range.is_some() {
+        // Each restore also needs the `start` object.
+        archive.plan().await?;
+    }
+    Ok(range)
 }
 
 async fn describe(selection: &Selection, format: Format, out: &mut Out) -> Result<(), Failure> {

@@ -19,7 +19,6 @@ use milena_storage::AbortedTransaction;
 
 use super::{
     Extent, GETS_MAX, LISTS_MAX, Level, Source, bucket_error, concurrently, is_damage, list_chunks, missing,
-    retried,
 };
 use crate::archive::Archive;
 use crate::bucket::BucketError;
@@ -215,11 +214,8 @@ impl Search<'_> {
         (node, run): (NodeId, u64),
         (from, until): (Timestamp, Timestamp),
     ) -> Result<Vec<(JournalName, u64)>, BucketError> {
-        let list = || {
-            let archive = self.archive.clone();
-            async move { archive.journals(node, from..=until).await.map_err(bucket_error) }.boxed()
-        };
-        Ok(retried(list).await?.into_iter().filter(|(name, _)| name.run == run).collect())
+        let listed = self.archive.journals(node, from..=until).await.map_err(bucket_error)?;
+        Ok(listed.into_iter().filter(|(name, _)| name.run == run).collect())
     }
 
     async fn entries(
@@ -228,11 +224,7 @@ impl Search<'_> {
         size_bytes: u64,
         wanted: &BTreeMap<Key, Vec<usize>>,
     ) -> Result<(JournalName, Vec<Entry>), BucketError> {
-        let read = || {
-            let archive = self.archive.clone();
-            async move { archive.journal(name, size_bytes).await.map_err(bucket_error) }.boxed()
-        };
-        let mut entries = retried(read).await?.entries;
+        let mut entries = self.archive.journal(name, size_bytes).await.map_err(bucket_error)?.entries;
         entries.retain(|entry| wanted.contains_key(&entry.key));
         entries.shrink_to_fit();
         Ok((name, entries))
