@@ -72,7 +72,7 @@ pub trait Bucket: Debug + Send + Sync {
     /// segment that has no objects.
     fn list_prefixes(&self, prefix: &str) -> Reply<Vec<String>>;
 
-    /// Copies an object without downloading it. Replaces an existing object.
+    /// Copies an object, without downloading it if possible. Replaces an existing object.
     fn copy(&self, from: &str, to: &str) -> Reply<()>;
 
     /// Deletes an object. Succeeds if it does not exist.

@@ -21,6 +21,7 @@ mod client;
 mod credentials;
 mod directory;
 mod errors;
+mod listing;
 
 use errors::{classify, classify_or_not_found, other};
 
@@ -36,7 +37,7 @@ pub(crate) struct Store {
     client: Arc<dyn ObjectStore>,
     /// The path of the URL. It is empty or ends in `/`.
     prefix: String,
-    is_directory: bool,
+    provider: Provider,
     directory_calls: Arc<Semaphore>,
     threads: Arc<Threads>,
 }
@@ -68,6 +69,9 @@ impl Store {
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> anyhow::Result<Self> {
         let location = settings.location()?;
+        if location.provider == Provider::S3 && settings.endpoint.is_none() {
+            credentials::reject_endpoint_variables(variable)?;
+        }
         let options = credentials::select(location.provider, settings.uses_instance, variable)?;
         let client = client::build(settings, &location, options)?;
         let runtime =
@@ -75,7 +79,7 @@ impl Store {
         Ok(Self {
             client,
             prefix: location.prefix,
-            is_directory: location.provider == Provider::Directory,
+            provider: location.provider,
             directory_calls: Arc::new(Semaphore::new(DIRECTORY_CALLS_MAX)),
             threads: Arc::new(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) }),
         })
@@ -91,7 +95,7 @@ impl Store {
         timeout: Duration,
         call: impl Future<Output = Result<T, BucketError>> + Send + 'static,
     ) -> Reply<T> {
-        let permits = self.is_directory.then(|| self.directory_calls.clone());
+        let permits = (self.provider == Provider::Directory).then(|| self.directory_calls.clone());
         let limited: Reply<T> = Box::pin(async move {
             let Some(permits) = permits else { return call.await };
             let permit = permits.acquire_owned().await.map_err(other)?;
@@ -152,7 +156,7 @@ impl Bucket for Store {
 
     fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>> {
         let after = after.unwrap_or_default().to_owned();
-        if self.is_directory {
+        if self.provider == Provider::Directory {
             return self
                 .run_blocking(LIST_TIMEOUT, prefix, move |path| directory::list(path, &after, count_max));
         }
@@ -175,7 +179,7 @@ impl Bucket for Store {
     }
 
     fn list_prefixes(&self, prefix: &str) -> Reply<Vec<String>> {
-        if self.is_directory {
+        if self.provider == Provider::Directory {
             return self.run_blocking(LIST_TIMEOUT, prefix, directory::list_prefixes);
         }
         let (client, path) = (self.client.clone(), self.path(prefix));
@@ -187,14 +191,26 @@ impl Bucket for Store {
 
     fn copy(&self, from: &str, to: &str) -> Reply<()> {
         let (client, from, to) = (self.client.clone(), self.path(from), self.path(to));
-        self.run(
-            REQUEST_TIMEOUT,
-            async move { client.copy(&from?, &to?).await.map_err(classify_or_not_found) },
-        )
+        let provider = self.provider;
+        self.run(REQUEST_TIMEOUT, async move {
+            let (from, to) = (from?, to?);
+            // Azure can respond before its copy is complete, and the library does not check that.
+            if provider != Provider::Azure {
+                let result = client.copy(&from, &to).await.map_err(classify_or_not_found);
+                // A copy in a directory is a hard link, which some file systems reject.
+                if result.is_ok() || provider != Provider::Directory {
+                    return result;
+                }
+            }
+            let response = client.get_opts(&from, GetOptions::new()).await.map_err(classify_or_not_found)?;
+            let size_bytes = response.meta.size as usize;
+            let body = read_body(response, size_bytes).await?;
+            client.put(&to, PutPayload::from(body)).await.map(drop).map_err(classify)
+        })
     }
 
     fn delete(&self, key: &str) -> Reply<()> {
-        if self.is_directory {
+        if self.provider == Provider::Directory {
             let parents = key.trim_end_matches('/').matches('/').count();
             return self.run_blocking(REQUEST_TIMEOUT, key, move |path| directory::delete(path, parents));
         }

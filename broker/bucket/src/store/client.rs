@@ -10,6 +10,7 @@ use object_store::local::LocalFileSystem;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 
 use super::REQUEST_TIMEOUT;
+use super::listing::CheckingConnector;
 use crate::{BucketSettings, Location, Provider};
 
 /// Servers close idle connections, and a request that is sent at that moment fails. The client therefore closes them early.
@@ -38,7 +39,8 @@ pub(super) fn build(
             for (key, value) in options {
                 builder = builder.with_config(key.parse()?, value);
             }
-            Ok(Arc::new(builder.with_client_options(http).with_retry(retry).build()?))
+            let builder = builder.with_http_connector(CheckingConnector).with_client_options(http);
+            Ok(Arc::new(builder.with_retry(retry).build()?))
         }
         Provider::Google => {
             let mut builder =
@@ -46,17 +48,30 @@ pub(super) fn build(
             for (key, value) in options {
                 builder = builder.with_config(key.parse()?, value);
             }
-            Ok(Arc::new(builder.with_client_options(http).with_retry(retry).build()?))
+            let builder = builder.with_http_connector(CheckingConnector).with_client_options(http);
+            Ok(Arc::new(builder.with_retry(retry).build().map_err(without_google_key)?))
         }
         Provider::Azure => {
             let mut builder = MicrosoftAzureBuilder::new().with_container_name(bucket);
             for (key, value) in options {
                 builder = builder.with_config(key.parse()?, value);
             }
-            Ok(Arc::new(builder.with_client_options(http).with_retry(retry).build()?))
+            let builder = builder.with_http_connector(CheckingConnector).with_client_options(http);
+            Ok(Arc::new(builder.with_retry(retry).build()?))
         }
         // `new_with_prefix` would access the directory, which may be missing or stalled.
         Provider::Directory => Ok(Arc::new(LocalFileSystem::new().with_fsync(true))),
+    }
+}
+
+/// The library's message repeats a key that is quoted, or that is in the variable for a path.
+fn without_google_key(error: object_store::Error) -> anyhow::Error {
+    match error {
+        object_store::Error::Generic { store: "GCS", .. } => anyhow::anyhow!(
+            "invalid credentials: GOOGLE_SERVICE_ACCOUNT_KEY must be the JSON key of a service account, or \
+             GOOGLE_APPLICATION_CREDENTIALS the path of a readable file with that key"
+        ),
+        error => error.into(),
     }
 }
 

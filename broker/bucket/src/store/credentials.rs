@@ -91,6 +91,17 @@ pub(super) fn select(
         .collect())
 }
 
+/// Fails if a variable of the AWS tools names another server. Without an endpoint in the settings, requests would go to Amazon.
+pub(super) fn reject_endpoint_variables(variable: &dyn Fn(&str) -> Option<String>) -> anyhow::Result<()> {
+    for name in ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"] {
+        ensure!(
+            variable(name).is_none_or(|value| value.trim().is_empty()),
+            "{name} is not supported: set object.storage.endpoint or --endpoint, or unset the variable"
+        );
+    }
+    Ok(())
+}
+
 fn library_key(variable: &str) -> String {
     if variable == AWS_METADATA_ENDPOINT {
         "metadata_endpoint".to_owned()
@@ -126,6 +137,12 @@ mod tests {
         let set = ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN", AWS_METADATA_ENDPOINT];
         assert_eq!(keys(Provider::S3, false, &set).unwrap(), ["aws_web_identity_token_file", "aws_role_arn"]);
         assert_eq!(keys(Provider::S3, true, &set).unwrap(), ["metadata_endpoint"]);
+    }
+
+    #[test]
+    fn endpoint_in_a_variable_is_rejected() {
+        reject_endpoint_variables(&|_| Some(String::new())).unwrap();
+        reject_endpoint_variables(&|name| (name == "AWS_ENDPOINT_URL").then(|| "x".to_owned())).unwrap_err();
     }
 
     #[test]

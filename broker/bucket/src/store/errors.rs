@@ -59,9 +59,11 @@ pub(super) fn of_kind(kind: ErrorKind, message: String) -> BucketError {
 }
 
 fn of_response(status: u16, body: &str) -> BucketError {
+    // A proxy's error page can repeat the request's query, which can have a token.
+    let page = body.split(['?', '%']).next().unwrap_or_default();
     // The other elements of an S3 error can repeat the session token.
     let (code, text) =
-        (element(body, "<Code>").unwrap_or(body), element(body, "<Message>").unwrap_or_default());
+        (element(body, "<Code>").unwrap_or(page), element(body, "<Message>").unwrap_or_default());
     let message = one_line(&format!("HTTP {status} {code} {text}"));
     match status {
         507 => BucketError::Full(message),

@@ -21,19 +21,27 @@ struct Mock {
 
 impl Mock {
     async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
-        let settings = BucketSettings { url: "s3://b/p".into(), endpoint, ..BucketSettings::default() };
-        let store =
-            Store::open(&settings, &|name| name.contains("ACCESS_KEY").then(|| "key".to_owned())).unwrap();
-        Self { store, listener }
+        Self::open("s3://b/p", |name| name.contains("ACCESS_KEY").then(|| "key".to_owned())).await.unwrap()
     }
 
-    /// Responds to the one request of `call`. `head` is the status and any further header lines.
+    async fn open(url: &str, variable: impl Fn(&str) -> Option<String>) -> anyhow::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
+        let settings = BucketSettings { url: url.into(), endpoint, ..BucketSettings::default() };
+        Ok(Self { store: Store::open(&settings, &variable)?, listener })
+    }
+
+    /// Responds to the last request of `call`.
     async fn respond<T>(&self, mut call: Reply<T>, head: &str, body: &str) -> Result<T, BucketError> {
+        self.respond_once(&mut call, head, body).await;
+        call.await
+    }
+
+    /// Responds to the next request of `call`. `head` is the status and any further header lines.
+    async fn respond_once<T>(&self, call: &mut Reply<T>, head: &str, body: &str) {
         let mut socket = tokio::select! {
             accepted = self.listener.accept() => accepted.unwrap().0,
-            result = &mut call => panic!("no request: {:?}", result.err()),
+            result = call => panic!("no request: {:?}", result.err()),
         };
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {
@@ -42,7 +50,6 @@ impl Mock {
         let response =
             format!("HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         socket.write_all(response.as_bytes()).await.unwrap();
-        call.await
     }
 }
 
@@ -117,4 +124,43 @@ async fn s3_names_are_relative_and_bodies_have_the_requested_length() {
     for body in ["1", "123"] {
         mock.respond(mock.store.get("a/2", Some(1..3)), head, body).await.unwrap_err();
     }
+}
+
+#[tokio::test]
+async fn invalid_listing_with_status_200_is_an_error() {
+    let mock = Mock::start().await;
+    for body in [
+        "<html><body>Maintenance</body></html>",
+        "<Error><Code>InternalError</Code></Error>",
+        "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+    ] {
+        mock.respond(mock.store.list("", None, 9), "200 OK", body).await.unwrap_err();
+        mock.respond(mock.store.list_prefixes(""), "200 OK", body).await.unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn error_page_is_reported_without_the_query() {
+    let mock = Mock::start().await;
+    let result = mock.respond(mock.store.get("a", None), "502 Error", "cannot get /a?sig=secret").await;
+    assert_eq!(result, Err(other("HTTP 502 cannot get /a")));
+}
+
+#[tokio::test]
+async fn invalid_google_key_is_not_repeated() {
+    for set in ["GOOGLE_SERVICE_ACCOUNT_KEY", "GOOGLE_APPLICATION_CREDENTIALS"] {
+        let result = Mock::open("gs://b", |name| (name == set).then(|| "\"secret\"".to_owned())).await;
+        let error = format!("{:#}", result.map(drop).unwrap_err());
+        assert!(error.contains(set) && !error.contains("secret"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn azure_copy_is_a_download_and_an_upload() {
+    let mock =
+        Mock::open("az://b", |name| name.contains("_ACCOUNT_").then(|| "abcd".to_owned())).await.unwrap();
+    let head = "200 OK\r\netag: 1\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT";
+    let mut copy = mock.store.copy("a", "b");
+    mock.respond_once(&mut copy, head, "").await;
+    assert_eq!(mock.respond(copy, head, "").await, Ok(()));
 }

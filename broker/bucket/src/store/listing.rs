@@ -1,0 +1,62 @@
+//! An HTTP client that rejects invalid responses to listings.
+//!
+//! `object_store` reads any XML with the status 200 as a complete listing, so a proxy's error page would look like an empty bucket.
+
+use futures::future::BoxFuture;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService, ReqwestConnector,
+};
+
+/// The query parameters of a listing: for S3 and Google, and for Azure.
+const PARAMETERS: [&str; 2] = ["list-type=2", "comp=list"];
+/// The beginnings of a listing's root element. Its full name differs between compatible servers.
+const ROOTS: [&str; 3] = ["<ListBucket", "<ListObjects", "<EnumerationResults"];
+
+#[derive(Debug)]
+pub(super) struct CheckingConnector;
+
+impl HttpConnector for CheckingConnector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(CheckingClient(ReqwestConnector::default().connect(options)?)))
+    }
+}
+
+#[derive(Debug)]
+struct CheckingClient(HttpClient);
+
+impl HttpService for CheckingClient {
+    fn call<'client, 'call>(
+        &'client self,
+        request: HttpRequest,
+    ) -> BoxFuture<'call, Result<HttpResponse, HttpError>>
+    where
+        'client: 'call,
+        Self: 'call,
+    {
+        let is_listing =
+            request.uri().query().unwrap_or_default().split('&').any(|pair| PARAMETERS.contains(&pair));
+        Box::pin(async move {
+            let response = self.0.execute(request).await?;
+            if !is_listing || !response.status().is_success() {
+                return Ok(response);
+            }
+            let (head, body) = response.into_parts();
+            let body = body.bytes().await?;
+            check(&String::from_utf8_lossy(&body))?;
+            Ok(HttpResponse::from_parts(head, HttpResponseBody::from(body)))
+        })
+    }
+}
+
+fn check(body: &str) -> Result<(), HttpError> {
+    let reason = if !ROOTS.iter().any(|root| body.contains(root)) {
+        "the response is not a listing"
+    } else if body.contains("<IsTruncated>true<") && !body.contains("<NextContinuationToken>") {
+        "the listing is truncated and has no continuation token; the server must support ListObjectsV2"
+    } else {
+        return Ok(());
+    };
+    Err(HttpError::new(HttpErrorKind::Decode, std::io::Error::other(reason)))
+}
