@@ -50,6 +50,7 @@ Maintainer: The Milena project
 Section: net
 Priority: optional
 Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1
+Recommends: ca-certificates
 Conflicts: kafka
 Installed-Size: $(du -sk "$root" | cut -f 1)
 Description: Kafka broker and command-line tools without a JVM
