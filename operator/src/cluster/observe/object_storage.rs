@@ -15,6 +15,9 @@ use crate::report::error_message;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BackupReport {
     pub(crate) timeline: Option<String>,
+    /// Without a quorum leader, a node with a metadata log can lack the timeline, but it knows the voters.
+    #[serde(default)]
+    pub(crate) knows_voters: bool,
     pub(crate) lag_seconds: Option<f64>,
     pub(crate) error: Option<BucketFailure>,
     /// Only the active controller reports the range.

@@ -41,7 +41,9 @@ pub(crate) fn plan(
     let has_metadata = |node: &Node| observed.backups.get(node).is_some_and(|it| it.timeline.is_some());
     let in_use = volumes.iter().filter(|(node, _)| has_metadata(node)).map(|(_, created)| *created);
     let used = in_use.max().flatten().max(before.used);
-    let is_empty = |node: Node| observed.backups.contains_key(&node) && !has_metadata(&node);
+    // A new PVC can be bound to a retained volume.
+    let is_empty =
+        |node: Node| observed.backups.get(&node).is_some_and(|it| !it.knows_voters && it.timeline.is_none());
     let is_lost = used > before.lost
         && volumes.iter().all(|(_, created)| *created > used)
         && !observed.pvcs.values().any(|pvc| is_copy(pvc))
@@ -131,6 +133,10 @@ mod tests {
         let mut replaced = observed(USED, &[2, 2, 2]);
         replaced.backups.get_mut(&FIRST).unwrap().timeline = Some("a".to_owned());
         assert_eq!(planned("", &replaced), (VolumeRecord { used: Some(2), lost: None }, 0));
+
+        let mut retained = observed(USED, &[2, 2, 2]);
+        retained.backups.get_mut(&FIRST).unwrap().knows_voters = true;
+        assert_eq!(planned("", &retained), (USED, 0));
 
         let mut copied = observed(USED, &[2, 2, 2]);
         let pvc = Arc::make_mut(copied.pvcs.get_mut(&(FIRST, 0)).unwrap());
