@@ -24,7 +24,7 @@ use milena_client::{Admin, ClientError};
 use self::observe::ObservedMirror;
 use self::plan::Action;
 pub(crate) use self::reserved::reserved_topics;
-use self::validate::Rejection;
+use self::validate::{Rejection, ValidatedMirror};
 use crate::conditions::{Health, find};
 use crate::crd::{KafkaMirror, MirrorStatus, MirrorTarget};
 use crate::error::ResourceError;
@@ -128,6 +128,8 @@ async fn reconcile_in_kafka(
     observed: Option<&ObservedMirror>,
 ) -> Result<Option<Duration>, ResourceError> {
     let desired = validate::validate(mirror, |name| observe::secret_version(operator, mirror, name));
+    let suffix = operator.timeline_suffix(&mirror.cluster());
+    let desired = desired.map(|it| ValidatedMirror { version: format!("{}{suffix}", it.version), ..it });
     let mut plan = plan::plan(mirror, desired, observed);
     if plan.needs_finalizer && !finalizer::set(operator, mirror, true).await? {
         return Ok(Some(POLL_INTERVAL));

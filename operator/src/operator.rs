@@ -66,6 +66,14 @@ impl Operator {
         sessions.admin(key, addresses, uses_tls.then(ca).flatten().as_deref())
     }
 
+    /// Returns a suffix for the version of applied credentials. It changes with each restore, which can bring back older
+    /// credentials. It is empty for a cluster without a timeline.
+    pub(crate) fn timeline_suffix(&self, key: &ClusterKey) -> String {
+        let cluster = self.caches.clusters.get(&key.namespace, &key.name);
+        let timeline = cluster.and_then(|it| it.status.as_ref()?.object_storage.as_ref()?.timeline.clone());
+        timeline.map(|timeline| format!("/{timeline}")).unwrap_or_default()
+    }
+
     /// Closes the connection to a cluster that no topic or user refers to.
     pub(crate) fn close_unused(&self, key: &ClusterKey) {
         let has_topics = !self.caches.topics.filter(|topic| topic.cluster() == *key).is_empty();

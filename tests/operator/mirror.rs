@@ -16,7 +16,7 @@ use crate::user::{SecuredBroker, set_password};
 
 const KIND: &str = "KafkaMirror";
 
-fn mirror(address: &str) -> Value {
+pub(crate) fn mirror(address: &str) -> Value {
     json!({"spec": {"clusterRef": {"name": "demo"}, "source": {"bootstrapServers": address}}})
 }
 

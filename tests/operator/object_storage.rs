@@ -1,9 +1,13 @@
 //! Tests of clusters with `spec.objectStorage`: credentials, deletions, and the loss of all volumes.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use k8s_openapi::jiff::Timestamp;
+use milena_client::admin::PasswordChange;
+use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::{Admin, Options};
-use milena_tests::TestBroker;
+use milena_tests::{Flavor, TestBroker};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -11,9 +15,10 @@ use crate::api::until;
 use crate::cluster::with;
 use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network};
+use crate::mirror::mirror;
 use crate::tenants::topic;
 use crate::topic::{create, describe, kafka};
-use crate::user::user;
+use crate::user::{SecuredBroker, user};
 
 const CURRENT: (&str, &str, &str) = ("BackupCurrent", "True", "Current");
 
@@ -77,6 +82,52 @@ async fn topics_and_users_stay_in_kafka_if_their_cluster_is_deleted_right_after_
     let kafka = kafka(&broker);
     assert!(describe(&kafka, "deleted").await.is_none() && describe(&kafka, "kept").await.is_some());
     assert!(!kafka.describe_passwords(&["kept".to_owned()]).await?.is_empty());
+    Ok(())
+}
+
+/// Sets a timeline in the cluster's status, and waits until a version in the status of a resource has it.
+async fn start_timeline(fixture: &Fixture, kind: &str, name: &str, version: &str) {
+    until(&format!("{version} has the timeline"), || async {
+        let status = json!({"objectStorage": {"timeline": "next"}});
+        fixture.merge_status("KafkaCluster", "demo", status).await.ok()?;
+        let resource = fixture.get(kind, name).await?;
+        resource.data["status"][version].as_str()?.ends_with("/next").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn restored_password_is_replaced_with_the_one_in_the_secret() -> Result<()> {
+    let (fixture, bucket) = (Fixture::new("old-password").await?, TempDir::new()?);
+    let secured = SecuredBroker::start()?;
+    let _operator = fixture.operator(Some(&secured.broker))?;
+    fixture.apply("KafkaCluster", "demo", cluster(&bucket)).await?;
+    fixture.await_object("StatefulSet", "demo-broker").await;
+    fixture.apply("KafkaUser", "alice", user(json!([]))).await?;
+    fixture.await_ready("KafkaUser", "alice").await;
+    let secret = fixture.await_object("Secret", "alice").await.data;
+    // The operator uses the same iteration count, so it cannot see this change.
+    let old = PasswordChange::Set(SaltedPassword::new(Hash::Sha512, "old", 8192));
+    let changes = BTreeMap::from([("alice".to_owned(), old)]);
+    assert!(kafka(&secured.broker).alter_passwords(&changes).await?["alice"].is_ok());
+
+    start_timeline(&fixture, "KafkaUser", "alice", "secretVersion").await;
+    until("the Secret works", || async { secured.client(&secret).ok()?.list_topics().await.ok() }).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn settings_of_a_mirror_are_written_again_after_a_restore() -> Result<()> {
+    let (fixture, bucket) = (Fixture::new("old-mirror").await?, TempDir::new()?);
+    let (source, target) = (TestBroker::start()?, TestBroker::start_with(Flavor::Milena, &[])?);
+    create(&kafka(&source), "orders", 1).await?;
+    let _operator = fixture.operator(Some(&target))?;
+    fixture.apply("KafkaCluster", "demo", cluster(&bucket)).await?;
+    fixture.apply("KafkaMirror", "old", mirror(&source.bootstrap())).await?;
+    fixture.await_ready("KafkaMirror", "old").await;
+
+    start_timeline(&fixture, "KafkaMirror", "old", "settingsVersion").await;
+    fixture.await_ready("KafkaMirror", "old").await;
     Ok(())
 }
 

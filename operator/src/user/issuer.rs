@@ -19,6 +19,8 @@ pub(super) struct Issuer {
     pub(super) trusted: Option<String>,
     /// The resource versions of the Secrets that these values were read from.
     pub(super) version: String,
+    /// The result of [`Operator::timeline_suffix`], read before the reconcile writes any password.
+    pub(super) timeline_suffix: String,
 }
 
 impl Issuer {
@@ -29,6 +31,7 @@ impl Issuer {
             |secret: Option<&Secret>| secret.and_then(ResourceExt::resource_version).unwrap_or_default();
         Self {
             version: format!("{}/{}", version(ca.as_deref()), version(trust.as_deref())),
+            timeline_suffix: operator.timeline_suffix(key),
             ca: match &ca {
                 Some(secret) => read(secret),
                 None => Err(Rejection::NoAuthority { cluster: key.clone() }),

@@ -36,7 +36,7 @@ pub(super) fn cached_version(
 }
 
 fn version(own: &str, source: Option<String>, issuer: &Issuer) -> String {
-    format!("{own}/{}/{}", source.unwrap_or_default(), issuer.version)
+    format!("{own}/{}/{}{}", source.unwrap_or_default(), issuer.version, issuer.timeline_suffix)
 }
 
 /// Makes sure that the user's Secret has a password. If `from` is set, the password is copied from that Secret key. Otherwise the
