@@ -22,6 +22,8 @@ use crate::queue::Requeue;
 use crate::report;
 
 const DELAY_SECONDS: i64 = 10;
+/// The least time between the reported restore time and a topic's deletion. It allows for clock differences and late journals.
+const MARGIN_SECONDS: i64 = 3;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The status codes with which a quota, an admission policy or an existing object rejects a ConfigMap.
 const REJECTED: [u16; 4] = [400, 403, 409, 422];
@@ -95,7 +97,9 @@ pub(crate) async fn report_topic(operator: &Operator, topic: &KafkaTopic) {
     let key = topic.cluster();
     let has_backup = operator.caches.clusters.get(&key.namespace, &key.name).is_some_and(|it| it.backs_up());
     let Some(time) = topic.metadata.deletion_timestamp.as_ref().filter(|_| has_backup) else { return };
-    let note = format!("the topic {} is deleted; to get it back, restore the time {}", topic.topic(), time.0);
+    // The topic has accepted records during the delay.
+    let time = Timestamp::from_second(time.0.as_second() + DELAY_SECONDS - MARGIN_SECONDS).unwrap_or(time.0);
+    let note = format!("the topic {} is deleted; to get it back, restore the time {time}", topic.topic());
     tracing::warn!(cluster = %key, "{note}");
     report::publish(operator, topic, EventType::Warning, "TopicDeleted", &note).await;
 }

@@ -66,10 +66,14 @@ async fn topics_and_users_stay_in_kafka_if_their_cluster_is_deleted_right_after_
         fixture.await_ready(kind, name).await;
     }
     fixture.delete("KafkaTopic", "deleted").await?;
+    let requested = Timestamp::now();
     until("the deletion is reported", || async {
         fixture.events("deleted").await.into_iter().find(|reason| reason == "TopicDeleted")
     })
     .await;
+    let notes = fixture.notes("deleted").await;
+    let time = notes.iter().find_map(|note| note.split_once("the time ")?.1.parse::<Timestamp>().ok());
+    assert!(time.is_some_and(|time| requested < time && time < Timestamp::now()), "{notes:?}");
 
     for kind in ["KafkaTopic", "KafkaUser"] {
         fixture.delete(kind, "kept").await?;
