@@ -54,7 +54,7 @@ impl ObjectStorage {
 /// Settings of the continuous backup.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Backup {
-    /// Defaults to true. If false, the bucket serves only tiered storage.
+    /// Defaults to true. If false, the bucket serves only tiered storage, and the cluster deletes its existing backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) enabled: Option<bool>,
     /// Time between two uploads of a broker. Defaults to 500ms. The units are ms, s, m and h.
@@ -73,7 +73,7 @@ pub(crate) struct Restore {
     /// Defaults to true. If false, a new cluster starts empty even if there is a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) enabled: Option<bool>,
-    /// The url of a cluster to clone. It is read with the same endpoint and credentials.
+    /// The url of a cluster to clone. It is read with the same endpoint and credentials. Remove it after the restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1000))]
     pub(crate) from: Option<String>,
@@ -81,7 +81,7 @@ pub(crate) struct Restore {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 100))]
     pub(crate) timeline: Option<String>,
-    /// The point in time in RFC 3339 format, such as 2026-03-14T08:00:00Z. Defaults to the latest.
+    /// The point in time in RFC 3339 format, such as 2026-03-14T08:00:00Z. Defaults to the latest. Remove it after the restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub(crate) time: Option<String>,

@@ -791,7 +791,7 @@ spec:
                     description: Settings of the continuous backup.
                     properties:
                       enabled:
-                        description: Defaults to true. If false, the bucket serves only tiered storage.
+                        description: Defaults to true. If false, the bucket serves only tiered storage, and the cluster deletes its existing backup.
                         type: boolean
                       interval:
                         description: >-
