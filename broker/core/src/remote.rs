@@ -26,7 +26,7 @@ pub use metadata::{
     IMPORTING_KEY, RESTORED_KEY, Restoration, awaits_first_leader, decode_metadata, durable_records,
     encode_metadata, has_durable_change, is_importing, restored_records,
 };
-pub(crate) use metadata::{import_records, is_state_key, state_record};
+pub(crate) use metadata::{is_state_key, state_record, timeline_records};
 pub use plan::{PartitionCut, Plan, Point};
 pub use window::{MARGIN_MS_MAX, NoPoint, Window};
 

@@ -56,7 +56,7 @@ impl Controller {
         } else {
             let stays = |partition: &PartitionImage| !self.has_other_live_replica(partition, id);
             records = self.view().end_incarnation(id, knows_epoch, &request.log_dirs, stays);
-            records.extend(crate::remote::import_records(&self.image));
+            records.extend(crate::remote::timeline_records(&self.image));
             self.returning.insert(id);
             record.broker_epoch = self.offset_after(&records, &record.clone().into());
         }

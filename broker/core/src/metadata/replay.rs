@@ -15,6 +15,7 @@ use super::image::{
     BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, Revision, TopicImage,
 };
 use super::{PartitionCounts, topic_name};
+use crate::remote::{TIMELINE_KEY, Timeline};
 
 /// The `leader` value in a PartitionChangeRecord that means that the leader is unchanged.
 const NO_LEADER_CHANGE: i32 = -2;
@@ -73,6 +74,12 @@ pub enum Inconsistency {
     /// The record ends or aborts a transaction, but none is open.
     #[error("no transaction is open")]
     NoTransaction,
+    /// The record has another timeline. Only a restore begins a timeline, and it also begins a new metadata log.
+    #[error(
+        "the cluster has another timeline than this node. If the cluster was restored, this node has logs from before the \
+         restore; keep a copy, and start it with empty log and metadata directories"
+    )]
+    OtherTimeline,
 }
 
 impl MetadataImage {
@@ -303,6 +310,12 @@ impl MetadataImage {
     fn set_config(&mut self, record: &ConfigRecord) -> Result<(), Inconsistency> {
         let kind = ResourceType::from_code(record.resource_type)
             .ok_or(Inconsistency::UnknownResourceType(record.resource_type))?;
+        if kind == ResourceType::Broker && record.resource_name.is_empty() && *record.name == *TIMELINE_KEY {
+            let recorded = record.value.as_deref().and_then(Timeline::parse);
+            if Timeline::of(self).zip(recorded).is_some_and(|(known, recorded)| known != recorded) {
+                return Err(Inconsistency::OtherTimeline);
+            }
+        }
         let resource = ConfigResource::new(kind, owned(&record.resource_name));
         let mut values = self.configs.get(&resource).cloned().unwrap_or_default();
         match &record.value {

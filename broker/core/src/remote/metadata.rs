@@ -51,7 +51,7 @@ pub fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) ->
 
 /// Repeats the timeline and a running import for a broker that registers. Raft cannot distinguish a metadata log from before a
 /// restore if the cluster id and the epochs are equal, so that broker may have skipped the restore's records.
-pub(crate) fn import_records(image: &MetadataImage) -> Vec<MetadataRecord> {
+pub(crate) fn timeline_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let cluster = ConfigResource::new(ResourceType::Broker, "");
     let Some(values) = image.config(&cluster) else { return Vec::new() };
     let repeat = |name: &str| Some(state_record(&cluster, name, Some(values.get(name)?.to_string())));

@@ -3,7 +3,7 @@
 use milena_protocol::{LeaderEpoch, PartitionIndex};
 
 use super::*;
-use crate::controller::FinishImport;
+use crate::controller::{FinishImport, RecordTimeline};
 use crate::metadata::PartitionImage;
 use crate::metadata::ResourceType::{Broker, Topic};
 use crate::remote::{
@@ -103,7 +103,7 @@ fn first_replica_is_elected_cleanly_even_if_it_crashes_and_starts_last() {
         let request = BrokerRegistration { request: incarnation(1, start), tells_previous_epoch: false };
         let records = quorum.send(ControllerRequest::BrokerRegistration(request)).0;
         assert_eq!(records.len(), 3, "the timeline, the import and the registration");
-        assert_eq!(records[..2], crate::remote::import_records(quorum.image())[..]);
+        assert_eq!(records[..2], crate::remote::timeline_records(quorum.image())[..]);
     }
     assert_eq!(partition(&quorum, 0).leader, NodeId::NONE);
     quorum.restart_broker(1);
@@ -122,6 +122,12 @@ fn registration_repeats_the_timeline_after_the_import() {
     let mut image = MetadataImage::default();
     image.replay(image.next_offset(), &records[0]).unwrap();
     assert_eq!(Timeline::of(&image), Some(Timeline::new(Timestamp(5), 1)));
+
+    let mut old = original();
+    old.send(ControllerRequest::RecordTimeline(RecordTimeline { proposed: Timeline::new(Timestamp(1), 1) }));
+    let mut survivor = old.image().clone();
+    let error = survivor.replay(survivor.next_offset(), &records[0]).unwrap_err();
+    assert!(error.to_string().contains("has logs from before the restore"), "{error}");
 }
 
 #[test]
