@@ -93,6 +93,7 @@ struct Shared {
     applied: watch::Sender<Offset>,
     image: ArcSwap<MetadataImage>,
     leader: watch::Receiver<QuorumLeader>,
+    replica: watch::Receiver<ReplicaState>,
     failure: watch::Receiver<Option<String>>,
     restore_error: watch::Receiver<Option<RestoreError>>,
     bucket_metrics: Arc<ObjectStorageMetrics>,
@@ -165,7 +166,7 @@ pub(crate) async fn start(
     }
     let clock = publisher.clock.subscribe();
     let transport = Peers::new(&config, identity.cluster_id.clone()).into_transport();
-    let reader = RemoteReader { config, dir: dir.clone(), replica, publisher, transport };
+    let reader = RemoteReader { config, dir: dir.clone(), replica: replica.clone(), publisher, transport };
     task::spawn_essential("remote metadata reader", reader.run());
     let (applied, _) = watch::channel(Offset(0));
     let image = ArcSwap::default();
@@ -178,6 +179,7 @@ pub(crate) async fn start(
         applied,
         image,
         leader,
+        replica,
         failure,
         restore_error,
         bucket_metrics,
@@ -255,6 +257,11 @@ impl QuorumHandle {
         let ahead_ms = worker::now().ms_since(worker::wall_clock());
         offset.clock_offset_ms = offset.clock_offset_ms.saturating_add(ahead_ms);
         Some(offset)
+    }
+
+    /// Returns false for an empty node that waits for an existing quorum.
+    pub(crate) fn knows_voters(&self) -> bool {
+        !self.0.replica.borrow().voters.voters.is_empty()
     }
 
     /// Returns the reason why a new cluster waits for its backup. Only the quorum leader knows it.

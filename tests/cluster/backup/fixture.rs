@@ -114,7 +114,7 @@ impl Tiered {
             let restore = &status["restore"];
             restore["state"] == "Waiting" && restore["message"].as_str().is_some_and(|it| it.contains(cause))
         });
-        assert!(status["timeline"].is_null(), "{status}");
+        assert!(status["timeline"].is_null() && status["knowsVoters"] == true, "{status}");
     }
 
     pub(super) fn timeline(&self) -> String {

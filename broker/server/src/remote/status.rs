@@ -6,7 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use milena_core::remote::{Plan, Timeline, is_importing};
+use milena_core::remote::{MARGIN_MS_MAX, Plan, Timeline, is_importing};
 use milena_protocol::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -71,6 +71,7 @@ impl Remote {
         let range = state.points.as_ref().and_then(|points| points.range);
         json!({
             "timeline": Timeline::of(&image).map(|timeline| timeline.to_string()),
+            "knowsVoters": quorum.knows_voters(),
             "lagSeconds": lag_seconds,
             "error": quorum.restore_bucket_error().as_ref().map(describe_error).or_else(|| state.error()),
             "from": range.map(|(from, _)| format_time(from)),
@@ -168,7 +169,9 @@ impl State {
         let cluster_ms = self.points.as_ref().map(|points| {
             points.last_search.ms_since(points.range.map_or(points.first_search, |(_, until)| until))
         });
-        own_ms.max(cluster_ms).map(|lag_ms| lag_ms.max(0) as f64 / 1_000.0)
+        // After a clock was set back, the newest point is in the future, and lacks all records since then.
+        let distance = |ms: i64| if ms < -MARGIN_MS_MAX { ms.saturating_neg() } else { ms.max(0) };
+        own_ms.map(distance).max(cluster_ms.map(distance)).map(|lag_ms| lag_ms as f64 / 1_000.0)
     }
 
     fn error(&self) -> Option<Value> {
@@ -240,6 +243,14 @@ mod tests {
         state.record_journal(Ok(Some(Timestamp(9_000))));
         state.journaled_at = state.journaled_at.map(|at| at - Duration::from_secs(2));
         assert!(state.lag_seconds(true, state.corrected_time(Timestamp(1_000))) >= Some(2.0));
+    }
+
+    #[test]
+    fn journal_or_point_in_the_future_counts_as_lag() {
+        let mut state = State { journaled: Timestamp(90_000), ..State::default() };
+        assert_eq!(state.lag_seconds(true, Timestamp(0)), Some(90.0));
+        state.record_search(Timestamp(0), Ok(Some((Timestamp(0), Timestamp(80_000)))));
+        assert_eq!(state.lag_seconds(false, Timestamp(0)), Some(80.0));
     }
 
     #[test]

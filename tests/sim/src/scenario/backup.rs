@@ -212,7 +212,7 @@ impl Backup {
         let range = archive.range().await.map_err(|error| error.to_string())?;
         let (from, until) = range.ok_or("the backup has no point")?;
         let later_ms = self.random(3).below(until.ms_since(from).unsigned_abs().min(CLONE_SPAN_MS));
-        Ok(from.plus_ms(later_ms.cast_signed()).max(archive.timeline.started()))
+        Ok(from.plus_ms(later_ms.cast_signed()))
     }
 
     async fn pin(&self) -> Option<()> {

@@ -35,6 +35,8 @@ pub(crate) enum ChunkKind {
     Full,
     /// Can also end at the last stable offset.
     Short,
+    /// Like `Short`, but has no batch that begins at or above this offset.
+    Until(Offset),
     /// Can also end at the generation's end. It has no producers, and the same name in each attempt.
     Of(Generation),
 }
@@ -107,6 +109,10 @@ impl Partition {
         kind: ChunkKind,
         seed: Option<&ProducersAt>,
     ) -> Result<Option<BuiltChunk>, StorageError> {
+        let limit = match kind {
+            ChunkKind::Until(end) if end < limit => batch_boundary(log, end, limit)?,
+            _ => limit,
+        };
         // Read the epochs first. They are trimmed only after the log start has risen, so they reach `log_start`.
         let all = log.epochs();
         let log_start = log.start_offset();
@@ -126,7 +132,7 @@ impl Partition {
             .map(|it| EpochStart { start_offset: it.start_offset.min(base), ..*it });
         let (producers, written) = match kind {
             ChunkKind::Of(generation) => (ProducersAt { offset: end, entries: Vec::new() }, generation.id),
-            ChunkKind::Full | ChunkKind::Short => (self.producers_at(log, end, seed)?, now()),
+            _ => (self.producers_at(log, end, seed)?, now()),
         };
         let info = ChunkInfo {
             topic_id: self.topic_id,
@@ -144,6 +150,15 @@ impl Partition {
         let chunk = Chunk { base, end, epoch, max_timestamp, written, size_bytes };
         Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
     }
+}
+
+/// Rounds `offset` up if it is within a batch. After DeleteRecords, a chunk can begin there.
+fn batch_boundary(log: &Log, offset: Offset, limit: Offset) -> Result<Offset, StorageError> {
+    let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
+    let limits = ReadLimits { end_offset: limit, bytes_max: 1, at_least_one: true };
+    let bytes = log.read(offset, limits)?.into_bytes().map_err(failed)?;
+    let first = batches(bytes).next().transpose().map_err(|error| invalid(log, offset, error))?;
+    Ok(first.filter(|it| it.header().base_offset < offset).map_or(offset, |it| it.header().next_offset()))
 }
 
 /// Returns the batches and the end of the chunk at `base`. Copies no batch unless the chunk is due below `limit`.
