@@ -21,8 +21,8 @@ impl Archive {
         }
         self.check_unpinned(now).await?;
         let mut search = Search::open(self.clone(), None).await?;
-        let times = search.times(EARLIEST..=LATEST, Order::NewestFirst, 2).await?;
-        let interval_ms = if let [last, previous] = times[..] { last.ms_since(previous) } else { 0 };
+        let times = last_ticks(&mut search).await?;
+        let interval_ms = times.windows(2).map(|pair| pair[0].ms_since(pair[1])).max().unwrap_or(0);
         let (newest, live_ms) = (times.first().copied(), LIVE_MS.saturating_add(interval_ms));
         let written = newest.unwrap_or(self.timeline.started());
         if now.ms_since(written) < live_ms {
@@ -50,7 +50,7 @@ impl Archive {
     /// Deletes all objects of an unused timeline, and its pins in the same bucket.
     pub async fn delete(&self, now: Timestamp) -> Result<(), ArchiveError> {
         self.check_unused(now).await?;
-        let (key, prefix) = (self.timeline.start_key(), self.timeline.prefix());
+        let key = self.timeline.start_key();
         if let Some(start) = self.object(&key).await? {
             self.bucket.delete(&key).await?;
             if let Err(error) = self.check_unpinned(now).await {
@@ -61,8 +61,14 @@ impl Archive {
         for other in Self::all(&self.bucket).await? {
             other.unpin(&self.timeline).await?;
         }
+        // After an interruption, chunks without journals would look like a live cluster without backups.
+        self.delete_below(&self.timeline.chunks_prefix()).await?;
+        self.delete_below(&self.timeline.prefix()).await
+    }
+
+    async fn delete_below(&self, prefix: &str) -> Result<(), ArchiveError> {
         loop {
-            let objects = self.bucket.list(&prefix, None, OBJECTS_PER_LISTING).await?;
+            let objects = self.bucket.list(prefix, None, OBJECTS_PER_LISTING).await?;
             concurrently(
                 REQUESTS_MAX,
                 objects.iter().map(|it| self.bucket.delete(&format!("{prefix}{}", it.name))),
@@ -94,4 +100,14 @@ impl Archive {
     async fn has_start(&self) -> Result<bool, ArchiveError> {
         Ok(self.object(&self.timeline.start_key()).await?.is_some())
     }
+}
+
+/// Returns the times of the last three ticks, newest first. A long interval has two ticks, and a tick can have many journals.
+async fn last_ticks(search: &mut Search) -> Result<Vec<Timestamp>, ArchiveError> {
+    let mut times: Vec<Timestamp> = Vec::new();
+    for _ in 0..3 {
+        let until = times.last().map_or(LATEST, |time| time.plus_ms(-1));
+        times.extend(search.times(EARLIEST..=until, Order::NewestFirst, 1).await?);
+    }
+    Ok(times)
 }

@@ -298,6 +298,36 @@ async fn timeline_is_deleted_only_if_it_is_neither_live_nor_needed() {
 }
 
 #[tokio::test]
+async fn timeline_is_live_during_a_long_interval() {
+    for seconds in [[298, 300], [300, 300]] {
+        let archive = backup(&MemoryBucket::new(0), [0..1, 0..1]).await;
+        for (sequence, second) in (1..).zip(seconds) {
+            let name = JournalName { node: NodeId(0), time: at(second), run: 1, sequence };
+            let object = pack::wrap(Kind::Journal, &mk_journal(name).encode()).unwrap();
+            put(&archive, archive.timeline.journal_key(name), object).await;
+        }
+        assert_fails(archive.delete(at(590)).await, "is live");
+        archive.delete(at(700)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn journals_of_a_timeline_are_deleted_after_its_chunks() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..40, 0..40]).await;
+    put_chunk(&archive, Offset::ZERO, Offset(40)).await;
+    memory.set_faults(Faults { delay_ms_max: 4, ..Faults::default() });
+    let count = |part: &str| memory.keys().iter().filter(|key| key.contains(part)).count();
+    let mut deletion = std::pin::pin!(archive.delete(at(200)));
+    let checked = std::future::poll_fn(|context| {
+        assert!(count("/chunks/") == 0 || count("/journal/") == 80);
+        deletion.as_mut().poll(context)
+    });
+    checked.await.unwrap();
+    assert!(memory.keys().is_empty());
+}
+
+#[tokio::test]
 async fn timeline_without_its_start_object_is_deleted_only_if_it_is_not_live() {
     let memory = MemoryBucket::new(0);
     let archive = backup(&memory, [0..9, 0..9]).await;
