@@ -59,12 +59,12 @@ pub(super) fn of_kind(kind: ErrorKind, message: String) -> BucketError {
 }
 
 fn of_response(status: u16, body: &str) -> BucketError {
-    // A proxy's error page can repeat the request's query, which can have a token.
-    let page = body.split(['?', '%']).next().unwrap_or_default();
     // The other elements of an S3 error can repeat the session token.
     let (code, text) =
-        (element(body, "<Code>").unwrap_or(page), element(body, "<Message>").unwrap_or_default());
-    let message = one_line(&format!("HTTP {status} {code} {text}"));
+        (element(body, "<Code>").unwrap_or(body), element(body, "<Message>").unwrap_or_default());
+    let message = format!("HTTP {status} {code} {text}");
+    // An error can repeat the request's query, which can have a token.
+    let message = one_line(message.split(['?', '%']).next().unwrap_or_default());
     match status {
         507 => BucketError::Full(message),
         400 | 403 if code.contains("QuotaExceeded") => BucketError::Full(message),
@@ -75,7 +75,7 @@ fn of_response(status: u16, body: &str) -> BucketError {
     }
 }
 
-fn element<'a>(xml: &'a str, tag: &str) -> Option<&'a str> {
+pub(super) fn element<'a>(xml: &'a str, tag: &str) -> Option<&'a str> {
     xml.split_once(tag)?.1.split('<').next()
 }
 

@@ -9,6 +9,8 @@ use object_store::client::{
     HttpService, ReqwestConnector,
 };
 
+use super::errors::element;
+
 /// The query parameters of a listing: for S3 and Google, and for Azure.
 const PARAMETERS: [&str; 2] = ["list-type=2", "comp=list"];
 /// The beginnings of a listing's root element. Its full name differs between compatible servers.
@@ -51,9 +53,10 @@ impl HttpService for CheckingClient {
 }
 
 fn check(body: &str) -> Result<(), HttpError> {
+    let has_token = element(body, "<NextContinuationToken>").is_some_and(|token| !token.is_empty());
     let reason = if !ROOTS.iter().any(|root| body.contains(root)) {
         "the response is not a listing"
-    } else if body.contains("<IsTruncated>true<") && !body.contains("<NextContinuationToken>") {
+    } else if body.contains("<IsTruncated>true<") && !has_token {
         "the listing is truncated and has no continuation token; the server must support ListObjectsV2"
     } else {
         return Ok(());

@@ -133,6 +133,8 @@ async fn invalid_listing_with_status_200_is_an_error() {
         "<html><body>Maintenance</body></html>",
         "<Error><Code>InternalError</Code></Error>",
         "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+        "<ListBucketResult><IsTruncated>true</IsTruncated>\
+         <NextContinuationToken></NextContinuationToken></ListBucketResult>",
     ] {
         mock.respond(mock.store.list("", None, 9), "200 OK", body).await.unwrap_err();
         mock.respond(mock.store.list_prefixes(""), "200 OK", body).await.unwrap_err();
@@ -144,6 +146,9 @@ async fn error_page_is_reported_without_the_query() {
     let mock = Mock::start().await;
     let result = mock.respond(mock.store.get("a", None), "502 Error", "cannot get /a?sig=secret").await;
     assert_eq!(result, Err(other("HTTP 502 cannot get /a")));
+    let body = "<Error><Code>Failed</Code><Message>/a?sig=secret</Message></Error>";
+    let result = mock.respond(mock.store.get("a", None), "502 Error", body).await;
+    assert_eq!(result, Err(other("HTTP 502 Failed /a")));
 }
 
 #[tokio::test]
