@@ -342,6 +342,7 @@ impl Node {
 
     fn install(&mut self, written: WrittenSnapshot, inputs: &mut VecDeque<Input>) -> anyhow::Result<()> {
         let (loader, voters) = self.log.install(written)?;
+        registration::check_timeline(self.loader.published(), loader.published())?;
         self.loader = loader;
         self.publish()?;
         let offset = Offset(written.id.offset.0 - 1);

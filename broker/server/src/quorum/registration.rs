@@ -1,12 +1,13 @@
-//! The controller's registration and settings, and the check that this version supports the cluster's features.
+//! The controller's registration and settings, and the checks that this node can use the cluster's metadata.
 
 use anyhow::ensure;
 use milena_core::controller::Settings;
-use milena_core::metadata::MetadataImage;
 use milena_core::metadata::features::{
     METADATA_VERSION, METADATA_VERSION_LEVEL_MIN, SUPPORTED, is_acceptable, is_supported,
 };
+use milena_core::metadata::{Inconsistency, MetadataImage};
 use milena_core::raft::VoterSet;
+use milena_core::remote::Timeline;
 use milena_protocol::messages::metadata_records::RegisterControllerRecord;
 use milena_protocol::messages::metadata_records::register_controller_record::{
     ControllerEndpoint, ControllerFeature,
@@ -84,9 +85,45 @@ pub(super) fn check_current(image: &MetadataImage) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that a snapshot has the timeline of the image that it replaces. The log's records are checked during their replay.
+pub(super) fn check_timeline(replaced: &MetadataImage, snapshot: &MetadataImage) -> anyhow::Result<()> {
+    match (Timeline::of(replaced), Timeline::of(snapshot)) {
+        (Some(known), Some(loaded)) if known != loaded => Err(Inconsistency::OtherTimeline.into()),
+        _ => Ok(()),
+    }
+}
+
 /// Logs a warning for each finalized feature that is kept in the metadata but not implemented.
 pub(super) fn warn_of_unserved(image: &MetadataImage) {
     for (feature, level) in image.features().iter().filter(|(name, level)| !is_supported(name, **level)) {
         tracing::warn!(%feature, level, "finalized feature is kept but not implemented; it is not advertised to clients");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_core::metadata::ResourceType;
+    use milena_core::remote::TIMELINE_KEY;
+    use milena_protocol::messages::metadata_records::ConfigRecord;
+
+    use super::*;
+
+    fn mk_image(timeline: &str) -> MetadataImage {
+        let record = ConfigRecord {
+            resource_type: ResourceType::Broker as i8,
+            resource_name: "".into(),
+            name: TIMELINE_KEY.into(),
+            value: Some(timeline.into()),
+        };
+        let mut image = MetadataImage::default();
+        image.replay(image.next_offset(), &record.into()).unwrap();
+        image
+    }
+
+    #[test]
+    fn snapshot_of_another_timeline_is_rejected() {
+        check_timeline(&MetadataImage::default(), &mk_image("a")).unwrap();
+        check_timeline(&mk_image("a"), &mk_image("a")).unwrap();
+        check_timeline(&mk_image("a"), &mk_image("b")).unwrap_err();
     }
 }

@@ -173,7 +173,11 @@ impl RemoteReader {
             }
             FetchContent::Snapshot(id) if id.offset > replayed.end.offset => {
                 let Some(bytes) = self.fetch_snapshot(source, epoch, id).await? else { return Ok(None) };
-                task::spawn_blocking(move || Replayed::from_snapshot(bytes, id))
+                task::spawn_blocking(move || {
+                    let next = Replayed::from_snapshot(bytes, id)?;
+                    registration::check_timeline(replayed.loader.published(), next.loader.published())?;
+                    anyhow::Ok(next)
+                })
             }
             _ => return Ok(None),
         };
