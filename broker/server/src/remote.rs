@@ -15,7 +15,7 @@
 //! Partitions never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown waits for no request.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -28,12 +28,14 @@ use milena_core::config::broker::tier::{
 };
 use milena_core::remote::Timeline;
 use milena_protocol::{ErrorCode, TopicId};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::bucket::{Bucket, BucketError, metered};
 use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
 use crate::quorum::QuorumHandle;
+use crate::replica::partition::now;
 use crate::replica::registry::Partitions;
 use crate::runtime::task;
 
@@ -72,6 +74,7 @@ pub(crate) struct Remote {
     backs_up: bool,
     status: status::Status,
     protected: ArcSwap<collect::Protected>,
+    clock: Mutex<collect::SteadyClock>,
     topics_with_generations: ArcSwap<BTreeSet<TopicId>>,
     /// Set once this process has read the timeline's `start` object.
     timeline: OnceLock<Timeline>,
@@ -111,6 +114,7 @@ impl Remote {
             backs_up: live.current().boolean(&BACKUP_ENABLE),
             status: status::Status::new(),
             protected: ArcSwap::default(),
+            clock: Mutex::new(collect::SteadyClock::new(now(), Instant::now())),
             topics_with_generations: ArcSwap::default(),
             timeline: OnceLock::new(),
             start_trailer: OnceLock::new(),

@@ -14,20 +14,24 @@ use std::sync::Arc;
 use futures::future::{join3, try_join_all};
 use milena_core::clamp;
 use milena_core::config::broker::quorum::METADATA_MAX_IDLE_INTERVAL_MS;
-use milena_core::remote::{Point, is_importing};
+use milena_core::config::broker::tier::BACKUP_RETENTION_MS;
+use milena_core::remote::{MARGIN_MS_MAX, Point, is_importing};
 use milena_protocol::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::Remote;
-use crate::archive::{Archive, ArchiveError};
+use super::catalogs::lock;
+use crate::archive::{Archive, ArchiveError, format_time};
 use crate::bucket::BucketError;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::now;
 
+mod clock;
 mod horizon;
 mod leader;
 mod topics;
 
+pub(super) use clock::SteadyClock;
 pub(super) use leader::Collector;
 
 /// Limit for the concurrent DELETE requests of one job or pass.
@@ -105,11 +109,16 @@ impl Remote {
         } else {
             Protected::Nothing
         };
-        Ok(if archive.is_pinned(now()).await? { Protected::AllObjects } else { protected })
+        Ok(if archive.is_pinned(self.steady_time()).await? { Protected::AllObjects } else { protected })
     }
 
     async fn read_horizon(&self, archive: &Archive) -> Result<Protected, ArchiveError> {
         let Some(horizon) = archive.horizon().await? else { return Ok(Protected::AllPoints) };
+        if horizon.ms_since(now()) > MARGIN_MS_MAX {
+            let horizon = format_time(horizon);
+            tracing::warn!(%horizon, "the backup's horizon is in the future; check the clocks");
+            return Ok(Protected::AllPoints);
+        }
         let known = self.protection();
         if matches!(&known, Protected::PointsFrom(point) if point.time == horizon) {
             return Ok(known);
@@ -120,6 +129,11 @@ impl Remote {
             Err(ArchiveError::Rejected(_)) => Ok(Protected::AllPoints),
             Err(error) => Err(error),
         }
+    }
+
+    fn steady_time(&self) -> Timestamp {
+        let retention = clamp::millis(self.live.current().long(&BACKUP_RETENTION_MS));
+        lock(&self.clock).correct(now(), Instant::now(), retention)
     }
 
     fn protection(&self) -> Protected {

@@ -23,10 +23,13 @@ impl Remote {
         if !self.backs_up {
             return self.discard_backup(archive).await;
         }
-        if archive.is_pinned(now()).await? {
+        let time = self.steady_time();
+        if archive.is_pinned(time).await? {
             return Ok(());
         }
-        let Some(newest) = archive.last_point(None).await?.map(|point| point.time) else { return Ok(()) };
+        // Later points come from clocks that were ahead. If the horizon is later too, there is no point and nothing is deleted.
+        let until = Some(time.plus_ms(MARGIN_MS_MAX));
+        let Some(newest) = archive.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
         let deleted = match self.protection() {
             Protected::PointsFrom(horizon) => self.delete_before(archive, &horizon, newest).await,
             _ => Ok(()),

@@ -17,6 +17,7 @@ use super::leader::LeaderState;
 use super::*;
 use crate::bucket::{Bucket, Faults, MemoryBucket, Object, Reply};
 use crate::config::{Config, LiveProperties};
+use crate::replica::partition::tests::host::CLOCK_OFFSET_MS;
 
 const NODE: NodeId = NodeId(1);
 const KEY: Key = Key { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
@@ -331,4 +332,20 @@ async fn full_bucket_is_collected_up_to_its_stored_horizon_and_permits_the_delet
     assert_eq!(backup.numbers("/horizon/"), [7_000]);
     full.delete(now()).await.unwrap();
     assert!(backup.bucket.keys().is_empty());
+}
+
+#[tokio::test]
+async fn clock_that_steps_forward_and_back_expires_no_point() {
+    let (backup, future) = (Backup::new(true).await, now().0 / 1_000 + 3_600);
+    backup.write(1..11, 1_000).await;
+    backup.write(future..future + 10, future * 1_000).await;
+    for offset_ms in [3_610_000, 0] {
+        CLOCK_OFFSET_MS.set(offset_ms);
+        backup.collect().await;
+        assert_eq!(backup.numbers("/horizon/"), [7_000]);
+    }
+    // A controller that starts with the wrong time stores such a horizon.
+    backup.put(backup.archive.timeline.horizon_key(journal_name(future + 6).time)).await;
+    let keys = backup.bucket.keys();
+    assert_eq!((backup.collect().await, backup.bucket.keys()), (Protected::AllPoints, keys));
 }
