@@ -43,6 +43,8 @@ pub(super) struct Entry {
     refreshes: Mutex<Refreshes>,
     /// Only a leader with a backup sets it.
     baseline: Mutex<Option<Baseline>>,
+    /// The baseline before the newest generation, while journals still use it. It is locked before the other fields.
+    previous_baseline: Mutex<Option<Baseline>>,
 }
 
 #[derive(Default)]
@@ -224,6 +226,7 @@ impl Entry {
             is_leader: progress.is_leader,
             state: Mutex::default(),
             baseline: Mutex::default(),
+            previous_baseline: Mutex::default(),
             refreshes: Mutex::new(Refreshes {
                 newest: None,
                 is_waiting: false,
@@ -236,6 +239,10 @@ impl Entry {
 
     pub(super) fn lock_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
         lock(&self.baseline)
+    }
+
+    pub(super) fn lock_previous_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
+        lock(&self.previous_baseline)
     }
 
     /// Records that a follower looks up a resume point, and returns the number of its earlier resumes.

@@ -11,7 +11,10 @@ use milena_protocol::{Offset, Timestamp};
 use super::Remote;
 use super::catalogs::Entry;
 use super::generation::StoredGeneration;
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, now};
+
+/// Journals name a generation this long after its completion, because it permits no point for three margins. Tests are short.
+pub(super) const GENERATION_DELAY_MS: i64 = if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };
 
 /// The part of a log that a restore can read without journals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +52,7 @@ impl Remote {
         if partition.local_start_offset() == partition.log_end_offset() {
             entry.lock_baseline().get_or_insert_default();
         }
-        let coverage = entry.coverage(partition).filter(|_| entry.is_for(partition));
+        let coverage = entry.journal_coverage(partition).filter(|_| entry.is_for(partition));
         if coverage.is_none() {
             self.request_chunk(partition);
         }
@@ -70,7 +73,34 @@ impl Entry {
     }
 
     pub(super) fn coverage(&self, partition: &Partition) -> Option<Coverage> {
-        let (baseline, catalog, state) = (self.baseline()?, self.catalog(partition), partition.tier_state());
+        self.coverage_from(self.baseline()?, partition)
+    }
+
+    /// Continues from a generation that has just been completed.
+    pub(super) fn replace_baseline(&self, baseline: Baseline, partition: &Partition) {
+        let mut previous = self.lock_previous_baseline();
+        let replaced = self.lock_baseline().replace(baseline);
+        *previous = replaced.filter(|it| self.coverage_from(*it, partition).is_some());
+    }
+
+    /// Returns the coverage without the newest generation for [`GENERATION_DELAY_MS`], as long as that coverage is valid.
+    fn journal_coverage(&self, partition: &Partition) -> Option<Coverage> {
+        let mut previous = self.lock_previous_baseline();
+        let current = self.coverage(partition)?;
+        let Some(baseline) = *previous else { return Some(current) };
+        let is_recent = (0..GENERATION_DELAY_MS).contains(&now().ms_since(current.since));
+        let earlier = self
+            .coverage_from(baseline, partition)
+            .filter(|_| is_recent && partition.tier_state().allows_generations());
+        if earlier.is_none() {
+            // Garbage collection requires that no later point returns to an earlier generation.
+            *previous = None;
+        }
+        Some(earlier.unwrap_or(current))
+    }
+
+    fn coverage_from(&self, baseline: Baseline, partition: &Partition) -> Option<Coverage> {
+        let (catalog, state) = (self.catalog(partition), partition.tier_state());
         let covered_end = |from: Offset| catalog.as_ref().map_or(from, |catalog| catalog.covered_end(from));
         let start = state.remote.end;
         // A log with a remote part is restored from its chunks, once they hold all records of the generation.
@@ -78,7 +108,7 @@ impl Entry {
         let generation = baseline.generation.map(|it| it.generation).filter(|it| it.end > unneeded_end);
         let end = covered_end(generation.map_or(start, |it| it.end));
         let needs_generation = state.allows_generations()
-            && (start < baseline.required_end || end < self.cleaned_end(partition));
+            && (start < baseline.required_end || end < baseline.cleaned_end.max(partition.cleanings().end));
         (state.is_confirmed && !needs_generation).then_some(Coverage {
             end,
             generation,

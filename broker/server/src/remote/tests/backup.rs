@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::metrics::BucketOperation;
-use crate::replica::partition::tests::host::USED_PERCENT;
+use crate::remote::coverage::GENERATION_DELAY_MS;
+use crate::replica::partition::tests::host::{CLOCK_OFFSET_MS, USED_PERCENT};
 use crate::replica::partition::{ChunkKind, TableLimits};
 
 const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::Generate, Step::Release];
@@ -180,6 +181,7 @@ async fn topic_that_becomes_tiered_survives_the_late_deletion_of_superseded_chun
         assert_eq!(compact(&leader.partition), cleaned);
         leader.run(&STEPS).await.unwrap();
     }
+    CLOCK_OFFSET_MS.set(GENERATION_DELAY_MS);
     assert_eq!(leader.covered(), Some((5, Some(5))));
     let superseded = leader.chunk_keys();
     for replica in [&mut follower, &mut leader] {
@@ -326,5 +328,30 @@ async fn upload_that_keeps_failing_counts_as_a_failed_check() {
     while leader.remote.metrics.failed_checks.get() == 0 {
         assert!(Instant::now() < deadline);
         leader.job.run(&leader.partition).await;
+    }
+}
+
+#[tokio::test]
+async fn journals_name_a_generation_after_a_delay_or_a_cleaning_above_the_chunks() {
+    for cleans in [false, true] {
+        let mut leader = Leader::backing_up(mk_log(compacted)).await;
+        for cleaned in [None, Some(4)] {
+            assert_eq!(compact(&leader.partition), cleaned);
+            leader.run(&STEPS).await.unwrap();
+        }
+        let since = leader.remote.catalogs.entry(&leader.partition).baseline().unwrap().since;
+        let covered_after = |ms: i64| {
+            CLOCK_OFFSET_MS.set(CLOCK_OFFSET_MS.get() + since.ms_since(now()) + ms);
+            leader.covered()
+        };
+        assert_eq!(covered_after(0), Some((4, None)));
+        if cleans {
+            append(&leader.partition, 1, None);
+            report_full_disk(&leader.partition);
+            assert_eq!(compact(&leader.partition), Some(5));
+        } else {
+            assert_eq!(covered_after(GENERATION_DELAY_MS), Some((5, Some(5))));
+        }
+        assert_eq!(covered_after(0), Some((5, Some(5))));
     }
 }

@@ -155,13 +155,14 @@ impl Job {
         let key = format!("{}end-{end}", timeline.generation_prefix(partition.remote_key(), id));
         self.put(&key, vec![Bytes::new()]).await?;
         self.remote.verify_start(&timeline).await?;
-        *self.entry.lock_baseline() = Some(Baseline {
+        let baseline = Baseline {
             generation: Some(stored),
             since: now(),
             cleaned_end: end,
             required_end: Offset::ZERO,
             cleanings,
-        });
+        };
+        self.entry.replace_baseline(baseline, partition);
         Ok(())
     }
 
