@@ -81,6 +81,8 @@ pub(crate) struct Remote {
     start_trailer: OnceLock<timeline::Trailer>,
     catalogs: catalogs::Catalogs,
     requests: schedule::Requests,
+    /// The new leaders for which the journal waits.
+    baseline_requests: schedule::Requests,
     /// The topics in the last listing of the bucket. Some of them may no longer be tiered.
     stored_topics: ArcSwap<BTreeSet<TopicId>>,
 }
@@ -120,6 +122,7 @@ impl Remote {
             start_trailer: OnceLock::new(),
             catalogs: catalogs::Catalogs::new(),
             requests: schedule::Requests::default(),
+            baseline_requests: schedule::Requests::default(),
             stored_topics: ArcSwap::default(),
         })
     }

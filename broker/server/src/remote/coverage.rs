@@ -53,7 +53,9 @@ impl Remote {
             entry.lock_baseline().get_or_insert_default();
         }
         let coverage = entry.journal_coverage(partition).filter(|_| entry.is_for(partition));
-        if coverage.is_none() {
+        if coverage.is_none() && entry.baseline().is_none() {
+            self.baseline_requests.add(partition.remote_key());
+        } else if coverage.is_none() {
             self.request_chunk(partition);
         }
         coverage

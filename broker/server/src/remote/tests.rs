@@ -24,7 +24,7 @@ pub(crate) mod driver;
 const CLUSTER_ID: &str = "shop";
 
 /// Returns a service with a verified timeline. Its task interval is zero, so that no step waits.
-async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
+pub(super) async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
     let overrides = ["remote.log.manager.task.retry.backoff.ms=1".to_owned()];
     let config = Config::load(None, &overrides, std::iter::empty()).unwrap();
     let timeline = Timeline::new(Timestamp(1), 1);
@@ -37,7 +37,7 @@ async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
     remote
 }
 
-fn append_record(partition: &Arc<Partition>) {
+pub(super) fn append_record(partition: &Arc<Partition>) {
     let mut builder = BatchBuilder::default();
     builder.push(NewRecord { timestamp: now(), value: Some(b"x"), ..NewRecord::default() });
     let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };

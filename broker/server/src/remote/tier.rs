@@ -145,9 +145,18 @@ impl Job {
 
     /// Runs each step that is due.
     pub(super) async fn run(&mut self, partition: &Arc<Partition>) -> Outcome {
+        self.run_steps(&STEPS, partition).await
+    }
+
+    /// Runs only the steps that the journal needs from a new leader. They upload nothing.
+    pub(super) async fn find_baseline(&mut self, partition: &Arc<Partition>) {
+        self.run_steps(&[Step::List, Step::Confirm, Step::Cover], partition).await;
+    }
+
+    async fn run_steps(&mut self, steps: &[Step], partition: &Arc<Partition>) -> Outcome {
         let mut outcome = Outcome::Done;
         for (index, step) in STEPS.into_iter().enumerate() {
-            if !self.backoffs[index].is_due() {
+            if !steps.contains(&step) || !self.backoffs[index].is_due() {
                 continue;
             }
             let result = self.run_step(step, partition).await;
