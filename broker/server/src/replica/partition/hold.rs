@@ -164,7 +164,7 @@ impl Partition {
 }
 
 /// A volume of unknown size keeps its records until a write fails.
-fn is_nearly_full(dir: &LogDir) -> bool {
+pub(super) fn is_nearly_full(dir: &LogDir) -> bool {
     // The path of an in-memory disk must not be looked up on the host.
     if cfg!(feature = "simulation") {
         return false;

@@ -4,6 +4,7 @@ use milena_core::config::effective::TopicConfig;
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 use milena_storage::Retention;
 
+use super::hold::is_nearly_full;
 use super::tier::remote_part;
 use super::{DeferredProducers, Failure, Partition, now};
 
@@ -23,7 +24,7 @@ impl Partition {
                 return Ok(0);
             }
             let mut retention = total_retention(&config, now);
-            if !remote_part(&self.log()).is_empty() {
+            if !remote_part(&self.log()).is_empty() && !self.may_expire_unlisted(&config, now) {
                 // Deleting a segment also discards the remote part, whose timestamps can be later than the segment's.
                 retention.age_ms_max = None;
             }
@@ -37,6 +38,15 @@ impl Partition {
             rolled.and(flushed).and(deleted)
         })?;
         Ok(deleted.unwrap_or(0))
+    }
+
+    /// Returns true if the disk is nearly full, and the remote part was restored more than `retention.ms` ago. Its records
+    /// are then known to be that old without a listing. Blocks.
+    fn may_expire_unlisted(&self, config: &TopicConfig, now: Timestamp) -> bool {
+        let dir = self.dir();
+        !config.remote_storage_enable
+            && config.restored_at.is_some_and(|at| now.ms_since(at) > config.retention_ms)
+            && (dir.health.is_full() || is_nearly_full(&dir))
     }
 
     /// Rolls if the log ends at or below `limit` and `retention` releases all of it. The caller holds the directory lock.

@@ -3,6 +3,7 @@
 use milena_core::fetcher::StepError;
 use milena_storage::log::Resume;
 
+use super::host::{CLOCK_OFFSET_MS, USED_PERCENT};
 use super::*;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(0);
@@ -189,4 +190,25 @@ fn restored_log_keeps_its_remote_part_and_its_tombstones() {
     }
     assert_eq!((partition.clean(), offsets(&partition)), (Ok(0), [0, 3, 9]));
     assert_eq!(partition.has_all_records(Offset(5)..Offset(9)), Ok(true));
+}
+
+#[test]
+fn nearly_full_disk_expires_a_restored_log_without_a_listing() {
+    const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
+    for (percent, is_tiered, restored_days, start) in
+        [(91, false, 4, 5), (90, false, 4, 0), (91, true, 4, 0), (91, false, 2, 0)]
+    {
+        let partition = mk_offloaded(&MemDisk::new());
+        partition.back_up();
+        USED_PERCENT.set(Some(percent));
+        CLOCK_OFFSET_MS.set(4 * DAY_MS);
+        change(&partition, |config| {
+            (config.remote_storage_enable, config.retention_ms) = (is_tiered, 3 * DAY_MS);
+            config.restored_at = Some(now().plus_ms(-restored_days * DAY_MS));
+        });
+        assert_eq!(partition.clean(), Ok(0));
+        partition.clean().unwrap();
+        assert_eq!(partition.log_start_offset(), Offset(start));
+        CLOCK_OFFSET_MS.set(0);
+    }
 }
