@@ -208,7 +208,23 @@ fn describe(plan: &Plan) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::bucket::MemoryBucket;
+    use crate::remote::tests::mk_remote;
+
+    #[tokio::test]
+    async fn only_a_long_wait_for_the_timeline_is_an_error() {
+        let remote = mk_remote(Arc::new(MemoryBucket::new(1))).await;
+        let mut reports = remote.retry_backoff();
+        remote.report_wait(false, &mut reports);
+        remote.report_wait(true, &mut reports);
+        assert_eq!(remote.status.lock().error(), None);
+        reports.reset(Duration::ZERO);
+        remote.report_wait(true, &mut reports);
+        assert!(remote.status.lock().error().unwrap().to_string().contains("object.storage.url"));
+    }
 
     #[test]
     fn lag_of_a_broker_grows_until_a_journal_covers_all_its_partitions() {

@@ -14,7 +14,7 @@ use milena_core::remote::Timeline;
 use milena_storage::pack;
 use tokio::time::sleep;
 
-use super::{Remote, TaskError};
+use super::{Backoff, Remote, TaskError};
 use crate::bucket::BucketError;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::now;
@@ -23,6 +23,11 @@ use crate::replica::partition::now;
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The same with a backup, which begins right after the bootstrap.
 const BACKUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+/// Bounds of the time before each report that the active controller has not created the timeline.
+const REPORT_DELAY_MIN: Duration = Duration::from_secs(10);
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
+const NO_TIMELINE: &str = "the active controller has not created a timeline; check its log, and set object.storage.url and \
+                           backup.enable to the same values on all brokers and controllers";
 
 /// The last bytes of the verified `start` object. They include its checksum.
 pub(super) struct Trailer {
@@ -54,6 +59,7 @@ impl Remote {
             sleep(backoff.advance()).await;
         }
         tracing::info!(%timeline, "object storage is ready");
+        self.report_access(None);
         self.timeline.get_or_init(|| timeline);
     }
 
@@ -90,6 +96,8 @@ impl Remote {
         let (mut backoff, mut proposal) = (self.retry_backoff(), None);
         let backs_up = self.live.current().boolean(&BACKUP_ENABLE);
         let poll_interval_max = if backs_up { BACKUP_POLL_INTERVAL_MAX } else { POLL_INTERVAL_MAX };
+        let mut reports = Backoff::new(REPORT_DELAY_MIN, REPORT_DELAY_MAX);
+        reports.advance();
         loop {
             let image = quorum.committed();
             if let Some(timeline) = Timeline::of(&image) {
@@ -98,8 +106,9 @@ impl Remote {
             let is_active = quorum.leader().borrow().is_local;
             // A restore commits its own timeline together with the first features.
             let is_bootstrapped = !image.features().is_empty();
-            let should_create =
-                is_active && is_bootstrapped && backoff.is_due() && (backs_up || has_tiered_topic(&image));
+            let is_needed = is_bootstrapped && (backs_up || has_tiered_topic(&image));
+            self.report_wait(is_needed && !is_active, &mut reports);
+            let should_create = is_needed && is_active && backoff.is_due();
             if !should_create {
                 sleep(self.interval.min(poll_interval_max)).await;
                 continue;
@@ -111,6 +120,17 @@ impl Remote {
                 tracing::warn!(%error, "cannot create the timeline in object storage; retrying");
             }
             backoff.advance();
+        }
+    }
+
+    /// Reports a long wait for the active controller, which reports nothing if it has no bucket.
+    pub(super) fn report_wait(&self, is_waiting: bool, reports: &mut Backoff) {
+        if !is_waiting {
+            reports.reset(REPORT_DELAY_MIN);
+        } else if reports.is_due() {
+            reports.advance();
+            tracing::warn!("{NO_TIMELINE}");
+            self.report_access(Some(&BucketError::Unreachable(NO_TIMELINE.to_owned())));
         }
     }
 
