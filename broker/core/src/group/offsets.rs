@@ -182,25 +182,9 @@ impl Offsets {
         })
     }
 
-    /// Returns the records that lower each offset to the end of its partition.
-    pub(super) fn capped(&self, end_of: impl Fn(&str, PartitionIndex) -> Option<Offset>) -> Vec<GroupRecord> {
-        let mut records = Vec::new();
-        for group in self.groups.keys() {
-            for (topic, partition, committed) in self.for_group(group) {
-                let end = end_of(topic, PartitionIndex(partition));
-                let Some(end) = end.filter(|end| *end < committed.offset) else { continue };
-                let value = OffsetCommitValue {
-                    offset: end.0,
-                    // The committed epoch can begin above the end.
-                    leader_epoch: LeaderEpoch::NONE.0,
-                    expire_timestamp: committed.expires_at.unwrap_or(Timestamp::NONE).0,
-                    ..committed.renewed(committed.committed_at)
-                };
-                let key = OffsetCommitKey { group: group.clone(), topic: topic.clone(), partition };
-                records.push(GroupRecord::Offset { key, value: Some(value) });
-            }
-        }
-        records
+    /// Returns the groups that have committed offsets.
+    pub(super) fn group_ids(&self) -> impl Iterator<Item = &ByteString> {
+        self.groups.keys()
     }
 
     /// Returns tombstones for the offsets of deleted topics. A topic may have been recreated under the same name. If a partition

@@ -237,3 +237,11 @@ fn restore_removes_the_members_of_consumer_and_share_groups() {
         assert_eq!((group.state(), group.epoch), ("Empty", epoch + 1));
     }
 }
+
+#[test]
+fn offsets_of_a_consumer_group_are_retained_from_the_restore_on() {
+    let (mut fixture, mut member) = (Fixture::with_partitions(1), client("a"));
+    fixture.consume(&mut member).unwrap();
+    fixture.call(commit(caller(&member.id, member.epoch), 50));
+    fixture.assert_retention_starts_at_restore();
+}

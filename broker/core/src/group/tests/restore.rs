@@ -11,6 +11,18 @@ impl Fixture {
         self.fail_over();
         records.len()
     }
+
+    /// Restores the log long after its last commit, and checks when that offset expires.
+    pub(super) fn assert_retention_starts_at_restore(&mut self) {
+        let retention_ms = self.coordinator.settings.offsets_retention_ms;
+        self.now = self.now.plus_ms(2 * retention_ms);
+        self.restore(i64::MAX);
+        for is_kept in [true, false] {
+            self.pass_ms(retention_ms - 1);
+            let committed = self.coordinator.offsets.committed(GROUP, "truck_gps", PartitionIndex(0));
+            assert_eq!(committed.is_some(), is_kept);
+        }
+    }
 }
 
 #[test]
@@ -44,4 +56,12 @@ fn only_the_first_join_after_a_restore_skips_the_initial_delay() {
     let (_, call_id) = fixture.join_new("b");
     fixture.pass_ms(DELAY_MS - 1);
     assert_eq!(fixture.poll(call_id), None);
+}
+
+#[test]
+fn offsets_of_a_classic_group_are_retained_from_the_restore_on() {
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(&["a"]);
+    fixture.call(commit(caller(&members[0], 1), 50));
+    fixture.assert_retention_starts_at_restore();
 }
