@@ -6,11 +6,14 @@
 mod choose;
 mod delete;
 mod index;
+mod liveness;
 mod partial;
 mod pins;
+mod plausibility;
 mod prepare;
 mod search;
 pub mod source;
+mod undamaged;
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -25,6 +28,7 @@ use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack::{self, Kind};
 
 use self::index::{Index, Order};
+pub use self::liveness::check_stopped;
 pub use self::prepare::{Attempt, RestoreSettings, plan_restore, prepare};
 use self::search::Search;
 pub use self::source::Source;

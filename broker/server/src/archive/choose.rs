@@ -5,8 +5,10 @@
 //! | has no journals, and another one has journals from after its start | skipped: a controller prepared it and lost its role |
 //! | has journals, and an older one has journals from after its start | rejected: two clusters shared the URL |
 //! | has more than a minute of journals after its last point, or without a point | rejected |
+//! | has newer data from before its last point, and no time is set | rejected: a clock was set back |
 //! | has a point | that point |
 //! | has a horizon or has finished its import | rejected: it had points, or ran without backups |
+//! | has no journals, but metadata and later objects | rejected: its journals were deleted |
 //! | has a plan | the source and the point of that plan |
 //! | otherwise | skipped |
 
@@ -16,6 +18,7 @@ use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Plan, Point, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
 
+use super::plausibility::{check_clock, check_journals_exist};
 use super::search::{DISCARDED_MS_MAX, Search};
 use super::{
     Archive, ArchiveError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
@@ -59,9 +62,13 @@ pub(super) async fn choose(
             (None, _) => {}
         }
         if let Some(restore) = own_plan(&mut search, origin.as_ref(), settings.is_partial).await? {
+            if settings.time.is_none() {
+                check_clock(&archive, &restore.0.point).await?;
+            }
             return Ok(Some(restore));
         }
         check_never_had_points(&search).await?;
+        check_journals_exist(&archive, origin.is_some()).await?;
         if let Some(plan) = origin {
             let bucket = match &plan.url {
                 Some(url) => opener(url)?,

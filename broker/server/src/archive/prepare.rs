@@ -35,6 +35,12 @@ pub struct RestoreSettings {
     pub is_partial: bool,
 }
 
+impl RestoreSettings {
+    pub(super) fn is_automatic(&self) -> bool {
+        self.from.is_none() && self.timeline.is_none() && self.time.is_none()
+    }
+}
+
 /// The highest leader epoch and producer id that earlier clusters are known to have used.
 #[derive(Debug, Clone, Copy, Default)]
 struct Used {
@@ -122,7 +128,7 @@ pub async fn plan_restore(
     let chosen = choose(&bucket, archives.clone(), opener, settings);
     let (chosen, mut used, other) = try_join3(Box::pin(chosen), used_by(archives), used_by(replaced)).await?;
     let Some((mut plan, image)) = chosen else {
-        if settings.from.is_none() && settings.timeline.is_none() && settings.time.is_none() {
+        if settings.is_automatic() {
             return Ok(None);
         }
         return Err(ArchiveError::Rejected(

@@ -1,6 +1,7 @@
 //! Tests of the search, the choice of a timeline, pins and deletion, with journals of two brokers in a bucket in memory.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use milena_core::fetcher::Key;
 use milena_core::remote::{Chunk, Claim, ClockOffset, Entry, encode_metadata};
@@ -76,6 +77,24 @@ async fn put(archive: &Archive, key: String, object: Bytes) {
     archive.bucket.put(&key, vec![object]).await.unwrap();
 }
 
+async fn put_journal(archive: &Archive, journal: Journal) {
+    let object = pack::wrap(Kind::Journal, &journal.encode()).unwrap();
+    put(archive, archive.timeline.journal_key(journal.name), object).await;
+}
+
+/// Stores a second run of both nodes, with newer metadata.
+async fn restart(archive: &Archive, seconds: Range<i64>) {
+    let metadata = at(seconds.start);
+    for node in [NodeId(0), NodeId(1)] {
+        let object = archive.required(&archive.timeline.metadata_key(node, at(0))).await.unwrap();
+        put(archive, archive.timeline.metadata_key(node, metadata), object).await;
+        for (sequence, second) in (0..).zip(seconds.clone()) {
+            let name = JournalName { node, time: at(second), run: 2, sequence };
+            put_journal(archive, Journal { metadata, metadata_offset: Offset(20), ..mk_journal(name) }).await;
+        }
+    }
+}
+
 /// Stores a timeline in which each node has a journal for each of its seconds.
 async fn backup(memory: &MemoryBucket, seconds: [Range<i64>; 2]) -> Archive {
     fill(mk_archive(memory, seconds[0].start), seconds).await
@@ -99,8 +118,7 @@ async fn fill(archive: Archive, seconds: [Range<i64>; 2]) -> Archive {
         put(&archive, archive.timeline.metadata_key(node, at(0)), metadata.clone()).await;
         for (sequence, second) in (0..).zip(seconds) {
             let name = JournalName { node, time: at(second), run: 1, sequence };
-            let object = pack::wrap(Kind::Journal, &mk_journal(name).encode()).unwrap();
-            put(&archive, archive.timeline.journal_key(name), object).await;
+            put_journal(&archive, mk_journal(name)).await;
         }
     }
     archive
@@ -350,4 +368,84 @@ async fn attempt_has_no_objects_before_it_begins_or_after_it_is_discarded() {
     assert_eq!(memory.keys().len(), before.len() + 2);
     attempt.discard().await.unwrap();
     assert_eq!(memory.keys(), before);
+}
+
+#[tokio::test]
+async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..9, 0..9]).await;
+    // With this interval, a wait would exceed the timeout.
+    for (second, settings, id) in [(200, latest(), "old"), (9, latest(), "new"), (9, until(at(5)), "old")] {
+        let own = mk_archive(&memory, second);
+        let check =
+            tokio::time::timeout(Duration::from_secs(30), check_stopped(&own, &settings, id, 100_000));
+        check.await.unwrap().unwrap();
+    }
+    let (own, settings) = (mk_archive(&memory, 9), latest());
+    let broker = async {
+        for sequence in 9..3000 {
+            put_journal(&archive, mk_journal(JournalName { node: NodeId(1), time: at(9), run: 1, sequence }))
+                .await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = broker => panic!("the check does not end"),
+        result = check_stopped(&own, &settings, "old", 20) => assert_fails(result, "written by the brokers {1}"),
+    }
+    check_stopped(&own, &settings, "old", 20).await.unwrap();
+}
+
+#[tokio::test]
+async fn point_from_before_a_clock_was_set_back_needs_a_time() {
+    for first_run in [3600..3609, 0..200] {
+        let memory = MemoryBucket::new(0);
+        let archive = fill(mk_archive(&memory, 0), [first_run.clone(), first_run]).await;
+        restart(&archive, 20..30).await;
+        for second in [40, 9000] {
+            assert_fails(restore(&memory, second, latest()).await, "was set back; set restore.time");
+        }
+        let point = restore(&memory, 40, until(taken_at(29))).await.unwrap().unwrap().point;
+        assert_eq!((point.time, point.metadata.1), (at(29), at(20)));
+    }
+}
+
+#[tokio::test]
+async fn run_that_has_passed_the_times_of_an_earlier_run_needs_no_time() {
+    let memory = MemoryBucket::new(0);
+    restart(&backup(&memory, [0..90, 0..90]).await, 20..100).await;
+    assert_eq!(restore(&memory, 200, latest()).await.unwrap().unwrap().point.time, at(99));
+}
+
+#[tokio::test]
+async fn missing_journals_are_an_error_if_a_backup_stored_later_objects() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..0, 0..0]).await;
+    assert_eq!(restore(&memory, 100, latest()).await, Ok(None));
+    put_chunk(&archive, Offset::ZERO, Offset(40)).await;
+    assert_fails(restore(&memory, 100, latest()).await, "but no journals");
+    // A cluster without backups stores no metadata.
+    for node in [NodeId(0), NodeId(1)] {
+        archive.bucket.delete(&archive.timeline.metadata_key(node, at(0))).await.unwrap();
+    }
+    assert_eq!(restore(&memory, 100, latest()).await, Ok(None));
+}
+
+#[tokio::test]
+async fn undamaged_range_ends_before_a_damaged_journal_or_metadata_object() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..9, 0..9]).await;
+    restart(&archive, 20..30).await;
+    let journal =
+        archive.timeline.journal_key(JournalName { node: NodeId(1), time: at(29), run: 2, sequence: 9 });
+    for (key, second) in [(journal, 28), (archive.timeline.metadata_key(NodeId(1), at(20)), 8)] {
+        put(&archive, key, Bytes::from("damaged")).await;
+        assert!(archive.range().await.is_err());
+        let (from, last) = archive.undamaged_range().await.unwrap().unwrap();
+        assert!(from < last && last == taken_at(second), "{from} {last}");
+        for (time, start) in [(from, 100 + second), (last, 200 + second)] {
+            assert!(restore(&memory, start, until(time)).await.unwrap().is_some());
+        }
+    }
 }

@@ -250,6 +250,10 @@ impl Node {
             self.log.flush(now)?;
             inputs.push_back(Input::Flushed(self.log.end()));
         }
+        if let Some(rejection) = self.reject_old_replica(&input) {
+            self.actions.push(rejection);
+            return self.step_through(now, inputs);
+        }
         let leader_committed = levels::leader_committed(&input);
         inputs.push_back(input);
         self.step_through(now, inputs)?;

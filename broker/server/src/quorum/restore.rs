@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytestring::ByteString;
+use futures::future::join;
+use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Restoration, Timeline, restored_records};
 use milena_protocol::{LeaderEpoch, MetadataRecord};
@@ -94,7 +96,11 @@ impl Restorer {
             bucket: metered(bucket, self.metrics.clone()),
             timeline: Timeline::new(now, rand::random()),
         };
-        let Some((attempt, plan, backup)) = archive::prepare(&own, &opener, &settings).await? else {
+        let interval_ms = self.config.properties.long(&BACKUP_INTERVAL_MS);
+        let stopped = archive::check_stopped(&own, &settings, &self.cluster_id, interval_ms);
+        let (stopped, prepared) = join(stopped, Box::pin(archive::prepare(&own, &opener, &settings))).await;
+        stopped?;
+        let Some((attempt, plan, backup)) = prepared? else {
             tracing::info!("object storage has no backup; creating an empty cluster");
             return Ok(None);
         };

@@ -1,0 +1,69 @@
+//! Detects brokers that still run after their controllers have lost the metadata log. A restore would replace their cluster.
+
+use std::collections::BTreeSet;
+
+use milena_core::clamp;
+use milena_core::remote::{JournalName, MARGIN_MS_MAX};
+use milena_protocol::Timestamp;
+use milena_storage::pack;
+
+use super::{Archive, ArchiveError, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
+
+/// A journal is expected in the bucket this long after it was due.
+const UPLOAD_MS: i64 = 500;
+
+/// Fails if the settings select no backup, and the last cluster at the URL of `own` has this id and still stores journals.
+/// If that cluster has a recent journal, this call waits until the next one is overdue.
+pub async fn check_stopped(
+    own: &Archive,
+    settings: &RestoreSettings,
+    cluster_id: &str,
+    interval_ms: i64,
+) -> Result<(), ArchiveError> {
+    if !settings.is_automatic() {
+        return Ok(());
+    }
+    let Some(archive) = last_with_journals(own).await? else { return Ok(()) };
+    let now = own.timeline.started();
+    let from = now.plus_ms(-interval_ms.saturating_add(MARGIN_MS_MAX));
+    let known = journals_from(&archive, from).await?;
+    let Some(newest) = known.iter().map(|name| name.time).max() else { return Ok(()) };
+    let key = archive.timeline.start_key();
+    if pack::decode_start(&archive.required(&key).await?).map_err(|error| damaged(&key, error))? != cluster_id
+    {
+        return Ok(());
+    }
+    // A short interval is awaited in full, so that the result does not depend on the clocks.
+    let due_ms =
+        interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
+    let wait_ms = due_ms.saturating_add(UPLOAD_MS);
+    tracing::info!(timeline = %archive.timeline, wait_ms, "checking that the brokers of the backup have stopped");
+    tokio::time::sleep(clamp::millis(wait_ms)).await;
+    let current = journals_from(&archive, from).await?;
+    let running: BTreeSet<i32> = current.difference(&known).map(|name| name.node.0).collect();
+    if running.is_empty() {
+        return Ok(());
+    }
+    Err(archive.rejected(format!(
+        "is still written by the brokers {running:?} of this cluster; recover the controllers' metadata log, \
+         or stop all old nodes to restore the backup"
+    )))
+}
+
+async fn last_with_journals(own: &Archive) -> Result<Option<Archive>, ArchiveError> {
+    let mut archives = Archive::all(&own.bucket).await?;
+    while let Some(archive) = archives.pop() {
+        if !archive.nodes().await?.is_empty() {
+            return Ok(Some(archive));
+        }
+    }
+    Ok(None)
+}
+
+async fn journals_from(archive: &Archive, from: Timestamp) -> Result<BTreeSet<JournalName>, ArchiveError> {
+    let nodes = archive.nodes().await?;
+    let listings =
+        concurrently(READERS_MAX, nodes.into_iter().map(|node| archive.journals(node, from..=LATEST)))
+            .await?;
+    Ok(listings.into_iter().flatten().map(|(name, _)| name).collect())
+}

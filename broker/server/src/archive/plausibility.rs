@@ -1,0 +1,95 @@
+//! Detects that the newest journals of a timeline are not its newest data. Both checks use the keys of the metadata objects,
+//! because each run of a broker stores such an object directly before its first journal.
+
+use futures::future::try_join;
+use milena_core::remote::{Chunk, Point};
+use milena_protocol::{NodeId, Offset, Timestamp};
+
+use super::index::{Index, Order};
+use super::search::DISCARDED_MS_MAX;
+use super::source::retried;
+use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently, format_time};
+use crate::bucket::BucketError;
+
+/// The most metadata objects at whose times the check looks for a later run.
+const SAMPLED_METADATA_MAX: usize = 16;
+const SAMPLED_CHUNKS_MAX: usize = 1000;
+/// The most journals of one node and time that are compared.
+const JOURNALS_PER_TIME_MAX: usize = 4;
+/// The time within which a working bucket gets the first journal after the first metadata object.
+const FIRST_JOURNAL_MS: i64 = 1000;
+
+/// Fails if a journal from long before the point has newer metadata. Its broker was restarted with an earlier clock.
+pub(super) async fn check_clock(archive: &Archive, point: &Point) -> Result<(), ArchiveError> {
+    let node = point.metadata.0;
+    let mut times =
+        metadata_times(archive, &format!("{}{node}/", archive.timeline.metadata_prefix())).await?;
+    times.retain(|time| point.time.ms_since(*time) > DISCARDED_MS_MAX);
+    Order::NewestFirst.sort(&mut times);
+    times.truncate(SAMPLED_METADATA_MAX);
+    if times.is_empty() {
+        return Ok(());
+    }
+    let earlier = concurrently(REQUESTS_MAX, times.iter().map(|time| metadata_offset(archive, node, *time)));
+    let (at_point, earlier) = try_join(metadata_offset(archive, node, point.time), earlier).await?;
+    let newer = earlier.into_iter().zip(times).find(|(offset, _)| at_point.is_some() && *offset > at_point);
+    let Some((_, time)) = newer else { return Ok(()) };
+    Err(archive.rejected(format!(
+        "has newer data at {} than at its last point {}, because the clock of broker {node} was set back; \
+         set restore.time to the time at which the cluster stopped",
+        format_time(time),
+        format_time(point.time)
+    )))
+}
+
+/// Fails if the timeline has no journals, although its cluster had backups and kept storing other objects.
+pub(super) async fn check_journals_exist(archive: &Archive, is_restored: bool) -> Result<(), ArchiveError> {
+    let (journals, chunks) = (archive.timeline.journals_prefix(), archive.timeline.chunks_prefix());
+    let mut times = metadata_times(archive, &archive.timeline.metadata_prefix()).await?;
+    let Some(first) = times.iter().copied().min() else { return Ok(()) };
+    if !archive.has_no_objects(&journals).await? {
+        return Ok(());
+    }
+    let objects = retried(|| archive.bucket.list(&chunks, None, SAMPLED_CHUNKS_MAX)).await?;
+    times.extend(
+        objects
+            .iter()
+            .filter_map(|it| Some(Chunk::parse(it.name.rsplit('/').next()?, it.size_bytes)?.written)),
+    );
+    // The chunks of an import do not show that the cluster had records of its own.
+    let span_ms_max = if is_restored || objects.is_empty() { DISCARDED_MS_MAX } else { FIRST_JOURNAL_MS };
+    if times.iter().all(|time| time.ms_since(first) <= span_ms_max) {
+        return Ok(());
+    }
+    Err(archive.rejected(format!(
+        "has objects of a backup but no journals; recover the objects in {journals}, \
+         or set restore.timeline to an older timeline, or restore.enable=false to start empty"
+    )))
+}
+
+async fn metadata_times(archive: &Archive, prefix: &str) -> Result<Vec<Timestamp>, ArchiveError> {
+    let objects = archive.list(prefix).await?;
+    Ok(objects.iter().filter_map(|it| it.name.rsplit('/').next()?.parse().ok().map(Timestamp)).collect())
+}
+
+/// Returns the highest metadata offset of the node's last tick up to `time`. Skips damage, because the point may not need the tick.
+async fn metadata_offset(
+    archive: &Archive,
+    node: NodeId,
+    time: Timestamp,
+) -> Result<Option<Offset>, ArchiveError> {
+    let mut listed = Index::new(archive.clone(), node)
+        .scan(EARLIEST..=time, Order::NewestFirst, JOURNALS_PER_TIME_MAX)
+        .await?;
+    let last = listed.first().map(|it| it.0.time);
+    listed.retain(|it| Some(it.0.time) == last);
+    let mut highest: Option<Offset> = None;
+    for (name, size_bytes) in listed {
+        match archive.journal(name, size_bytes).await {
+            Ok(journal) => highest = highest.max(Some(journal.metadata_offset)),
+            Err(ArchiveError::Bucket(BucketError::NotFound | BucketError::Damaged(_))) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(highest)
+}
