@@ -106,7 +106,7 @@ async fn list(
     }
     let (mut table, mut failed) = (Table::new(["timeline", "from", "until"]), Vec::new());
     for archive in archives {
-        match restorable_range(&archive).await {
+        match restorable_range(&archive, &mut failed).await {
             Ok(range) => {
                 let (from, until) =
                     range.map(|(from, until)| (format_time(from), format_time(until))).unzip();
@@ -119,8 +119,18 @@ async fn list(
     if failed.is_empty() { Ok(()) } else { Err(Failure::Failed(failed.join("\n"))) }
 }
 
-async fn restorable_range(archive: &Archive) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
-    let range = archive.range().await?;
+/// Adds a damaged object to `failed`, and returns the times that do not need it.
+async fn restorable_range(
+    archive: &Archive,
+    failed: &mut Vec<String>,
+) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
+    let range = match archive.range().await {
+        Err(error @ ArchiveError::Bucket(BucketError::Damaged(_))) => {
+            failed.push(format!("{}: {error}", archive.timeline));
+            archive.undamaged_range().await?
+        }
+        result => result?,
+    };
     if range.is_some() {
         // Each restore also needs the `start` object.
         archive.plan().await?;

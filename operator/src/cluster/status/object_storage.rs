@@ -95,8 +95,9 @@ pub(crate) fn assess(
 
 /// A node that does not respond is ignored: the lag of the active controller includes all partitions.
 fn backup(reports: &Reports, status: &ObjectStorageStatus) -> State {
-    if let Some((id, error)) = reports.iter().find_map(|((_, id), report)| Some((id, report.error.as_ref()?)))
-    {
+    let errors = reports.iter().filter_map(|((_, id), report)| Some((id, report.error.as_ref()?)));
+    // Nodes that wait for the active controller report `Unreachable`, which must not hide that controller's error.
+    if let Some((id, error)) = errors.min_by_key(|(_, error)| error.reason == "Unreachable") {
         let reason = ["Denied", "Full"].into_iter().find(|it| *it == error.reason).unwrap_or("Unreachable");
         return State(false, reason, format!("node {id}: {}", error.message));
     }
@@ -172,6 +173,10 @@ mod tests {
             (vec!["{timeline: a, lagSeconds: 0.5}"], "Current"),
             (vec![CURRENT, "{timeline: a, lagSeconds: 61.0}"], "Behind"),
             (vec![CURRENT, "{error: {reason: Denied, message: m}}"], "Denied"),
+            (
+                vec!["{error: {reason: Unreachable, message: m}}", "{error: {reason: Full, message: m}}"],
+                "Full",
+            ),
             (vec![CURRENT, "{error: {reason: Full, message: m}}"], "Full"),
             (vec![CURRENT, "{error: {reason: Unreachable, message: m}}"], "Unreachable"),
             (
