@@ -791,7 +791,9 @@ spec:
                     description: Settings of the continuous backup.
                     properties:
                       enabled:
-                        description: Defaults to true. If false, the bucket serves only tiered storage, and the cluster deletes its existing backup.
+                        description: >-
+                          Defaults to true. If false, the bucket serves only tiered storage, and the
+                          cluster deletes its existing backup.
                         type: boolean
                       interval:
                         description: >-
@@ -843,7 +845,7 @@ spec:
                       from:
                         description: >-
                           The url of a cluster to clone. It is read with the same endpoint and
-                          credentials.
+                          credentials. Remove it after the restore.
                         maxLength: 1000
                         minLength: 1
                         type: string
@@ -855,7 +857,7 @@ spec:
                       time:
                         description: >-
                           The point in time in RFC 3339 format, such as 2026-03-14T08:00:00Z. Defaults to
-                          the latest.
+                          the latest. Remove it after the restore.
                         maxLength: 64
                         minLength: 1
                         type: string
