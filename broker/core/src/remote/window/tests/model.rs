@@ -11,7 +11,7 @@ const TOPICS: usize = 4;
 const PRODUCERS: usize = 3;
 const TIMES: std::ops::Range<i64> = 10_000..30_000;
 
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct Log {
     leader: usize,
     epoch: LeaderEpoch,
@@ -43,6 +43,8 @@ struct Broker {
     sequence: u64,
     /// The last entry of each claimed topic.
     entries: BTreeMap<usize, Entry>,
+    /// Each topic as it was when this broker lost its leadership.
+    deposed: BTreeMap<usize, Log>,
     commits: Vec<Commit>,
 }
 
@@ -99,6 +101,7 @@ impl Model {
             let commits = self.brokers[self.logs[0].leader].commits.iter();
             self.brokers[leader].commits = commits.filter(|it| it.completed.is_none()).cloned().collect();
         }
+        self.brokers[self.logs[topic].leader].deposed.insert(topic, self.logs[topic].clone());
         (self.logs[topic].leader, self.logs[topic].epoch) = (leader, epoch);
         let (end, since) = (self.logs[topic].end, self.clock(leader));
         let entry = Entry { epoch, claim: Claim::Pending, since, base: end, end, ..mk_entry(topic) };
@@ -166,13 +169,14 @@ impl Model {
         };
         journal.name.time = Timestamp(taken.0 / 500 * 500);
         for (&topic, entry) in &mut broker.entries {
-            let (log, old_claim) = (&self.logs[topic], entry.claim);
+            let (leads, old_claim) = (self.logs[topic].leader == node, entry.claim);
+            let log = if leads { &self.logs[topic] } else { &broker.deposed[&topic] };
             (entry.base, entry.ended) = (entry.end, Vec::new());
-            if log.leader == node {
+            if leads || (!releases && old_claim != Claim::Pending) {
                 entry.ended = log.ended[log.ended.partition_point(|it| it.marker < entry.base)..].to_vec();
                 (entry.claim, entry.end, entry.open) =
                     (Claim::Covered, log.end, log.open.values().copied().collect());
-            } else if releases || old_claim == Claim::Pending {
+            } else {
                 entry.claim = Claim::Released;
             }
             if journal.is_full || entry.claim != old_claim || entry.base < entry.end {
