@@ -10,7 +10,7 @@ use crate::counters::count;
 use crate::features::Feature;
 
 /// The longest pauses before a fault, in milliseconds: for the steps on disk, for the bucket, and for an election.
-const PAUSES_MS: [u64; 3] = [20, 200, 800];
+const PAUSES_MS: [u64; 4] = [20, 200, 800, 2_000];
 
 impl Faults {
     /// Powers all nodes off for the rest of the run.
