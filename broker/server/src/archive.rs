@@ -75,6 +75,11 @@ impl Archive {
         Ok(timelines.map(|timeline| Self { bucket: bucket.clone(), timeline }).collect())
     }
 
+    /// Returns whether the timeline has no object.
+    pub async fn is_empty(&self) -> Result<bool, ArchiveError> {
+        self.has_no_objects(&self.timeline.prefix()).await
+    }
+
     /// Returns the plan of the restore that began this timeline. A missing `start` object is an error.
     pub async fn plan(&self) -> Result<Option<Plan>, ArchiveError> {
         let key = self.timeline.start_key();

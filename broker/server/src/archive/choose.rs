@@ -48,7 +48,7 @@ pub(super) async fn choose(
     while let Some((mut search, newest)) = searches.pop() {
         let archive = search.archive.clone();
         // An empty directory is listed as a timeline.
-        if newest.is_none() && archive.has_no_objects(&archive.timeline.prefix()).await? {
+        if newest.is_none() && archive.is_empty().await? {
             continue;
         }
         let origin = archive.plan().await?;

@@ -16,7 +16,7 @@ const OBJECTS_PER_LISTING: usize = 10_000;
 impl Archive {
     /// Fails if the timeline does not exist, may be live, or is needed by another timeline.
     pub async fn check_unused(&self, now: Timestamp) -> Result<(), ArchiveError> {
-        if self.has_no_objects(&self.timeline.prefix()).await? {
+        if self.is_empty().await? {
             return Err(self.rejected("does not exist"));
         }
         self.check_unpinned(now).await?;

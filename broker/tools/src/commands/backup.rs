@@ -107,6 +107,8 @@ async fn list(
     let (mut table, mut failed) = (Table::new(["timeline", "from", "until"]), Vec::new());
     for archive in archives {
         match restorable_range(&archive, &mut failed).await {
+            // Some servers still list the prefix of a deleted timeline.
+            Ok(None) if archive.is_empty().await? => {}
             Ok(range) => {
                 let (from, until) =
                     range.map(|(from, until)| (format_time(from), format_time(until))).unzip();
