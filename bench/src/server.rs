@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,6 +12,7 @@ use milena_protocol::messages::{
     create_topics::CreatableTopic,
     list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
 };
+pub(crate) use milena_tests::ports::free_port;
 use milena_tests::{Process, frame, paths};
 use tempfile::TempDir;
 
@@ -283,10 +283,6 @@ pub(crate) fn broker_binary(peer: Peer) -> anyhow::Result<PathBuf> {
     let binary = std::env::current_exe()?.with_file_name("milena-broker");
     ensure!(binary.exists(), "{} is missing", binary.display());
     Ok(binary)
-}
-
-pub(crate) fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 /// Returns the number of brokers in a Metadata response.
