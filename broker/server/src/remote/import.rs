@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -35,6 +36,9 @@ mod copy;
 mod demand;
 mod finish;
 mod rebuild;
+
+/// Limit for [`Remote::start_delay`].
+const START_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// This process's part in an import. It is idle unless the metadata shows one.
 pub(super) struct Import {
@@ -76,6 +80,12 @@ impl Remote {
 
     pub(super) fn running_import(&self) -> Option<&Arc<Import>> {
         self.import.get().filter(|import| import.is_running())
+    }
+
+    /// Returns how long a starting node postpones the import and the periodic jobs. Both list all partitions, which would delay
+    /// the first clients of a restored cluster. Journals, the jobs that they request, and readers do not wait.
+    pub(super) fn start_delay(&self) -> Duration {
+        self.running_import().map_or(Duration::ZERO, |_| self.interval.min(START_DELAY_MAX))
     }
 
     /// Returns the offset from which a running import stores the partition's records. Listings may not show them yet.

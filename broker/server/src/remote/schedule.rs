@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -58,7 +57,7 @@ struct Schedule {
 pub(super) async fn run(remote: Arc<Remote>, partitions: Partitions) {
     let mut schedule = Schedule::new(remote.clone(), partitions);
     let (mut running, mut searches) = (FuturesUnordered::new(), FuturesUnordered::new());
-    let mut tick = pin!(sleep(Duration::ZERO));
+    let mut tick = pin!(sleep(remote.start_delay()));
     loop {
         while running.len() < JOBS_MAX
             && let Some((job, partition)) = schedule.take_next()

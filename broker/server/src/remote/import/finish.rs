@@ -30,6 +30,7 @@ const UNPIN_ATTEMPTS_MAX: usize = 8;
 impl Remote {
     /// Runs until the future is dropped.
     pub(super) async fn import_while_active(&self, import: &Import) {
+        sleep(self.start_delay()).await;
         let mut leader = import.quorum.leader();
         while leader.wait_for(|leader| leader.is_local).await.is_ok() {
             tokio::select! {
