@@ -49,7 +49,9 @@ impl Remote {
         if !entry.is_leader {
             return None;
         }
-        if partition.local_start_offset() == partition.log_end_offset() {
+        if partition.local_start_offset() == partition.log_end_offset()
+            || entry.baseline().is_none() && self.has_restored_baseline(partition, entry.epoch)
+        {
             entry.lock_baseline().get_or_insert_default();
         }
         let coverage = entry.journal_coverage(partition).filter(|_| entry.is_for(partition));

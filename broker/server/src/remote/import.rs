@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures::future::{join, try_join};
 use milena_core::fetcher::Key;
 use milena_core::remote::{Chunk, Timeline, is_importing};
-use milena_protocol::Offset;
+use milena_protocol::{LeaderEpoch, Offset};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +30,7 @@ use crate::archive::{Archive, ArchiveError, Source};
 use crate::bucket::{Bucket, BucketError, Opener, metered_opener};
 use crate::config::Config;
 use crate::quorum::QuorumHandle;
+use crate::replica::partition::Partition;
 use crate::runtime::task;
 
 mod copy;
@@ -86,6 +87,15 @@ impl Remote {
     /// the first clients of a restored cluster. Journals, the jobs that they request, and readers do not wait.
     pub(super) fn start_delay(&self) -> Duration {
         self.running_import().map_or(Duration::ZERO, |_| self.interval.min(START_DELAY_MAX))
+    }
+
+    /// Returns true if the plan proves that the leader in `epoch` would find no generation and no cleaned records.
+    pub(super) fn has_restored_baseline(&self, partition: &Partition, epoch: LeaderEpoch) -> bool {
+        let Some(importer) = self.import.get().and_then(|import| import.importer.load_full()) else {
+            return false;
+        };
+        importer.excludes_generations(partition.remote_key(), epoch, partition.tier_state().remote)
+            && !partition.is_or_was_compacted()
     }
 
     /// Returns the offset from which a running import stores the partition's records. Listings may not show them yet.
@@ -160,6 +170,13 @@ impl Import {
 }
 
 impl Importer {
+    /// A leader with a remote part uploads no generation. The first leader has had one since the restore if its end is unchanged.
+    fn excludes_generations(&self, key: Key, epoch: LeaderEpoch, remote: Range<Offset>) -> bool {
+        self.source.plan().epoch.0.checked_add(1) == Some(epoch.0)
+            && !remote.is_empty()
+            && self.source.remote_cut(key).is_some_and(|cut| cut.restored_end() == remote.end)
+    }
+
     /// Tries the original before its copy, which may not exist or be complete yet.
     async fn get(&self, key: Key, chunk: Chunk, range: Range<u64>) -> Result<Bytes, BucketError> {
         let (mut holders, mut failure) = (self.source.holders(key, chunk), None);
