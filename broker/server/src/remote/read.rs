@@ -19,10 +19,10 @@ use milena_core::remote::{Catalog, Chunk, Span};
 use milena_protocol::records::batches;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Records, Segment};
 use milena_storage::pack::ChunkFooter;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::Remote;
-use super::cache::{Cache, ChunkReader, Miss, RETRY_PAUSE, blocks_of, damaged, pending};
+use super::cache::{Cache, ChunkReader, Miss, blocks_of, damaged, pending};
 use crate::bucket::{BucketError, Reply};
 use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
@@ -149,8 +149,8 @@ impl Remote {
             Miss::Failed { error: error @ (BucketError::NotFound | BucketError::Damaged(_)), .. } => error,
             Miss::Failed { retry_at, .. } => return Ok(sleep_until(retry_at).boxed()),
         };
-        if self.request_rebuild(partition, offset) {
-            return Ok(sleep(RETRY_PAUSE).boxed());
+        if let Some(loading) = self.request_rebuild(partition, offset) {
+            return Ok(loading);
         }
         match self.listing_for(partition, Some(offset)) {
             Listing::Pending(loading) => Ok(loading),

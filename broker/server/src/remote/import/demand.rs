@@ -11,13 +11,14 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use milena_core::fetcher::Key;
 use milena_protocol::Offset;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Import;
 use crate::archive::source::{LISTS_MAX, PARTITIONS_MAX, bucket_error, concurrently};
 use crate::bucket::BucketError;
-use crate::remote::Remote;
+use crate::remote::cache::RETRY_PAUSE;
+use crate::remote::{Loading, Remote};
 use crate::replica::partition::Partition;
 
 /// The time after which a gap with damage is tried again.
@@ -27,6 +28,8 @@ const DAMAGE_DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Demands {
     state: Mutex<State>,
     requested: Notify,
+    /// Changes after each successful rebuild.
+    rebuilt: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -48,17 +51,25 @@ impl Demands {
 }
 
 impl Remote {
-    /// Requests the first gap in the remote part at or after `offset`. Returns true if the reader should wait for it.
-    pub(in crate::remote) fn request_rebuild(&self, partition: &Arc<Partition>, offset: Offset) -> bool {
-        let Some(import) = self.running_import() else { return false };
-        let Some(gap) = self.gap_from(partition, offset) else { return false };
+    /// Requests the first gap in the remote part at or after `offset`. Returns `None` if the reader should not wait for it.
+    pub(in crate::remote) fn request_rebuild(
+        &self,
+        partition: &Arc<Partition>,
+        offset: Offset,
+    ) -> Option<Loading> {
+        let import = self.running_import()?;
+        let mut rebuilt = import.demands.rebuilt.subscribe();
+        let gap = self.gap_from(partition, offset)?;
         let (key, mut state) = (partition.remote_key(), import.demands.state());
         let retry_at = state.failed.get(&key).filter(|(offsets, _)| offsets.contains(&gap)).map(|it| it.1);
         if retry_at.is_none_or(|at| at <= Instant::now()) && state.wanted.len() < PARTITIONS_MAX {
             state.wanted.insert(key, (Arc::downgrade(partition), gap));
             import.demands.requested.notify_one();
         }
-        retry_at.is_none()
+        let loading: Loading = Box::pin(async move {
+            timeout(RETRY_PAUSE, rebuilt.changed()).await.ok();
+        });
+        retry_at.is_none().then_some(loading)
     }
 
     fn gap_from(&self, partition: &Partition, offset: Offset) -> Option<Offset> {
@@ -72,7 +83,10 @@ impl Remote {
         loop {
             import.demands.requested.notified().await;
             match self.rebuild_wanted(import).await {
-                Ok(()) => backoff.reset(Duration::ZERO),
+                Ok(()) => {
+                    backoff.reset(Duration::ZERO);
+                    import.demands.rebuilt.send_replace(());
+                }
                 Err(error) => {
                     tracing::warn!(%error, "cannot import the restored records for a reader; retrying");
                     sleep(backoff.advance()).await;
