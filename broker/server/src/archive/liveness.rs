@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::try_join;
 use milena_core::clamp;
 use milena_core::remote::{JournalName, MARGIN_MS_MAX};
-use milena_protocol::Timestamp;
+use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack;
+use tokio::time::{Instant, sleep};
 
 use super::{Archive, ArchiveError, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
 
@@ -23,10 +25,11 @@ pub async fn check_stopped(
     if !settings.is_automatic() {
         return Ok(());
     }
-    let Some(archive) = last_with_journals(own).await? else { return Ok(()) };
+    let Some((archive, nodes)) = last_with_journals(own).await? else { return Ok(()) };
     let now = own.timeline.started();
     let from = now.plus_ms(-interval_ms.saturating_add(MARGIN_MS_MAX));
-    let known = journals_from(&archive, from).await?;
+    let known = journals_from(&archive, nodes.clone(), from).await?;
+    let listed_at = Instant::now();
     let Some(newest) = known.iter().map(|name| name.time).max() else { return Ok(()) };
     let key = archive.timeline.start_key();
     if pack::decode_start(&archive.required(&key).await?).map_err(|error| damaged(&key, error))? != cluster_id
@@ -38,8 +41,11 @@ pub async fn check_stopped(
         interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
     let wait_ms = due_ms.saturating_add(UPLOAD_MS);
     tracing::info!(timeline = %archive.timeline, wait_ms, "checking that the brokers of the backup have stopped");
-    tokio::time::sleep(clamp::millis(wait_ms)).await;
-    let current = journals_from(&archive, from).await?;
+    sleep(clamp::millis(wait_ms).saturating_sub(listed_at.elapsed())).await;
+    let (mut current, mut new_nodes) =
+        try_join(journals_from(&archive, nodes.clone(), from), archive.nodes()).await?;
+    new_nodes.retain(|node| !nodes.contains(node));
+    current.extend(journals_from(&archive, new_nodes, from).await?);
     let running: BTreeSet<i32> = current.difference(&known).map(|name| name.node.0).collect();
     if running.is_empty() {
         return Ok(());
@@ -50,18 +56,22 @@ pub async fn check_stopped(
     )))
 }
 
-async fn last_with_journals(own: &Archive) -> Result<Option<Archive>, ArchiveError> {
+async fn last_with_journals(own: &Archive) -> Result<Option<(Archive, Vec<NodeId>)>, ArchiveError> {
     let mut archives = Archive::all(&own.bucket).await?;
     while let Some(archive) = archives.pop() {
-        if !archive.nodes().await?.is_empty() {
-            return Ok(Some(archive));
+        let nodes = archive.nodes().await?;
+        if !nodes.is_empty() {
+            return Ok(Some((archive, nodes)));
         }
     }
     Ok(None)
 }
 
-async fn journals_from(archive: &Archive, from: Timestamp) -> Result<BTreeSet<JournalName>, ArchiveError> {
-    let nodes = archive.nodes().await?;
+async fn journals_from(
+    archive: &Archive,
+    nodes: Vec<NodeId>,
+    from: Timestamp,
+) -> Result<BTreeSet<JournalName>, ArchiveError> {
     let listings =
         concurrently(READERS_MAX, nodes.into_iter().map(|node| archive.journals(node, from..=LATEST)))
             .await?;
