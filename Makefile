@@ -405,8 +405,9 @@ SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
 ci ci-full: export CARGO_PROFILE_DEV_DEBUG := false
-# Only `ci-full` includes the end-to-end tests that start an Apache Kafka server or use a bucket.
-CI_E2E_FILTER := $(if $(filter ci-full,$(MAKECMDGOALS)),,--skip apache_kafka --skip object_storage::)
+# Only `ci-full` includes the end-to-end tests that start an Apache Kafka server or use a bucket, and three slow ones.
+LONG_E2E := apache_kafka object_storage:: controllers_move_to volumes_move_to keys_and_cas_rotate
+CI_E2E_FILTER := $(if $(filter ci-full,$(MAKECMDGOALS)),,$(addprefix --skip ,$(LONG_E2E)))
 ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(TEST) --test e2e --no-run
 	E2E_FILTER='$(CI_E2E_FILTER)' $(call lanes,$(PREPARED) binaries) '$(FIRST_LANE)' '$(SECOND_LANE)'
