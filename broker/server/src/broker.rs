@@ -107,17 +107,15 @@ impl Broker {
     ) -> anyhow::Result<Arc<Self>> {
         let bucket = config.open_bucket()?;
         let disk_io = DiskIo::new(config.log_dirs.iter().chain([&config.metadata_dir]));
-        let disk = disk_io.monitor(disk, config.stall_timeout, metrics.sync_time.clone());
-        let disk = limit_open_files(disk);
+        let disk = limit_open_files(disk_io.monitor(disk, config.stall_timeout, metrics.sync_time.clone()));
         let log_dirs = lock_directories(&config, &*disk)?;
         let quorum = quorum::start(config.clone(), disk.clone(), disk_io.dir(&config.metadata_dir)).await?;
         let live = LiveProperties::new(&config, &quorum.committed());
         let directories = &quorum.identity().directories;
         let partitions =
             Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
-        let remote = bucket.map(|bucket| {
-            Remote::new(bucket, &live, quorum.identity().cluster_id.clone(), quorum.bucket_metrics())
-        });
+        let cluster_id = quorum.identity().cluster_id.clone();
+        let remote = bucket.map(|it| Remote::new(it, &live, cluster_id.clone(), quorum.bucket_metrics()));
         let remote = remote.inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local = LocalChannel::controller(broker.clone(), &config);
@@ -136,7 +134,7 @@ impl Broker {
                 forwarding: controller.with_separate_connection(),
                 controller,
                 node_id: config.node_id,
-                cluster_id: quorum.identity().cluster_id.clone(),
+                cluster_id,
                 coordinators: Coordinators::for_groups(context.clone(), &config.properties),
                 share_states: Coordinators::for_shares(context.clone(), &config.properties),
                 shares: Shares::new(

@@ -256,7 +256,7 @@ async fn put_chunk(archive: &Archive, base: Offset, end: Offset) {
     };
     let object = ChunkFooter::build(info, &Bytes::new()).unwrap().encode().unwrap();
     let chunk = Chunk { base, end, epoch, max_timestamp: Timestamp::NONE, written: at(5), size_bytes: 0 };
-    put(&archive, archive.timeline.chunk_key(key(1), &chunk), object).await;
+    put(archive, archive.timeline.chunk_key(key(1), &chunk), object).await;
 }
 
 #[tokio::test]
