@@ -44,6 +44,8 @@ SLOW := binary(tools) & test(10_000_partitions)
 # `test-object-storage` runs these tests, which start an S3 server or several JVMs.
 WITH_S3 := test(/^(tiered|backup)::s3::/)
 TIERED_CLIENTS := test(/^tiered::clients::/)
+# `model` runs this test with an optimised build.
+SLOW_MODEL := test(journaled_records_survive_a_power_loss_at_every_call_of_other_operations)
 # By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
 KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: binaries
@@ -93,16 +95,16 @@ test: setup kafka binaries ## the tests that every commit must pass; they need n
 
 .PHONY: test-unit
 test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
-	MILENA_MODEL_CASES=750 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz
+	MILENA_MODEL_CASES=750 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz -E 'not ($(SLOW_MODEL))'
 	$(NEXTEST) --exclude milena-tests --test '*'
 	$(TEST) --test golden
 	$(TEST) --doc
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
 # A search can need hundreds of seeds, so it uses the optimised build of `sim`.
-SIM_SEARCHES := every_pair rare_faults is_found
+SIM_SEARCHES := every_fault every_pair rare_faults is_found
 .PHONY: test-sim
-test-sim: ## seeds of the simulation, until every common fault and every feature has occurred
+test-sim: ## a few seeds of the simulation, and its determinism
 	cargo test --locked --manifest-path tests/sim/Cargo.toml -- $(addprefix --skip ,$(SIM_SEARCHES))
 
 .PHONY: test-sim-searches

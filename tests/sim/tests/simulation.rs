@@ -145,6 +145,12 @@ fn the_same_seed_produces_the_same_run_with_a_backup() {
 }
 
 #[test]
+fn the_first_seeds_keep_every_invariant() {
+    let (succeeded, output) = sim(&["many", "--seeds", "12"]);
+    assert!(succeeded && output.contains("  records acknowledged\n"), "{output}");
+}
+
+#[test]
 fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
     let required = REACHED.join(",");
     let (succeeded, output) =
