@@ -35,7 +35,12 @@ impl Remote {
         while leader.wait_for(|leader| leader.is_local).await.is_ok() {
             tokio::select! {
                 biased;
-                _ = async { leader.wait_for(|leader| !leader.is_local).await.is_ok() } => {}
+                has_stopped = async { leader.wait_for(|leader| !leader.is_local).await.is_err() } => {
+                    // A stopped quorum keeps its last leader, so the loop would never wait again.
+                    if has_stopped {
+                        break;
+                    }
+                }
                 () = self.import_with_retries(import) => break,
             }
         }
