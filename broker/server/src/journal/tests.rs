@@ -254,6 +254,27 @@ async fn journals_wait_in_a_bounded_queue_until_the_bucket_accepts_them() {
 }
 
 #[tokio::test]
+async fn only_the_oldest_journal_is_sent_after_a_failure() {
+    let (bucket, results) = (MemoryBucket::new(1), Arc::new(Mutex::new(Vec::<bool>::new())));
+    bucket.set_faults(Faults { error_percent: 100, ..Faults::default() });
+    let (status, reported) = (watch::Sender::default(), results.clone());
+    let report = Arc::new(move |result: Result<Option<Timestamp>, &BucketError>| {
+        reported.lock().unwrap().push(result.is_ok());
+    });
+    let (uploads, mut uploading) = Uploads::new(Store { bucket: Arc::new(bucket.clone()), status, report });
+    for key in ["a", "b", "c"] {
+        let upload = upload::Upload { key: key.into(), parts: Vec::new(), ends_tick: None, covered: None };
+        uploads.reserve().await.unwrap().fill(upload);
+        assert!(uploading.as_mut().now_or_never().is_none());
+    }
+    bucket.set_faults(Faults::default());
+    drop(uploads);
+    uploading.await;
+    assert_eq!(*results.lock().unwrap(), [false, true, true, true]);
+    assert_eq!(bucket.keys(), ["a", "b", "c"]);
+}
+
+#[tokio::test]
 async fn tick_is_a_past_multiple_of_the_interval_after_the_previous_tick() {
     let ((_sender, mut interval_ms), last) = (watch::channel(5), now().plus_ms(10));
     let time = wait_for_tick(last, &mut interval_ms).await;

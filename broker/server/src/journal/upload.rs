@@ -1,6 +1,7 @@
 //! Stores the journals of a run concurrently, in bounded memory.
 //!
 //! A missing journal makes the later ones useless, so a PUT is retried with the same key and bytes until the broker stops.
+//! After a failure, only the oldest journal is sent until it is stored, because each attempt can hash and send a whole body.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,16 +101,20 @@ impl Room {
 
 impl Store {
     async fn put_all(self, mut queued: mpsc::Receiver<(Upload, Permits)>) {
-        let (store, mut puts) = (&self, FuturesOrdered::new());
-        let put = |(upload, permits): (Upload, Permits)| async move {
-            store.put(&upload.key, upload.parts).await;
+        let (store, mut puts, mut sequence) = (&self, FuturesOrdered::new(), 0);
+        let put = |(upload, permits): (Upload, Permits), sequence: u64| async move {
+            let may_send = move |status: Status| status.is_working || status.stored_below >= sequence;
+            store.put_when(&upload.key, upload.parts, may_send).await;
             drop(permits.bytes);
             (upload.ends_tick, upload.covered, permits.count)
         };
         loop {
             tokio::select! {
                 biased;
-                Some(next) = queued.recv() => puts.push_back(put(next)),
+                Some(next) = queued.recv() => {
+                    puts.push_back(put(next, sequence));
+                    sequence += 1;
+                }
                 Some((ends_tick, covered, _count)) = puts.next() => store.stored(ends_tick, covered),
                 else => return,
             }
@@ -118,8 +123,16 @@ impl Store {
 
     /// Completes when the object is stored.
     pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) {
-        let mut pause = RETRY_PAUSE_MIN;
-        while let Err(error) = self.bucket.put(key, parts.clone()).await {
+        self.put_when(key, parts, |_| true).await;
+    }
+
+    /// Like [`Self::put`], but each attempt waits until `may_send` is true.
+    async fn put_when(&self, key: &str, parts: Vec<Bytes>, may_send: impl Fn(Status) -> bool) {
+        let (mut pause, mut status) = (RETRY_PAUSE_MIN, self.status.subscribe());
+        loop {
+            // The wait cannot fail, because `self` has a sender.
+            status.wait_for(|status| may_send(*status)).await.ok();
+            let Err(error) = self.bucket.put(key, parts.clone()).await else { return };
             self.failed(&error);
             sleep(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
