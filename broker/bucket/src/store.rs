@@ -15,7 +15,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::{Bucket, BucketError, BucketSettings, Object, Provider, Reply, range_to_read};
+use crate::{
+    Bucket, BucketError, BucketSettings, Object, Provider, Reply, WHOLE_OBJECT_BYTES_MAX, range_to_read,
+};
 
 mod client;
 mod credentials;
@@ -229,7 +231,9 @@ async fn read_body(response: GetResult, size_bytes: usize) -> Result<Bytes, Buck
     if matches!(response.payload, GetResultPayload::File(..)) {
         return response.bytes().await.map_err(classify);
     }
-    let (mut parts, mut body) = (response.into_stream(), Vec::<u8>::new());
+    // The size can come from the server, so the reservation has a limit.
+    let mut body = Vec::<u8>::with_capacity(size_bytes.min(WHOLE_OBJECT_BYTES_MAX as usize));
+    let mut parts = response.into_stream();
     while body.len() <= size_bytes {
         let Some(part) = parts.try_next().await.map_err(classify)? else { break };
         body.extend_from_slice(&part);

@@ -6,7 +6,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::WHOLE_OBJECT_BYTES_MAX;
 
 fn open_directory(path: &std::path::Path) -> Store {
     let settings = BucketSettings { url: format!("file://{}", path.display()), ..BucketSettings::default() };
@@ -124,6 +123,13 @@ async fn s3_names_are_relative_and_bodies_have_the_requested_length() {
     for body in ["1", "123"] {
         mock.respond(mock.store.get("a/2", Some(1..3)), head, body).await.unwrap_err();
     }
+}
+
+#[tokio::test]
+async fn huge_announced_body_is_an_error_and_is_not_allocated() {
+    let (mock, size) = (Mock::start().await, 1_u64 << 60);
+    let head = format!("206 Partial Content\r\ncontent-range: bytes 0-{}/{size}", size - 1);
+    mock.respond(mock.store.get("a", Some(0..size)), &head, "1").await.unwrap_err();
 }
 
 #[tokio::test]
