@@ -29,6 +29,14 @@ const SEGMENT_BYTES: u64 = 8 << 20;
 const LOCAL_BYTES: u64 = 2 * SEGMENT_BYTES;
 const COLD: [Measure; 2] =
     [("MB/s", Goal::AtLeastTimesFloor(0.8)), ("CPU s of the brokers per GiB", Goal::None)];
+/// These show whether the brokers or the S3 server limit a cold read.
+const DOWNLOADS: [Measure; 5] = [
+    ("MB/s of the download before it", Goal::None),
+    ("MB/s of the download after it", Goal::None),
+    ("MB/s of a download of the same ranges", Goal::None),
+    ("GET requests for chunks", Goal::None),
+    ("bytes downloaded per byte read", Goal::None),
+];
 const REPLICA: [Measure; 2] = [("MB copied", Goal::AtMostTimesFloor(1.1)), ("s until in sync", Goal::None)];
 const COPIED_SERIES: [&str; 2] =
     ["milena_sent_bytes_total", "milena_object_storage_bytes_total{operation=\"get\"}"];
@@ -53,11 +61,17 @@ pub(in crate::rows) fn cold_read(bench: &mut Bench) -> anyhow::Result<()> {
     read(&cluster, &topic, &ends)?;
     let (seconds, cpu) = (started.elapsed().as_secs_f64(), cpu_seconds(&cluster)? - cpu);
     let requests = bucket.proxy.take_requests();
-    let floor = first_download.max(download(&bucket, &chunks)?);
+    let second_download = download(&bucket, &chunks)?;
+    let floor = first_download.max(second_download);
+    let mut gets = requests.clone();
+    gets.retain(|request| request.operation == Operation::Get && request.target.contains("/chunks/"));
+    let replayed = download(&bucket, &gets)?;
 
     let bytes = ends.iter().sum::<i64>() as f64 * CLOSED_LOOP.shape.record_bytes as f64;
     let values = [bytes / MB / seconds, cpu / (bytes / GIB)];
     record(bench, "cold read of 2 GB (floor: parallel download)", &COLD, values, [floor, ABSENT]);
+    let values = [first_download, second_download, replayed, gets.len() as f64, total_bytes(&gets)? / bytes];
+    record(bench, "cold read of 2 GB", &DOWNLOADS, values, [ABSENT; 5]);
     record_requests(bench, "cold read of 2 GB", &requests);
     let label = "upload and cold read, 10x data (floor: 1x)";
     record(bench, label, &[PEAK_MEMORY], [peak_mib(&cluster)?], [small_peak]);
@@ -81,30 +95,44 @@ fn write(cluster: &Cluster, topic: &SpreadTopic, units: u64) -> anyhow::Result<(
     load.run(&cluster.addresses(), &topic.name).map(drop)
 }
 
-/// Downloads the objects of `puts` through the proxy, and returns the MB/s.
-fn download(bucket: &Bucket, puts: &[S3Request]) -> anyhow::Result<f64> {
+/// Downloads the objects or ranges of `requests` through the proxy, and returns the MB/s.
+fn download(bucket: &Bucket, requests: &[S3Request]) -> anyhow::Result<f64> {
     let settings: BTreeMap<&str, &str> =
         bucket.storage.keys().into_iter().chain(bucket.storage.variables()).collect();
     let mut curl = Command::new("curl");
-    curl.args([
-        "--disable",
-        "--no-progress-meter",
-        "--fail",
-        "--fail-early",
-        "--noproxy",
-        "*",
-        "--max-time",
-        "60",
-    ]);
+    curl.args(["--disable", "--no-progress-meter", "--fail-early"]);
     curl.args(["--parallel", "--parallel-immediate", "--parallel-max", "16"]);
-    curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
-    curl.arg("--aws-sigv4").arg(format!("aws:amz:{}:s3", settings["object.storage.region"]));
-    curl.arg("--user").arg([settings["AWS_ACCESS_KEY_ID"], settings["AWS_SECRET_ACCESS_KEY"]].join(":"));
-    curl.args(puts.iter().map(|put| format!("http://127.0.0.1:{}{}", bucket.proxy.port(), put.target)));
+    for (index, request) in requests.iter().enumerate() {
+        curl.args((index > 0).then_some("--next"));
+        curl.args(["--fail", "--noproxy", "*", "--max-time", "60"]);
+        curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        curl.arg("--aws-sigv4").arg(format!("aws:amz:{}:s3", settings["object.storage.region"]));
+        curl.arg("--user").arg([settings["AWS_ACCESS_KEY_ID"], settings["AWS_SECRET_ACCESS_KEY"]].join(":"));
+        if let Some(range) = byte_range(request) {
+            curl.args(["--range", range]);
+        }
+        curl.arg(format!("http://127.0.0.1:{}{}", bucket.proxy.port(), request.target));
+    }
     let started = Instant::now();
     let status = curl.stdout(Stdio::null()).status().context("start curl")?;
     ensure!(status.success(), "curl ended with {status}");
-    Ok(puts.iter().map(|put| put.body_bytes as f64).sum::<f64>() / MB / started.elapsed().as_secs_f64())
+    Ok(total_bytes(requests)? / MB / started.elapsed().as_secs_f64())
+}
+
+/// Returns the size of the bodies and ranges of `requests`.
+fn total_bytes(requests: &[S3Request]) -> anyhow::Result<f64> {
+    let mut total = 0_u64;
+    for request in requests {
+        total += match byte_range(request).and_then(|range| range.split_once('-')) {
+            Some((first, last)) => last.parse::<u64>()? + 1 - first.parse::<u64>()?,
+            None => request.body_bytes,
+        };
+    }
+    Ok(total as f64)
+}
+
+fn byte_range(request: &S3Request) -> Option<&str> {
+    request.range.as_deref()?.strip_prefix("bytes=")
 }
 
 pub(in crate::rows) fn new_replica(bench: &mut Bench) -> anyhow::Result<()> {
