@@ -49,6 +49,8 @@ struct Selection<'a> {
     newest: &'a Journal,
     chains: BTreeMap<NodeId, Chain<'a>>,
     margin_ms: i64,
+    /// The time of the oldest journal that a chain needs.
+    from: Timestamp,
 }
 
 impl Window {
@@ -63,9 +65,14 @@ impl Window {
         self.select(time).map(|it| (it.newest.name.node, it.newest.metadata))
     }
 
+    /// Returns the time from which the clocks in all journals count for the margin. The caller must insert these journals.
+    pub fn clocks_from(&self, time: Timestamp) -> Result<Timestamp, NoPoint> {
+        self.select(time).map(|it| it.from)
+    }
+
     /// Returns the point at `time`. `image` is the object that [`Self::metadata_at`] names.
     pub fn cut(&self, time: Timestamp, image: &MetadataImage) -> Result<Point, NoPoint> {
-        let Selection { newest, chains, margin_ms } = self.select(time)?;
+        let Selection { newest, chains, margin_ms, from } = self.select(time)?;
         let mut claims: BTreeMap<Key, Vec<Track<'_>>> = BTreeMap::new();
         for (key, track) in chains.values().flat_map(Chain::tracks) {
             claims.entry(key).or_default().push(track);
@@ -90,8 +97,7 @@ impl Window {
             check_claim(track, &chains, time.plus_ms(-3 * margin_ms)).map_err(uncovered)?;
             partitions.insert(target.key, target.restore(track, Some(&cut)).map_err(uncovered)?);
         }
-        let needs_from = chains.values().map(|it| it.needs_from).fold(time, Timestamp::min);
-        Ok(Point { margin_ms, ..point(time, newest, needs_from, partitions) })
+        Ok(Point { margin_ms, ..point(time, newest, from, partitions) })
     }
 
     /// Returns the metadata object that [`Self::partial`] needs.
@@ -175,7 +181,7 @@ impl Window {
             let needed_ms =
                 needed_margin_ms(earlier.chain(chains.values().flat_map(|it| it.journals.iter().copied())));
             if needed_ms <= margin_ms {
-                return Ok(Selection { newest, chains, margin_ms });
+                return Ok(Selection { newest, chains, margin_ms, from });
             }
             margin_ms = needed_ms;
         }

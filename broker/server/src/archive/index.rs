@@ -128,6 +128,12 @@ impl Index {
         Ok(!older.is_empty())
     }
 
+    /// Loads older footers if one at or after `time` is missing. Returns whether it did.
+    pub(super) async fn load_towards(&mut self, time: Timestamp) -> Result<bool, ArchiveError> {
+        let listed = self.scan(time..=self.older_until, Order::NewestFirst, self.depth + 1).await?;
+        Ok(listed.len() > self.depth && self.load_older().await?)
+    }
+
     fn has_complete_from(&self, time: Timestamp) -> bool {
         self.footers.values().any(|journal| journal.name.time >= time && !journal.is_partial)
     }

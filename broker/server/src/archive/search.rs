@@ -249,15 +249,27 @@ impl Search {
         Ok(None)
     }
 
+    /// Loads all footers that count for the margin at `time`, so that the result does not depend on earlier probes.
+    async fn window(&mut self, time: Option<Timestamp>, limit: Timestamp) -> Result<Window, ArchiveError> {
+        loop {
+            let mut window = Window::default();
+            for journal in self.footers().filter(|journal| journal.taken <= limit) {
+                window.insert(journal.clone());
+            }
+            let Some(from) = time.and_then(|time| window.clocks_from(time).ok()) else { return Ok(window) };
+            let loads = self.indexes.iter_mut().map(|index| index.load_towards(from));
+            if !concurrently(READERS_MAX, loads).await?.contains(&true) {
+                return Ok(window);
+            }
+        }
+    }
+
     async fn cut(
         &mut self,
         time: Option<Timestamp>,
         limit: Timestamp,
     ) -> Result<Result<Point, NoPoint>, ArchiveError> {
-        let mut window = Window::default();
-        for journal in self.footers().filter(|journal| journal.taken <= limit) {
-            window.insert(journal.clone());
-        }
+        let window = self.window(time, limit).await?;
         let metadata = match time {
             Some(time) => window.metadata_at(time),
             None => window

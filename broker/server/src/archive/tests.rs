@@ -171,6 +171,25 @@ async fn journals_are_listed_in_order_across_minutes_and_hours() {
 }
 
 #[tokio::test]
+async fn search_and_single_check_agree_after_a_clock_error() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..10, 0..45]).await;
+    // Node 0 pauses, so its last full journal is older than the footers that are first loaded for node 1.
+    for (sequence, second) in (10..).zip(40..45) {
+        put_journal(
+            &archive,
+            mk_journal(JournalName { node: NodeId(0), time: at(second), run: 1, sequence }),
+        )
+        .await;
+    }
+    let clock = Some(ClockOffset { controller_epoch: LeaderEpoch(1), clock_offset_ms: 20_000 });
+    let name = JournalName { node: NodeId(1), time: at(15), run: 1, sequence: 15 };
+    put_journal(&archive, Journal { clock, ..mk_journal(name) }).await;
+    assert_eq!(restore(&memory, 100, latest()).await.unwrap().unwrap().point.time, at(14));
+    assert_fails(archive.point_at(at(44)).await, "the clocks of the brokers differ");
+}
+
+#[tokio::test]
 async fn timeline_without_a_point_stands_for_its_plan() {
     let memory = MemoryBucket::new(0);
     let source = backup(&memory, [0..50, 0..30]).await;
