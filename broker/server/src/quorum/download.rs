@@ -4,13 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use milena_core::metadata::MetadataImage;
 use milena_core::raft::{LogEnd, SnapshotChunk};
+use milena_core::remote::Timeline;
 use milena_storage::disk::Open;
 use milena_storage::{Disk, DiskFile};
 
-use super::log::MetadataLog;
-use super::snapshot;
+use super::log::{MetadataLog, load};
 use super::snapshots::WrittenSnapshot;
+use super::{registration, snapshot};
 
 /// The extension of a partial download. Both Milena and Apache Kafka remove `.checkpoint.part` files at startup.
 pub(super) const EXTENSION: &str = "fetched.checkpoint.part";
@@ -24,11 +26,13 @@ pub(super) struct Download {
 }
 
 impl Download {
-    /// Writes a chunk. Returns the snapshot once it is complete and synced to disk.
+    /// Writes a chunk. Returns the snapshot once it is complete and synced to disk. A snapshot of another timeline than
+    /// `replaced` fails before it gets its name, because the next start would use it instead of the log.
     pub(super) fn write_chunk(
         current: &mut Option<Self>,
         disk: &dyn Disk,
         log: &MetadataLog,
+        replaced: &MetadataImage,
         chunk: &SnapshotChunk,
     ) -> anyhow::Result<Option<WrittenSnapshot>> {
         let path = log.snapshots.path(chunk.id);
@@ -46,6 +50,9 @@ impl Download {
         download.file.sync()?;
         let whole =
             snapshot::read(disk, &download.partial)?.context("the downloaded snapshot file is missing")?;
+        if Timeline::of(replaced).is_some() {
+            registration::check_timeline(replaced, load(&whole, chunk.id.offset)?.published())?;
+        }
         disk.rename(&download.partial, &path)?;
         disk.sync_dir(path.parent().unwrap_or(&path))?;
         *current = None;

@@ -326,8 +326,9 @@ impl Node {
                 inputs.push_back(Input::Truncated { end });
             }
             Output::StoreSnapshot(chunk) => {
+                let image = self.loader.published();
                 if let Some(written) =
-                    Download::write_chunk(&mut self.download, &*self.disk, &self.log, &chunk)?
+                    Download::write_chunk(&mut self.download, &*self.disk, &self.log, image, &chunk)?
                 {
                     self.install(written, inputs)?;
                 }
@@ -346,7 +347,6 @@ impl Node {
 
     fn install(&mut self, written: WrittenSnapshot, inputs: &mut VecDeque<Input>) -> anyhow::Result<()> {
         let (loader, voters) = self.log.install(written)?;
-        registration::check_timeline(self.loader.published(), loader.published())?;
         self.loader = loader;
         self.publish()?;
         let offset = Offset(written.id.offset.0 - 1);

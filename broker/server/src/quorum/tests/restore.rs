@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use milena_core::controller::feature_records;
 use milena_core::machine::CallId;
-use milena_core::raft::{FetchRequest, Input, LogEnd, PeerRequest, PeerResponse, ReplicaKey};
+use milena_core::raft::{FetchRequest, Input, LogEnd, PeerRequest, PeerResponse, ReplicaKey, SnapshotChunk};
 use milena_core::remote::{Restoration, TIMELINE_KEY, Timeline, is_importing, restored_records};
 use milena_protocol::messages::metadata_records::{ConfigRecord, UserScramCredentialRecord};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp, Uuid};
@@ -14,9 +14,11 @@ use super::*;
 use crate::archive::{Archive, Attempt};
 use crate::bucket::MemoryBucket;
 use crate::metrics::BucketOperation;
+use crate::quorum::download::Download;
 use crate::quorum::format::LogDir;
 use crate::quorum::node::{Action, Node};
 use crate::quorum::restore::discard_if_unused;
+use crate::quorum::snapshot;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_cluster_waits_while_the_bucket_fails_but_a_restart_does_not() {
@@ -96,6 +98,30 @@ fn broker_of_the_old_cluster_is_not_asked_to_truncate_until_the_search_ends() {
     assert_eq!(fetch(&mut node, Offset::NONE), Some(ErrorCode::None));
     node.bootstrap(now, epoch, None).unwrap();
     assert_eq!(fetch(&mut node, Offset(500)), Some(ErrorCode::None));
+}
+
+#[test]
+fn snapshot_of_another_timeline_is_not_stored() {
+    let (config, now) = (config(&[]), Timestamp(1));
+    let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+    let dir = LogDir::open(&config, &disk, now).unwrap();
+    let node = Node::open(config, disk.clone(), dir, 1, now).unwrap();
+    let record = |timeline: &'static str| ConfigRecord {
+        resource_type: ResourceType::Broker as i8,
+        resource_name: "".into(),
+        name: TIMELINE_KEY.into(),
+        value: Some(timeline.into()),
+    };
+    let mut image = MetadataImage::default();
+    image.replay(Offset(0), &record("own").into()).unwrap();
+    let id = LogEnd { offset: Offset(500), epoch: LeaderEpoch(1) };
+    for (timeline, is_stored) in [("other", false), ("own", true)] {
+        let bytes = snapshot::bootstrap(&[record(timeline).into()], now);
+        let chunk = SnapshotChunk { id, position: 0, size: bytes.len() as u64, bytes };
+        let written = Download::write_chunk(&mut None, &*disk, &node.log, &image, &chunk);
+        assert_eq!(written.is_ok(), is_stored);
+        assert_eq!(disk.read(&node.log.snapshots.path(id)).is_ok(), is_stored);
+    }
 }
 
 #[tokio::test]
