@@ -79,7 +79,7 @@ impl Remote {
     /// Deletes the points of a backup that has been turned off. Leaders keep all chunks until the last journal is gone.
     async fn discard_backup(&self, archive: &Archive) -> Result<(), ArchiveError> {
         let time = now();
-        if !has_journals(archive, time).await? || archive.is_pinned(time).await? {
+        if !has_journals(archive, time).await? || archive.is_pinned(self.steady_time()).await? {
             return Ok(());
         }
         // During a rolling restart, other nodes can have backups enabled.
@@ -90,7 +90,7 @@ impl Remote {
             }
         }
         self.put_horizon(archive, time).await?;
-        if archive.is_pinned(time).await? {
+        if archive.is_pinned(self.steady_time()).await? {
             return Ok(());
         }
         tracing::info!("deleting the backup because backup.enable is false");

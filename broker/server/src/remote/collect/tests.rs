@@ -349,3 +349,13 @@ async fn clock_that_steps_forward_and_back_expires_no_point() {
     let keys = backup.bucket.keys();
     assert_eq!((backup.collect().await, backup.bucket.keys()), (Protected::AllPoints, keys));
 }
+
+#[tokio::test]
+async fn clock_that_steps_forward_expires_no_pin_of_a_disabled_backup() {
+    let backup = Backup::new(false).await;
+    backup.write(1..11, 1_000).await;
+    backup.archive.pin(&Timeline::new(Timestamp(2), 2), now()).await.unwrap();
+    let keys = backup.bucket.keys();
+    CLOCK_OFFSET_MS.set(8 * 24 * 3_600_000);
+    assert_eq!((backup.collect().await, backup.bucket.keys()), (Protected::AllObjects, keys));
+}
