@@ -175,7 +175,12 @@ impl Cluster {
         {
             return Err(format!("the restored metadata lacks {key:?}"));
         }
-        self.client.history.record_writes(Writes::restore(source, &plan)?);
+        let mut writes = Writes::restore(source, &plan)?;
+        // The cluster is already running, so retention may have raised log starts before the recording begins.
+        for key in plan.point.partitions.keys() {
+            writes.log_start_rose(*key, self.observed.borrow().extent(key.topic_id, key.partition).log_start);
+        }
+        self.client.history.record_writes(writes);
         let Some(pinned) = restore.pinned.take() else { return Ok(()) };
         pinned.unpin(&pin_owner()).await.map_err(|error| error.to_string())
     }
