@@ -15,11 +15,13 @@ use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Point, awaits_first_leader};
 use milena_protocol::Offset;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{Import, Importer};
 use crate::archive::source::is_damage;
 use crate::archive::{Archive, ArchiveError};
+use crate::quorum::QuorumLeader;
 use crate::remote::Remote;
 use crate::replica::partition::now;
 
@@ -28,22 +30,10 @@ const PIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 const UNPIN_ATTEMPTS_MAX: usize = 8;
 
 impl Remote {
-    /// Runs until the future is dropped.
+    /// Returns when this node has finished the import, or the quorum has stopped.
     pub(super) async fn import_while_active(&self, import: &Import) {
         sleep(self.start_delay()).await;
-        let mut leader = import.quorum.leader();
-        while leader.wait_for(|leader| leader.is_local).await.is_ok() {
-            tokio::select! {
-                biased;
-                has_stopped = async { leader.wait_for(|leader| !leader.is_local).await.is_err() } => {
-                    // A stopped quorum keeps its last leader, so the loop would never wait again.
-                    if has_stopped {
-                        break;
-                    }
-                }
-                () = self.import_with_retries(import) => break,
-            }
-        }
+        run_while_active(import.quorum.leader(), || self.import_with_retries(import)).await;
     }
 
     async fn import_with_retries(&self, import: &Import) {
@@ -138,6 +128,26 @@ impl Remote {
     }
 }
 
+/// Starts `work` each time this node becomes the active controller, and drops it when the node resigns. Returns when the work is
+/// complete or the quorum has stopped.
+async fn run_while_active<F: Future<Output = ()>>(
+    mut leader: watch::Receiver<QuorumLeader>,
+    work: impl Fn() -> F,
+) {
+    while leader.wait_for(|leader| leader.is_local).await.is_ok() {
+        tokio::select! {
+            biased;
+            has_stopped = async { leader.wait_for(|leader| !leader.is_local).await.is_err() } => {
+                // A stopped quorum keeps its last leader, so the loop would never wait again.
+                if has_stopped {
+                    break;
+                }
+            }
+            () = work() => break,
+        }
+    }
+}
+
 fn is_seeded(image: &MetadataImage) -> bool {
     !image.topics().any(|topic| topic.partitions().any(|(_, it)| awaits_first_leader(image, it)))
 }
@@ -166,5 +176,34 @@ impl Importer {
             }
         });
         retained.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::pending;
+    use std::pin::pin;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn work_restarts_in_each_term_and_ends_when_the_quorum_stops_on_its_leader() {
+        let (quorum, leader) = watch::channel(QuorumLeader::default());
+        let starts = Cell::new(0);
+        let mut running = pin!(run_while_active(leader, || {
+            starts.set(starts.get() + 1);
+            pending::<()>()
+        }));
+        for (is_local, expected) in [(false, 0), (true, 1), (false, 1), (true, 2)] {
+            quorum.send_modify(|leader| leader.is_local = is_local);
+            assert!(running.as_mut().now_or_never().is_none());
+            assert_eq!(starts.get(), expected);
+        }
+        drop(quorum);
+        assert!(running.now_or_never().is_some());
+        assert_eq!(starts.get(), 2);
     }
 }
