@@ -45,6 +45,11 @@ pub(crate) fn count(name: &'static str, times: u64) {
     COUNTS.with_borrow_mut(|counts| *counts.entry(name).or_default() += times);
 }
 
+/// Returns the value of the counter `name`.
+pub(crate) fn counted(name: &str) -> u64 {
+    COUNTS.with_borrow(|counts| counts.get(name).copied().unwrap_or(0))
+}
+
 /// Returns all counters.
 pub(crate) fn counts() -> BTreeMap<&'static str, u64> {
     COUNTS.with_borrow(Clone::clone)

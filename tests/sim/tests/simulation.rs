@@ -94,13 +94,14 @@ const RARE: [(&str, &[&str]); 5] = [
     ("shutdowns during a hang", &["--only", "stalls,clean-stops"]),
 ];
 /// The events that a search with backups must reach.
-const BACKUP_EVENTS: [&str; 9] = [
+const BACKUP_EVENTS: [&str; 10] = [
     "total losses during faults",
     "total losses after faults",
     "repeated total losses",
     "total losses during an import",
     "clones verified",
     "commit markers reverted",
+    "commit markers added",
     "abort markers added",
     "generations restored",
     "deletions of journals",

@@ -1,4 +1,4 @@
-//! The loss of a whole cluster, and faults in the first moments of a restore.
+//! The loss of a whole cluster, and faults just before it and in the first moments of a restore.
 
 use std::time::Duration;
 
@@ -13,6 +13,19 @@ use crate::features::Feature;
 const PAUSES_MS: [u64; 4] = [20, 200, 800, 2_000];
 
 impl Faults {
+    /// Disconnects all nodes from each other, and returns after `length_ms`. The requests of clients are delayed as long.
+    pub(crate) async fn suspend_network(&mut self, length_ms: u64) {
+        count("suspended networks", 1);
+        milena_sim_runtime::set_latency_ms(length_ms, length_ms);
+        let hosts: Vec<_> = self.nodes.borrow().iter().map(|node| node.host).collect();
+        let pairs = hosts.iter().flat_map(|from| hosts.iter().map(move |to| (*from, *to)));
+        let links: Vec<_> = pairs.filter(|(from, to)| from != to).collect();
+        links.iter().for_each(|(from, to)| milena_sim_runtime::cut(*from, *to));
+        self.undo_until(Instant::now() + Duration::from_millis(length_ms)).await;
+        milena_sim_runtime::set_latency_ms(LATENCY_MS.0, LATENCY_MS.1);
+        links.iter().for_each(|(from, to)| milena_sim_runtime::heal(*from, *to));
+    }
+
     /// Powers all nodes off for the rest of the run.
     pub(crate) async fn destroy(&mut self) {
         self.undo.clear();

@@ -25,7 +25,7 @@ use super::{DRAIN_TIMEOUT, LEDGER, Nodes, RECOVERY_TIMEOUT, TOPIC, eventually};
 use crate::checks::{self, Checks};
 use crate::clients::Client;
 use crate::clock;
-use crate::counters::count;
+use crate::counters::{count, counted};
 use crate::faults::Faults;
 use crate::node::{Node, OneThread};
 use crate::storage::{SMALL_SKEW_MS_MAX, Tier, Workload};
@@ -44,12 +44,20 @@ const PAUSE: Duration = Duration::from_millis(200);
 const UPLOAD_MS_MAX: i64 = 100;
 /// A clone is at most this much later than the oldest point, so that it is usually from a time with writes.
 const CLONE_SPAN_MS: u64 = 15_000;
+/// An attempt to interrupt a commit fails if a coordinator has an unreplicated write at that instant.
+const COMMIT_ATTEMPTS_MAX: u32 = 4;
+/// Longer than the longest pause of a writer.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// More than two margins of a cluster without clock errors.
+const TWO_MARGINS_MS: u64 = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
     LossDuringFaults,
     /// The clients still write.
     LossAfterFaults,
+    /// Like `LossAfterFaults`, between the decision to commit a transaction and its markers.
+    LossDuringCommit,
     /// Garbage collection has had the most time.
     LossAtEnd,
     /// The first cluster keeps running.
@@ -81,7 +89,8 @@ impl Backup {
     ) -> Option<Self> {
         let tier = nodes.borrow()[0].shape.tier.clone().filter(|tier| tier.backup.is_some())?;
         let event = match Random::new(client.seed ^ BACKUPS).below(8) {
-            0..=3 => Event::LossDuringFaults,
+            0..=2 => Event::LossDuringFaults,
+            3 => Event::LossDuringCommit,
             4 => Event::LossAfterFaults,
             5 => Event::LossAtEnd,
             _ => Event::Clone,
@@ -118,6 +127,37 @@ impl Backup {
             Err(violation) => self.client.history.violated(violation),
         }
         self.after_faults.set(Some((self.tier.snapshot(), clock::now())));
+        if self.event == Event::LossDuringCommit
+            && self.recent.get().is_some()
+            && let Err(violation) = self.interrupt_commit(faults).await
+        {
+            self.client.history.violated(violation);
+        }
+    }
+
+    /// Replaces the snapshot with one whose newest point needs an added commit marker. A marker must be two margins late for
+    /// this, while all coordinators respond. Random faults that delay a marker usually also block a coordinator.
+    async fn interrupt_commit(&self, faults: &mut Faults) -> Result<(), String> {
+        let Some(settings) = self.tier.backup else { return Ok(()) };
+        let timeline = self.archive().ok_or("the cluster has no timeline")?.timeline;
+        // Each margin includes the errors of two clocks.
+        let length_ms =
+            TWO_MARGINS_MS + 4 * settings.skew_ms_max.min(SMALL_SKEW_MS_MAX) + settings.interval_ms;
+        for _ in 0..COMMIT_ATTEMPTS_MAX {
+            await_commit().await;
+            faults.suspend_network(length_ms).await;
+            self.after_faults.set(Some((self.tier.snapshot(), clock::now())));
+            let archive = Archive { bucket: self.tier.snapshot().objects(), timeline: timeline.clone() };
+            let point = archive.last_point(None).await.map_err(|error| error.to_string())?;
+            let point = point.ok_or("the backup has lost its points")?;
+            // Delayed data still arrives during this time.
+            eventually(Duration::from_millis(length_ms), faults, || false).await;
+            await_point(&self.nodes, faults).await?;
+            if point.partitions.values().flat_map(|cut| &cut.added).any(|(_, is_commit)| *is_commit) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Restores the backup and reports the violations.
@@ -184,7 +224,7 @@ impl Backup {
     async fn choose(&self) -> Result<(Event, Tier, Timestamp), String> {
         let (tier, until) = match self.event {
             Event::LossDuringFaults => self.during_faults.take().ok_or("the bucket has no snapshot")?,
-            Event::LossAfterFaults => return self.loss_after_faults(),
+            Event::LossAfterFaults | Event::LossDuringCommit => return self.loss_after_faults(),
             Event::LossAtEnd => return Ok((self.event, self.tier.clone(), clock::now())),
             Event::Clone => (self.tier.clone(), self.earlier_time().await?),
         };
@@ -226,6 +266,15 @@ impl Backup {
 
     fn random(&self, stream: u64) -> Random {
         Random::new(self.client.seed ^ BACKUPS ^ (stream << 56))
+    }
+}
+
+/// Waits for the next successful commit of a writer, or for [`COMMIT_TIMEOUT`]. EndTxn does not wait for the markers.
+async fn await_commit() {
+    let commits = || counted("transactions committed");
+    let (before, until) = (commits(), Instant::now() + COMMIT_TIMEOUT);
+    while commits() == before && Instant::now() < until {
+        sleep(Duration::from_millis(1)).await;
     }
 }
 
