@@ -67,8 +67,12 @@ impl Archive {
     }
 
     async fn delete_below(&self, prefix: &str) -> Result<(), ArchiveError> {
+        let mut deleted = Vec::new();
         loop {
             let objects = self.bucket.list(prefix, None, OBJECTS_PER_LISTING).await?;
+            if !objects.is_empty() && objects == deleted {
+                return Err(self.rejected(format!("still lists objects in {prefix} after their deletion")));
+            }
             concurrently(
                 REQUESTS_MAX,
                 objects.iter().map(|it| self.bucket.delete(&format!("{prefix}{}", it.name))),
@@ -77,6 +81,7 @@ impl Archive {
             if objects.len() < OBJECTS_PER_LISTING {
                 return Ok(());
             }
+            deleted = objects;
         }
     }
 
