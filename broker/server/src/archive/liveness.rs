@@ -1,6 +1,7 @@
 //! Detects brokers that still run after their controllers have lost the metadata log. A restore would replace their cluster.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::future::try_join;
 use milena_core::clamp;
@@ -13,14 +14,20 @@ use super::{Archive, ArchiveError, LATEST, READERS_MAX, RestoreSettings, concurr
 
 /// A journal is expected in the bucket this long after it was due.
 const UPLOAD_MS: i64 = 500;
+/// Three times a broker's longest pause between attempts to store a journal.
+const EXTRA_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Fails if the settings select no backup, and the last cluster at the URL of `own` has this id and still stores journals.
 /// If that cluster has a recent journal, this call waits until the next one is overdue.
+///
+/// After a failed attempt to restore, the brokers can be alive but unable to upload. The caller then sets `extra_wait`, which
+/// also applies without a recent journal.
 pub async fn check_stopped(
     own: &Archive,
     settings: &RestoreSettings,
     cluster_id: &str,
     interval_ms: i64,
+    extra_wait: Duration,
 ) -> Result<(), ArchiveError> {
     if !settings.is_automatic() {
         return Ok(());
@@ -30,7 +37,10 @@ pub async fn check_stopped(
     let from = now.plus_ms(-interval_ms.saturating_add(MARGIN_MS_MAX));
     let known = journals_from(&archive, nodes.clone(), from).await?;
     let listed_at = Instant::now();
-    let Some(newest) = known.iter().map(|name| name.time).max() else { return Ok(()) };
+    if known.is_empty() && extra_wait.is_zero() {
+        return Ok(());
+    }
+    let newest = known.iter().map(|name| name.time).max().unwrap_or(from);
     let key = archive.timeline.start_key();
     if pack::decode_start(&archive.required(&key).await?).map_err(|error| damaged(&key, error))? != cluster_id
     {
@@ -39,9 +49,9 @@ pub async fn check_stopped(
     // A short interval is awaited in full, so that the result does not depend on the clocks.
     let due_ms =
         interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
-    let wait_ms = due_ms.saturating_add(UPLOAD_MS);
-    tracing::info!(timeline = %archive.timeline, wait_ms, "checking that the brokers of the backup have stopped");
-    sleep(clamp::millis(wait_ms).saturating_sub(listed_at.elapsed())).await;
+    let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait.min(EXTRA_WAIT_MAX);
+    tracing::info!(timeline = %archive.timeline, ?wait, "checking that the brokers of the backup have stopped");
+    sleep(wait.saturating_sub(listed_at.elapsed())).await;
     let (mut current, mut new_nodes) =
         try_join(journals_from(&archive, nodes.clone(), from), archive.nodes()).await?;
     new_nodes.retain(|node| !nodes.contains(node));

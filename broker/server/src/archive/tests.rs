@@ -396,8 +396,10 @@ async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
     // With this interval, a wait would exceed the timeout.
     for (second, settings, id) in [(200, latest(), "old"), (9, latest(), "new"), (9, until(at(5)), "old")] {
         let own = mk_archive(&memory, second);
-        let check =
-            tokio::time::timeout(Duration::from_secs(30), check_stopped(&own, &settings, id, 100_000));
+        let check = tokio::time::timeout(
+            Duration::from_secs(30),
+            check_stopped(&own, &settings, id, 100_000, Duration::ZERO),
+        );
         check.await.unwrap().unwrap();
     }
     let (own, settings) = (mk_archive(&memory, 9), latest());
@@ -411,9 +413,23 @@ async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
     tokio::select! {
         biased;
         () = broker => panic!("the check does not end"),
-        result = check_stopped(&own, &settings, "old", 20) => assert_fails(result, "written by the brokers {1}"),
+        result = check_stopped(&own, &settings, "old", 20, Duration::ZERO) => assert_fails(result, "written by the brokers {1}"),
     }
-    check_stopped(&own, &settings, "old", 20).await.unwrap();
+    check_stopped(&own, &settings, "old", 20, Duration::ZERO).await.unwrap();
+}
+
+#[tokio::test]
+async fn repeated_attempt_finds_brokers_that_resume_their_uploads() {
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..9, 0..9]).await;
+    let (own, settings) = (mk_archive(&memory, 200), latest());
+    let broker = async {
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        let name = JournalName { node: NodeId(1), time: at(205), run: 1, sequence: 9 };
+        put_journal(&archive, mk_journal(name)).await;
+    };
+    let check = check_stopped(&own, &settings, "old", 20, Duration::from_secs(1));
+    assert_fails(futures::future::join(broker, check).await.1, "written by the brokers {1}");
 }
 
 #[tokio::test]

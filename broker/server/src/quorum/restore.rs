@@ -77,18 +77,18 @@ impl Restorer {
     }
 
     async fn search(&self) -> Option<Vec<MetadataRecord>> {
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut pause = Duration::ZERO;
         loop {
-            match self.prepare().await {
+            match self.prepare(pause).await {
                 Ok(found) => return found,
                 Err(error) => self.report(&error),
             }
+            pause = (pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 
-    async fn prepare(&self) -> anyhow::Result<Option<Vec<MetadataRecord>>> {
+    async fn prepare(&self, last_pause: Duration) -> anyhow::Result<Option<Vec<MetadataRecord>>> {
         let (settings, brokers) = (self.config.restore_settings()?, self.config.restore_brokers()?);
         let (opener, now) = (metered_opener(self.config.opener(), self.metrics.clone()), wall_clock());
         let bucket = self.config.open_bucket()?.context("object.storage.url is not set")?;
@@ -97,7 +97,7 @@ impl Restorer {
             timeline: Timeline::new(now, rand::random()),
         };
         let interval_ms = self.config.properties.long(&BACKUP_INTERVAL_MS);
-        let stopped = archive::check_stopped(&own, &settings, &self.cluster_id, interval_ms);
+        let stopped = archive::check_stopped(&own, &settings, &self.cluster_id, interval_ms, last_pause);
         let (stopped, prepared) = join(stopped, Box::pin(archive::prepare(&own, &opener, &settings))).await;
         stopped?;
         let Some((attempt, plan, backup)) = prepared? else {
