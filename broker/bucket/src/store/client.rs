@@ -15,6 +15,8 @@ use crate::{BucketSettings, Location, Provider};
 
 /// Servers close idle connections, and a request that is sent at that moment fails. The client therefore closes them early.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Without a specific type, SeaweedFS compresses the parts of an object that look like text, and decompresses them for each range.
+const CONTENT_TYPE: &str = "application/vnd.milena";
 
 /// `options` are the library's configuration keys and their values. `settings` override them.
 pub(super) fn build(
@@ -27,6 +29,7 @@ pub(super) fn build(
     options.extend(endpoint.map(|endpoint| (endpoint_key.to_owned(), endpoint.to_owned())));
     let http = ClientOptions::new()
         .with_timeout(REQUEST_TIMEOUT)
+        .with_default_content_type(CONTENT_TYPE)
         .with_pool_idle_timeout(IDLE_TIMEOUT)
         .with_allow_http(endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")));
     let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
