@@ -130,6 +130,17 @@ fn check_open_transactions(nodes: &[Node], history: &History, partitions: &[Part
     }
 }
 
+/// Logs the batches and the coordinators' records, for the analysis of a violation.
+fn log_transactions(nodes: &[Node], partitions: &[PartitionName]) {
+    for partition in partitions {
+        for batch in leader_log(nodes, partition).unwrap_or_default() {
+            let first = batch.records().ok().and_then(|mut records| records.next());
+            tracing::info!(?partition, header = ?batch.header(), ?first, "simulation: final batch");
+        }
+    }
+    records(nodes).for_each(|record| tracing::info!(?record, "simulation: final coordinator record"));
+}
+
 /// Runs the final checks, after all writes have stopped and all faults are healed.
 pub(crate) fn at_end(
     nodes: &[Node],
@@ -146,6 +157,9 @@ pub(crate) fn at_end(
         logs.insert(partition_key.clone(), visible);
     }
     txn_log.check(history, &logs);
+    if !history.violations().is_empty() {
+        log_transactions(nodes, partitions);
+    }
     let mut last: BTreeMap<_, (ProducerId, ProducerEpoch)> = BTreeMap::new();
     let mut retired_ids = BTreeSet::new();
     for record in records(nodes) {
