@@ -20,6 +20,7 @@
 //! - The state changes as soon as a record is appended, so only Prepare* causes CONCURRENT_TRANSACTIONS.
 //! - InitProducerId with an old epoch cannot abort the transaction of a newer epoch.
 //! - The abort of a transaction without partitions completes in one step.
+//! - In the older protocol, a retry writes the unchanged state again.
 
 use std::collections::BTreeMap;
 
@@ -72,6 +73,14 @@ struct Step {
 impl Step {
     fn reply_only(reply: Reply) -> Self {
         Self { next: None, reply }
+    }
+
+    /// Confirms a request that the state `known` already satisfies.
+    ///
+    /// In the older protocol, a request of a later transaction looks like a retry to a coordinator that was replaced without
+    /// noticing. The reply therefore waits for a copy of the state's record, which such a coordinator cannot commit.
+    fn confirm_retry(known: &Transaction, version: i16, reply: Reply) -> Self {
+        Self { next: (version < VERSION_WITH_EPOCHS).then(|| known.clone()), reply }
     }
 }
 
@@ -133,7 +142,7 @@ impl Transactions {
             Err(code) => return reject(code),
         };
         if transaction.state == State::Ongoing && request.partitions.is_subset(&transaction.partitions) {
-            return Step::reply_only(Reply::Add(Ok(())));
+            return Step::confirm_retry(transaction, request.version, Reply::Add(Ok(())));
         }
         Step {
             next: Some(transaction.with_partitions(request.partitions, request.version, now)),

@@ -44,10 +44,10 @@ impl Transactions {
             State::Ongoing => decide(known, request, now),
             _ if has_epochs && !is_repeated && !request.is_commit => decide(known, request, now),
             State::CompleteCommit if request.is_commit && (is_repeated || !has_epochs) => {
-                Step::reply_only(Reply::End(Ok(Some(current))))
+                Step::confirm_retry(known, request.version, Reply::End(Ok(Some(current))))
             }
             State::CompleteAbort if !request.is_commit && (is_repeated || !has_epochs) => {
-                Step::reply_only(Reply::End(Ok(Some(current))))
+                Step::confirm_retry(known, request.version, Reply::End(Ok(Some(current))))
             }
             _ => reject(ErrorCode::InvalidTxnState),
         }

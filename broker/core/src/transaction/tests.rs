@@ -137,6 +137,23 @@ fn transaction_ends_with_markers_in_every_partition() {
 }
 
 #[test]
+fn retry_in_the_older_protocol_needs_a_committed_record() {
+    for (version, is_commit, copies) in [(OLD, true, 1), (OLD, false, 1), (NEW, true, 0)] {
+        let mut fixture = Fixture::new();
+        let first = fixture.init(None, version).unwrap();
+        fixture.add(first, 0, version).unwrap();
+        let ongoing = fixture.log.drain(..).next_back().unwrap();
+        fixture.add(first, 0, version).unwrap();
+        assert_eq!(fixture.log, vec![ongoing; copies]);
+        let next = fixture.run(first, is_commit, version);
+        let completed = fixture.log.drain(..).next_back().unwrap();
+        assert_eq!(fixture.end(first, is_commit, version), Ok(next));
+        assert_eq!(fixture.log, vec![completed; copies]);
+        assert!(fixture.effects.is_empty());
+    }
+}
+
+#[test]
 fn decided_transactions_are_marked_again_after_every_load() {
     let mut fixture = Fixture::new();
     let first = fixture.init(None, NEW).unwrap();
