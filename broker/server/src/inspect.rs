@@ -67,6 +67,11 @@ pub fn broker(host: HostId) -> Option<BrokerProbe> {
     BROKERS.with_borrow(|brokers| brokers.get(&host).and_then(Weak::upgrade)).map(BrokerProbe)
 }
 
+/// Forgets the broker of `host`. Its memory can outlive a simulated kill.
+pub fn unregister(host: HostId) {
+    BROKERS.with_borrow_mut(|brokers| brokers.remove(&host));
+}
+
 /// Registers a started broker under the simulated host of the calling task.
 pub(crate) fn register(broker: &Arc<Broker>) {
     if let Some(host) = task::current() {

@@ -150,6 +150,7 @@ impl Node {
     fn detach_disk(&mut self, survival: Survival) {
         self.disk = self.disk.crash(survival);
         self.is_up = false;
+        inspect::unregister(self.host);
         self.injector.process_ended();
         disk_waits::set_serving(self.host, false);
         blocking::finish(self.host);
