@@ -14,8 +14,6 @@ use super::{Archive, ArchiveError, LATEST, READERS_MAX, RestoreSettings, concurr
 
 /// A journal is expected in the bucket this long after it was due.
 const UPLOAD_MS: i64 = 500;
-/// Three times a broker's longest pause between attempts to store a journal.
-const EXTRA_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Fails if the settings select no backup, and the last cluster at the URL of `own` has this id and still stores journals.
 /// If that cluster has a recent journal, this call waits until the next one is overdue.
@@ -49,7 +47,7 @@ pub async fn check_stopped(
     // A short interval is awaited in full, so that the result does not depend on the clocks.
     let due_ms =
         interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
-    let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait.min(EXTRA_WAIT_MAX);
+    let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait;
     tracing::info!(timeline = %archive.timeline, ?wait, "checking that the brokers of the backup have stopped");
     sleep(wait.saturating_sub(listed_at.elapsed())).await;
     let (mut current, mut new_nodes) =

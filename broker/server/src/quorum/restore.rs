@@ -28,6 +28,9 @@ use crate::runtime::task;
 /// The pause after a failed search doubles between these limits.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// After a failed search, the check for running brokers is longer by this much. They retry a failed upload within 5 seconds.
+const EXTRA_WAIT_MIN: Duration = Duration::from_secs(6);
+const EXTRA_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The pause before each deletion of an unused attempt. A deletion can fail, and a failed or cancelled PUT can take effect later.
 const DISCARD_PAUSES_SECONDS: &[u64] = &[0, 10, 80, 300];
 
@@ -77,18 +80,19 @@ impl Restorer {
     }
 
     async fn search(&self) -> Option<Vec<MetadataRecord>> {
-        let mut pause = Duration::ZERO;
+        let (mut pause, mut extra_wait) = (Duration::ZERO, Duration::ZERO);
         loop {
-            match self.prepare(pause).await {
+            match self.prepare(extra_wait).await {
                 Ok(found) => return found,
                 Err(error) => self.report(&error),
             }
             pause = (pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+            extra_wait = pause.clamp(EXTRA_WAIT_MIN, EXTRA_WAIT_MAX);
             tokio::time::sleep(pause).await;
         }
     }
 
-    async fn prepare(&self, last_pause: Duration) -> anyhow::Result<Option<Vec<MetadataRecord>>> {
+    async fn prepare(&self, extra_wait: Duration) -> anyhow::Result<Option<Vec<MetadataRecord>>> {
         let (settings, brokers) = (self.config.restore_settings()?, self.config.restore_brokers()?);
         let (opener, now) = (metered_opener(self.config.opener(), self.metrics.clone()), wall_clock());
         let bucket = self.config.open_bucket()?.context("object.storage.url is not set")?;
@@ -97,7 +101,7 @@ impl Restorer {
             timeline: Timeline::new(now, rand::random()),
         };
         let interval_ms = self.config.properties.long(&BACKUP_INTERVAL_MS);
-        let stopped = archive::check_stopped(&own, &settings, &self.cluster_id, interval_ms, last_pause);
+        let stopped = archive::check_stopped(&own, &settings, &self.cluster_id, interval_ms, extra_wait);
         let (stopped, prepared) = join(stopped, Box::pin(archive::prepare(&own, &opener, &settings))).await;
         stopped?;
         let Some((attempt, plan, backup)) = prepared? else {
