@@ -617,4 +617,18 @@ mod tests {
         );
         assert_eq!(log.end_of_epoch(LeaderEpoch(5)), LogEnd::default());
     }
+
+    #[test]
+    fn snapshot_that_is_reported_after_its_deletion_is_forgotten() {
+        let disk = MemDisk::new();
+        disk.create_dir_all(Path::new("/memory")).unwrap();
+        let mut log = try_open(&disk).unwrap();
+        let [fetched, late] = [9, 5].map(|offset| LogEnd { offset: Offset(offset), epoch: LeaderEpoch(1) });
+        log.log.truncate_fully(fetched.offset).unwrap();
+        for id in [fetched, late] {
+            log.snapshots.on_written(WrittenSnapshot { id, size_bytes: 1, last_contained: Timestamp(2) });
+        }
+        log.clean(Timestamp(3)).unwrap();
+        assert_eq!(log.earliest_snapshot(), Some(fetched));
+    }
 }

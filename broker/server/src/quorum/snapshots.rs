@@ -168,6 +168,8 @@ impl Snapshots {
 
     /// Deletes the snapshots that exceed the retention limits and advances the log start to the oldest remaining snapshot.
     pub(super) fn clean(&mut self, log: &Log, now: Timestamp) -> anyhow::Result<()> {
+        // A local snapshot can complete after a fetched one has replaced the log.
+        self.delete_before(log.start_offset())?;
         while let Some((oldest, next)) = self.oldest_two() {
             let size: u64 = self.files.values().map(|file| file.size_bytes).sum();
             let is_large = self.limits.retention_bytes.is_some_and(|max| log.size_bytes() + size > max);
@@ -193,7 +195,11 @@ impl Snapshots {
         let retained = self.files.split_off(&(offset, LeaderEpoch(i32::MIN)));
         for (offset, epoch) in std::mem::replace(&mut self.files, retained).into_keys() {
             let path = self.path(LogEnd { offset, epoch });
-            self.disk.remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
+            match self.disk.remove_file(&path) {
+                // The snapshot was written a second time, and deleted before that write was reported.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                removed => removed.with_context(|| format!("remove {}", path.display()))?,
+            }
             tracing::info!(snapshot = %path.display(), "removed an old snapshot");
         }
         Ok(())
