@@ -17,6 +17,7 @@
 //!
 //! - records at or after the end of the cleaned range,
 //! - the last batch of each producer and of the cleaned range (possibly emptied), to preserve sequences and offsets,
+//! - the first batch of each leader epoch above 0 (possibly emptied), unlike Kafka,
 //! - markers of transactions that still have records,
 //! - tombstones and other markers, until their delete horizon.
 //!
@@ -281,7 +282,7 @@ impl Cleaning<'_> {
         is_last && (record.value.is_some() || !has_expired)
     }
 
-    /// Returns whether an empty batch must be retained, because it is the last batch of its producer or of the cleaned range.
+    /// Returns whether an empty batch must be retained. The module's documentation lists the cases.
     fn must_retain_empty(&self, batch: &RecordBatch) -> bool {
         let header = batch.header();
         let is_last_of_producer = match self.rules.producers.get(&header.producer_id) {
@@ -292,7 +293,15 @@ impl Cleaning<'_> {
             }
             None => false,
         };
-        is_last_of_producer || header.next_offset() == self.bound
+        is_last_of_producer || header.next_offset() == self.bound || self.begins_epoch(batch)
+    }
+
+    /// A new replica or a moved log derives its epochs from the batches. If one began too late there, that replica could become
+    /// the leader and let a follower keep uncommitted records of the previous epoch.
+    fn begins_epoch(&self, batch: &RecordBatch) -> bool {
+        let header = batch.header();
+        header.leader_epoch.0 > 0
+            && self.log.epoch_of(header.base_offset + -1) != self.log.epoch_of(header.last_offset())
     }
 
     fn group_segments(&mut self) {

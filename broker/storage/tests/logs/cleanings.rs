@@ -159,6 +159,23 @@ fn emptied_marker_stays_only_as_the_last_batch_of_its_producer() {
 }
 
 #[test]
+fn copy_of_a_compacted_log_has_the_same_epochs() {
+    let [log, copy] = [(); 2].map(|()| open_with(&MemDisk::new(), LogConfig::default()));
+    for epoch in [1, 1, 3, 3, 4, 4, 4] {
+        append(&log, &keyed(1, 0), epoch).unwrap();
+    }
+    for now in [0, 1_000_000] {
+        clean_all(&log, mk_rules(now));
+    }
+    for batch in &batches_of(&log) {
+        let (base_offset, leader_epoch) = (batch.header().base_offset, batch.header().leader_epoch);
+        copy.append(&[AssignedBatch { batch, base_offset, leader_epoch }], Timestamp(0)).unwrap();
+    }
+    assert_eq!(copy.epochs(), log.epochs());
+    assert_eq!((batch_bases(&log), records_of(&batches_of(&log)).len()), (vec![0, 2, 4, 6], 1));
+}
+
+#[test]
 fn large_cleaning_writes_in_pieces_and_keeps_the_modification_time() {
     let disk = MemDisk::new();
     let log = open_with(&disk, LogConfig::default());
