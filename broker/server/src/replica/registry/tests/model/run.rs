@@ -336,7 +336,7 @@ impl Run {
         consumed.compare(&expected, high_watermark);
         consumed.compare_search_by_time(&partition);
         let epochs_from = if tier.is_confirmed { start } else { local_start };
-        compare_epochs(&partition, &expected, epochs_from.max(expected.cleaned_end));
+        compare_epochs(&partition, &expected, epochs_from);
         if is_tiered {
             tier::compare_remote_part(&expected, local_start);
         }
