@@ -118,7 +118,7 @@ impl Verifier<'_> {
     async fn scan(&self, topic_id: TopicId, node: NodeId, is_read_committed: bool) -> Result<(), String> {
         let start = reader::log_start(&self.admin, self.model, self.topic, topic_id, node).await;
         let start = start.ok_or("the start of the log cannot be read")?;
-        let end = self.model.known_end(topic_id);
+        let mut end = self.model.known_end(topic_id);
         let mut fetch = Fetch { topic_id, node, offset: start, is_read_committed, bytes_max: 1 << 20 };
         let mut delivered = BTreeMap::new();
         while fetch.offset < end {
@@ -127,6 +127,10 @@ impl Verifier<'_> {
             self.model.fetched(self.topic, &fetched);
             if fetched.next_offset == fetch.offset {
                 return Err(format!("a fetch from {} is empty, but the log reaches {end}", fetch.offset));
+            }
+            // A record that no client has seen yet can have replaced a known one.
+            if !is_read_committed && self.topic.compacts {
+                end = end.max(fetched.high_watermark);
             }
             fetch.offset = fetched.next_offset;
             let records = fetched.records.iter().filter(|(_, record)| record.is_delivered);
