@@ -111,9 +111,12 @@ impl Log {
         // This truncation need not lower the stored recovery point. That point is below the end of the first batch, so it does
         // not mark the batch as durable.
         self.or_close(|| {
+            self.pending_start.store(start.0, Ordering::Release);
             self.truncate_fully(first.base_offset)?;
             let appended = self.append_with(batches, now, producers)?;
-            self.advance_start(start).map(|()| appended)
+            self.advance_start(start)?;
+            self.pending_start.store(0, Ordering::Release);
+            Ok(appended)
         })
     }
 

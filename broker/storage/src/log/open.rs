@@ -68,6 +68,7 @@ pub(super) fn open(
         has_aborted: AtomicBool::new(segments.iter().any(|segment| segment.aborted.len() > 0)),
         segments: ArcSwap::from_pointee(segments),
         start_offset: AtomicI64::new(start_offset.0),
+        pending_start: AtomicI64::new(0),
         remote: Default::default(),
         durable_end: AtomicI64::new(recovery_point.0),
         recovery_point: AtomicI64::new(recovery_point.0),

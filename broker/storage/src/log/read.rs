@@ -67,9 +67,12 @@ impl Log {
         limits: ReadLimits,
     ) -> Result<(Records, Vec<AbortedTransaction>), StorageError> {
         let segments = self.segments.load_full();
-        let Some(span) = self.locate(&segments, from, limits)? else {
-            return Ok((Records::EMPTY, Vec::new()));
-        };
+        let span = self.locate(&segments, from, limits)?;
+        // The caller's last stable offset says nothing about the transactions below the start.
+        if from.0 < self.pending_start.load(Ordering::Acquire) || from < self.start_offset() {
+            return Err(self.out_of_range(from));
+        }
+        let Some(span) = span else { return Ok((Records::EMPTY, Vec::new())) };
         let mut aborted = Vec::new();
         if self.has_aborted.load(Ordering::Acquire) {
             let next = span.segment.walk(span.to, span.segment_end.position).next().transpose()?;

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use milena_protocol::records::{BatchBuilder, BatchHeader, NewRecord};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::{
-    AssignedBatch, Call, Disk, EpochStart, Log, LogOpenOptions, MemDisk, Open, StorageError, Survival,
+    AssignedBatch, Call, Disk, EpochStart, Log, LogOpenOptions, Marker, MemDisk, Open, ProducerEntry,
+    ProducerState, ReadLimits, StorageError, Survival,
 };
 
 use crate::support::{
@@ -41,6 +43,32 @@ fn resize(disk: &MemDisk, base_offset: i64, extension: &str, bytes: u64) {
 
 fn indexes(disk: &MemDisk, base_offset: i64) -> [Vec<u8>; 2] {
     ["index", "timeindex"].map(|extension| disk.read(&segment_file(base_offset, extension)).unwrap())
+}
+
+#[test]
+fn committed_read_stays_above_the_start_while_the_first_batch_is_copied() {
+    /// Reads during the append.
+    struct Reader<'a>(&'a Log, Option<StorageError>);
+    impl ProducerState for Reader<'_> {
+        fn snapshot(&self) -> Option<Vec<ProducerEntry>> {
+            None
+        }
+        fn restore(&mut self, _: Vec<ProducerEntry>) {}
+        fn apply(&mut self, _: &BatchHeader, _: Option<Marker>) {
+            let limits = ReadLimits { end_offset: Offset(5), bytes_max: 1, at_least_one: true };
+            self.1 = self.0.read_committed(Offset(4), limits).err();
+        }
+    }
+    let log = open(&MemDisk::new(), LogOpenOptions::default());
+    log.truncate_fully(Offset(5)).unwrap();
+    let (mut builder, mut reader) = (BatchBuilder::default(), Reader(&log, None));
+    for _ in 0..2 {
+        builder.push(NewRecord::default());
+    }
+    let copied =
+        AssignedBatch { batch: &builder.build(), base_offset: Offset(4), leader_epoch: LeaderEpoch(0) };
+    log.append_copied(&[copied], Timestamp(0), &mut reader).unwrap();
+    assert!(matches!(reader.1, Some(StorageError::OutOfRange { .. })), "{:?}", reader.1);
 }
 
 #[test]
