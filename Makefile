@@ -83,9 +83,10 @@ lint: ## all linters, the repository rules, and the licences of the dependencies
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
 
 TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
-# Runs two lists of targets in parallel. The argument lists the prerequisites that are already made. Tests that bind Kafka's fixed
-# ports must all be in the second lane.
-lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))'
+# These targets bind Kafka's fixed ports, so they must be in one lane.
+FIXED_PORTS := test-operator test-operator-long test-docs test-packages
+# Runs two lists of targets in parallel. The argument lists the prerequisites that are already made.
+lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))' '$(FIXED_PORTS)'
 FIRST_TEST_LANE := test-unit test-sim test-cluster test-monitoring
 .PHONY: test
 test: setup kafka binaries ## the tests that every commit must pass; they need no pods
@@ -402,7 +403,7 @@ bench-start: ## start-up time and idle memory of the broker
 # `kubernetes-check` compares the whole machine, so it runs alone.
 # Incremental compilation and debug information only slow down a build that happens once. Panics still name their line.
 PREPARED := setup compile kubernetes quick-images
-FIRST_LANE := e2e demo kubernetes-down test-cluster test-monitoring test-operator
+FIRST_LANE := e2e demo kubernetes-down test-cluster test-operator test-docs test-packages
 SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0

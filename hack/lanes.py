@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Runs lanes of make targets side by side, and the targets of one lane in turn.
 
-Usage: lanes.py MAKE LANE..., where MAKE is the command with its options, and a lane is a list of targets in one argument.
+Usage: lanes.py MAKE EXCLUSIVE LANE..., where MAKE is the command with its options, and each other argument is a list of targets.
+The EXCLUSIVE targets cannot run at the same time, so they must all be in one lane.
 
 The output of a target is printed when the target ends. After a failure no further target starts, and the output of the failed
 target is printed once more at the end.
@@ -52,7 +53,9 @@ def run_lane(make: list[str], targets: list[str], results: list[Result]) -> None
 
 
 def main() -> int:
-    make, *lanes = map(shlex.split, sys.argv[1:])
+    make, exclusive, *lanes = map(shlex.split, sys.argv[1:])
+    if sum(not set(lane).isdisjoint(exclusive) for lane in lanes) > 1:
+        sys.exit(f"lanes.py: these targets must be in one lane: {' '.join(exclusive)}")
     results: list[Result] = []
     threads = [threading.Thread(target=run_lane, args=(make, lane, results)) for lane in lanes]
     for thread in threads:
