@@ -175,7 +175,7 @@ pub struct Log {
     /// Sorted by base offset and never empty. The last one is the active segment.
     segments: ArcSwap<Vec<Arc<Segment>>>,
     start_offset: AtomicI64,
-    /// The start offset while [`Log::append_copied`] has lowered it, and otherwise 0.
+    /// The former start offset while a copy or a truncation exposes the records below it, and otherwise 0.
     pending_start: AtomicI64,
     remote: remote::RemoteState,
     /// The records below this offset are durable.

@@ -57,11 +57,13 @@ impl Log {
         self.or_close(|| {
             let lowers_start = end.offset < self.start_offset();
             self.begin_truncation(&mut writer, end.offset);
+            self.pending_start.store(self.start_offset().0, Ordering::Release);
             self.start_offset.fetch_min(end.offset.0, Ordering::AcqRel);
             self.remove_snapshots(end.offset + 1..)?;
             self.segments.store(Arc::new(retained.to_vec()));
             self.remove_from_end(removed)?;
             last.truncate(end)?;
+            self.pending_start.store(0, Ordering::Release);
             writer.indexer = Some(Indexer::at_end(last, end.position)?.0);
             self.truncate_epochs(&mut writer, end.offset)?;
             if lowers_start {

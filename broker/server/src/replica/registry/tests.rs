@@ -24,6 +24,7 @@ mod lost;
 mod model;
 mod moves;
 mod offline;
+mod reads;
 mod rounds;
 mod run_markers;
 mod stalls;
