@@ -64,7 +64,7 @@ pub struct Transactions {
     commits: commits::Commits,
 }
 
-/// The result of one request: the new state of the transactional id, if it changes, and the reply.
+/// The result of one request: the state to write for the transactional id, if any, and the reply.
 struct Step {
     next: Option<Transaction>,
     reply: Reply,
