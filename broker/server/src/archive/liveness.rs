@@ -10,7 +10,9 @@ use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack;
 use tokio::time::{Instant, sleep};
 
-use super::{Archive, ArchiveError, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
+use super::index::{Index, Order};
+use super::prepare::check_listing;
+use super::{Archive, ArchiveError, EARLIEST, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
 
 /// A journal is expected in the bucket this long after it was due.
 const UPLOAD_MS: i64 = 500;
@@ -19,7 +21,7 @@ const UPLOAD_MS: i64 = 500;
 /// If that cluster has a recent journal, this call waits until the next one is overdue.
 ///
 /// After a failed attempt to restore, the brokers can be alive but unable to upload. The caller then sets `extra_wait`, which
-/// also applies without a recent journal.
+/// also applies without a recent journal. That wait begins when the bucket has accepted a write.
 pub async fn check_stopped(
     own: &Archive,
     settings: &RestoreSettings,
@@ -32,8 +34,19 @@ pub async fn check_stopped(
     }
     let Some((archive, nodes)) = last_with_journals(own).await? else { return Ok(()) };
     let now = own.timeline.started();
-    let from = now.plus_ms(-interval_ms.saturating_add(MARGIN_MS_MAX));
-    let known = journals_from(&archive, nodes.clone(), from).await?;
+    let margin_ms = interval_ms.saturating_add(MARGIN_MS_MAX);
+    let from = now.plus_ms(-margin_ms);
+    let mut starts: Vec<_> = nodes.iter().map(|&node| (node, from)).collect();
+    if !extra_wait.is_zero() {
+        check_listing(own, &format!("{}-retry", own.timeline)).await?;
+        // A retried upload has the time at which the node's uploads began to fail.
+        for (node, start) in &mut starts {
+            let newest =
+                Index::new(archive.clone(), *node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
+            *start = newest.first().map_or(from, |(name, _)| name.time.plus_ms(-margin_ms).min(from));
+        }
+    }
+    let known = journals_from(&archive, starts.clone()).await?;
     let listed_at = Instant::now();
     if known.is_empty() && extra_wait.is_zero() {
         return Ok(());
@@ -50,10 +63,10 @@ pub async fn check_stopped(
     let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait;
     tracing::info!(timeline = %archive.timeline, ?wait, "checking that the brokers of the backup have stopped");
     sleep(wait.saturating_sub(listed_at.elapsed())).await;
-    let (mut current, mut new_nodes) =
-        try_join(journals_from(&archive, nodes.clone(), from), archive.nodes()).await?;
-    new_nodes.retain(|node| !nodes.contains(node));
-    current.extend(journals_from(&archive, new_nodes, from).await?);
+    let (mut current, all_nodes) = try_join(journals_from(&archive, starts), archive.nodes()).await?;
+    let new_nodes = all_nodes.into_iter().filter(|node| !nodes.contains(node));
+    let starts = new_nodes.map(|node| (node, EARLIEST)).collect();
+    current.extend(journals_from(&archive, starts).await?);
     let running: BTreeSet<i32> = current.difference(&known).map(|name| name.node.0).collect();
     if running.is_empty() {
         return Ok(());
@@ -77,11 +90,12 @@ async fn last_with_journals(own: &Archive) -> Result<Option<(Archive, Vec<NodeId
 
 async fn journals_from(
     archive: &Archive,
-    nodes: Vec<NodeId>,
-    from: Timestamp,
+    starts: Vec<(NodeId, Timestamp)>,
 ) -> Result<BTreeSet<JournalName>, ArchiveError> {
-    let listings =
-        concurrently(READERS_MAX, nodes.into_iter().map(|node| archive.journals(node, from..=LATEST)))
-            .await?;
+    let listings = concurrently(
+        READERS_MAX,
+        starts.into_iter().map(|(node, from)| archive.journals(node, from..=LATEST)),
+    )
+    .await?;
     Ok(listings.into_iter().flatten().map(|(name, _)| name).collect())
 }

@@ -102,7 +102,7 @@ pub async fn prepare(
     settings: &RestoreSettings,
 ) -> Result<Option<(Attempt, Plan, MetadataImage)>, ArchiveError> {
     let Some((plan, image)) = plan_restore(&own.bucket, opener, settings).await? else {
-        check_listing(own).await?;
+        check_listing(own, &own.timeline.to_string()).await?;
         return Ok(None);
     };
     // The next restore would take the source for the newer timeline.
@@ -170,8 +170,8 @@ async fn used_by(mut archives: Vec<Archive>) -> Result<Used, ArchiveError> {
 }
 
 /// Checks that listings show stored objects. A server that is no object store can respond with what looks like an empty listing.
-async fn check_listing(own: &Archive) -> Result<(), ArchiveError> {
-    let name = own.timeline.to_string();
+/// Concurrent checks need different values of `name`.
+pub(super) async fn check_listing(own: &Archive, name: &str) -> Result<(), ArchiveError> {
     let key = format!("{PROBES_PREFIX}{name}");
     own.bucket.put(&key, vec![Bytes::new()]).await?;
     let listed = own.list(PROBES_PREFIX).await;

@@ -420,16 +420,21 @@ async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
 
 #[tokio::test]
 async fn repeated_attempt_finds_brokers_that_resume_their_uploads() {
-    let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..9, 0..9]).await;
-    let (own, settings) = (mk_archive(&memory, 200), latest());
-    let broker = async {
-        tokio::time::sleep(Duration::from_millis(600)).await;
-        let name = JournalName { node: NodeId(1), time: at(205), run: 1, sequence: 9 };
-        put_journal(&archive, mk_journal(name)).await;
-    };
-    let check = check_stopped(&own, &settings, "old", 20, Duration::from_secs(1));
-    assert_fails(futures::future::join(broker, check).await.1, "written by the brokers {1}");
+    for (node, second) in [(1, 205), (1, 9), (7, 9)] {
+        let memory = MemoryBucket::new(0);
+        let archive = backup(&memory, [0..9, 0..9]).await;
+        let (own, settings) = (mk_archive(&memory, 200), latest());
+        let broker = async {
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            let name = JournalName { node: NodeId(node), time: at(second), run: 1, sequence: 9 };
+            put_journal(&archive, mk_journal(name)).await;
+        };
+        let check = || check_stopped(&own, &settings, "old", 20, Duration::from_secs(1));
+        assert_fails(futures::future::join(broker, check()).await.1, &format!("by the brokers {{{node}}}"));
+        // While writes fail, the absence of new journals proves nothing.
+        memory.set_faults(Faults { late_percent: 100, ..Faults::default() });
+        assert!(matches!(check().await, Err(ArchiveError::Bucket(_))));
+    }
 }
 
 #[tokio::test]

@@ -55,12 +55,14 @@ pub(super) struct Restorer {
 impl Restorer {
     /// Runs until the quorum stops. `requests` has the epoch in which this node waits for a result.
     pub(super) async fn run(self, mut requests: watch::Receiver<Option<LeaderEpoch>>) {
+        // The fault that made an attempt fail can also cause an election.
+        let mut extra_wait = Duration::ZERO;
         loop {
             let epoch = *requests.borrow_and_update();
             let changed = tokio::select! {
                 biased;
                 changed = requests.changed() => changed,
-                () = self.serve(epoch) => requests.changed().await,
+                () = self.serve(epoch, &mut extra_wait) => requests.changed().await,
             };
             self.error.send_replace(None);
             if changed.is_err() {
@@ -69,9 +71,9 @@ impl Restorer {
         }
     }
 
-    async fn serve(&self, epoch: Option<LeaderEpoch>) {
+    async fn serve(&self, epoch: Option<LeaderEpoch>, extra_wait: &mut Duration) {
         let Some(epoch) = epoch else { return };
-        let restored = self.search().await;
+        let restored = self.search(extra_wait).await;
         self.error.send_replace(None);
         // Both calls fail only after the quorum has stopped.
         if let Some(mailbox) = self.mailbox.upgrade() {
@@ -79,15 +81,15 @@ impl Restorer {
         }
     }
 
-    async fn search(&self) -> Option<Vec<MetadataRecord>> {
-        let (mut pause, mut extra_wait) = (Duration::ZERO, Duration::ZERO);
+    async fn search(&self, extra_wait: &mut Duration) -> Option<Vec<MetadataRecord>> {
+        let mut pause = Duration::ZERO;
         loop {
-            match self.prepare(extra_wait).await {
+            match self.prepare(*extra_wait).await {
                 Ok(found) => return found,
                 Err(error) => self.report(&error),
             }
             pause = (pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
-            extra_wait = pause.clamp(EXTRA_WAIT_MIN, EXTRA_WAIT_MAX);
+            *extra_wait = pause.clamp(EXTRA_WAIT_MIN, EXTRA_WAIT_MAX);
             tokio::time::sleep(pause).await;
         }
     }
