@@ -66,10 +66,13 @@ impl Log {
         from: Offset,
         limits: ReadLimits,
     ) -> Result<(Records, Vec<AbortedTransaction>), StorageError> {
+        // The caller's last stable offset says nothing about the transactions below the start. A truncation can end
+        // during the search, and a copy can begin during it.
+        let is_pending = || from.0 < self.pending_start.load(Ordering::Acquire);
+        let was_below_start = from < self.start_offset() || is_pending();
         let segments = self.segments.load_full();
         let span = self.locate(&segments, from, limits)?;
-        // The caller's last stable offset says nothing about the transactions below the start.
-        if from.0 < self.pending_start.load(Ordering::Acquire) || from < self.start_offset() {
+        if was_below_start || is_pending() || from < self.start_offset() {
             return Err(self.out_of_range(from));
         }
         let Some(span) = span else { return Ok((Records::EMPTY, Vec::new())) };
