@@ -84,7 +84,7 @@ lint: ## all linters, the repository rules, and the licences of the dependencies
 
 TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
 # These targets bind Kafka's fixed ports, so they must be in one lane.
-FIXED_PORTS := test-operator test-operator-long test-docs test-packages
+FIXED_PORTS := test-broker test-operator test-operator-long test-docs test-packages
 # Runs two lists of targets in parallel. The argument lists the prerequisites that are already made.
 lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))' '$(FIXED_PORTS)'
 FIRST_TEST_LANE := test-unit test-sim test-cluster test-monitoring
@@ -403,7 +403,7 @@ bench-start: ## start-up time and idle memory of the broker
 # `kubernetes-check` compares the whole machine, so it runs alone.
 # Incremental compilation and debug information only slow down a build that happens once. Panics still name their line.
 PREPARED := setup compile kubernetes quick-images
-FIRST_LANE := e2e demo kubernetes-down test-cluster test-operator test-docs test-packages
+FIRST_LANE := e2e demo kubernetes-down test-cluster test-clients
 SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
