@@ -29,6 +29,8 @@ state = "$node/state"
   sandbox_image = "localhost/pause:1"
   restrict_oom_score_adj = true
   disable_apparmor = true
+  # The machine's first "ip netns add" mounts over /run/netns. Pods with a namespace there could then never be deleted.
+  netns_mounts_under_state_dir = true
   stream_server_address = "$address"
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "/usr/lib/cni"

@@ -51,7 +51,7 @@ stop() {
 }
 
 # Directories outside $run that the kubelet, containerd and CNI create. Their paths are not configurable.
-machine_directories=(/var/lib/cni /var/lib/kubelet /usr/libexec/kubernetes /run/containerd /run/netns /var/log/containers)
+machine_directories=(/var/lib/cni /var/lib/kubelet /usr/libexec/kubernetes /run/containerd /var/log/containers)
 # Kernel settings that the kubelet and the network setup change.
 kernel_settings=(net/ipv4/ip_forward vm/overcommit_memory kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys
   kernel/keys/root_maxbytes)
