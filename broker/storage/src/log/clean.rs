@@ -293,15 +293,16 @@ impl Cleaning<'_> {
             }
             None => false,
         };
-        is_last_of_producer || header.next_offset() == self.bound || self.begins_epoch(batch)
+        is_last_of_producer || header.next_offset() == self.bound || self.may_begin_epoch(batch)
     }
 
     /// A new replica or a moved log derives its epochs from the batches. If one began too late there, that replica could become
-    /// the leader and let a follower keep uncommitted records of the previous epoch.
-    fn begins_epoch(&self, batch: &RecordBatch) -> bool {
+    /// the leader and let a follower keep uncommitted records of the previous epoch. The log has no epochs below its start, but a
+    /// restart can lower the start again.
+    fn may_begin_epoch(&self, batch: &RecordBatch) -> bool {
         let header = batch.header();
-        header.leader_epoch.0 > 0
-            && self.log.epoch_of(header.base_offset + -1) != self.log.epoch_of(header.last_offset())
+        let epoch = self.log.epoch_of(header.last_offset());
+        header.leader_epoch.0 > 0 && (epoch.is_none() || self.log.epoch_of(header.base_offset + -1) != epoch)
     }
 
     fn group_segments(&mut self) {

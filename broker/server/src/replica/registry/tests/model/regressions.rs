@@ -386,3 +386,17 @@ fn points_before_and_after_a_generation_survive_any_failed_read() {
         at_every_call(&case, index, |call| Disturbance::Fail { call, errno: Errno::IO });
     }
 }
+
+#[test]
+fn leader_epochs_survive_compaction_below_a_log_start_that_a_restart_lowers() {
+    let operations = [
+        produce(&[Kind::Plain]),
+        Operation::Promote { is_delayed: false },
+        fetch(&[IN_TRANSACTION, ABORT], 0),
+        DeleteRecords(0),
+        produce(&[ABORT, IN_TRANSACTION]),
+        Compact,
+    ];
+    let case = case(Topic { mirror_gap: Some(1), ..COMPACTED }, operations);
+    at_every_call(&case, 3, |call| Disturbance::FailFrom { call, errno: Errno::MFILE });
+}
