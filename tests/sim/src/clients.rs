@@ -35,7 +35,7 @@ const PARTITIONS_MAX: u64 = 6;
 pub(crate) const EXTRA_PREFIX: &str = "extra-";
 /// Election types of ElectLeaders.
 const PREFERRED: i8 = 0;
-const UNCLEAN: i8 = 1;
+pub(crate) const UNCLEAN: i8 = 1;
 const RETRY_PAUSE: Duration = Duration::from_millis(60);
 /// How often a producer's oldest batch may get a sequence error. Its predecessor is acknowledged, so it must be in the log.
 const OUT_OF_ORDER_MAX: u32 = 100;
@@ -380,7 +380,7 @@ async fn delete(client: &Client, admin: &Admin, created: &mut [String], random: 
     }
 }
 
-async fn elect(admin: &Admin, election_type: i8, topics: Option<&[String]>) {
+pub(crate) async fn elect(admin: &Admin, election_type: i8, topics: Option<&[String]>) {
     let partitions = |topic: &String| TopicPartitions {
         topic: topic.as_str().into(),
         partitions: (0..PARTITIONS_MAX).filter_map(|index| i32::try_from(index).ok()).collect(),

@@ -213,7 +213,12 @@ impl Backup {
     /// Reads the outcomes that the writers did not get. A restore must not commit a transaction that its source has aborted.
     async fn read_outcomes(&self, faults: &mut Faults) -> Result<(), String> {
         let auditor = Auditor::new(&self.client, &self.workload, &self.observed);
-        let read = OneThread(Box::pin(auditor.clone().read_all(vec![LEDGER.to_owned()])));
+        let reader = auditor.clone();
+        let read = OneThread(Box::pin(async move {
+            reader.clone().read_all(vec![LEDGER.to_owned()]).await;
+            // The faults during a promotion come after the administrator has stopped.
+            reader.elect_single_replicas().await;
+        }));
         let read = task::spawn_on(milena_sim_runtime::add_host("auditor"), read);
         let is_read = eventually(DRAIN_TIMEOUT, faults, || read.is_finished()).await;
         if is_read { Ok(()) } else { Err(auditor.problem()) }

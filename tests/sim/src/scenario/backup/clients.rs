@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::PAUSE;
 use crate::checks::Checks;
-use crate::clients::{Client, EXTRA_PREFIX, IdempotentProducer};
+use crate::clients::{Client, EXTRA_PREFIX, IdempotentProducer, UNCLEAN, elect};
 use crate::features::Feature;
 use crate::group::Member;
 use crate::history::PartitionName;
@@ -108,6 +108,23 @@ impl Auditor {
                 return;
             }
             admin.delete_topics(&names).await.ok();
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Elects the only replica of each offline partition without records, which may have lost its disk.
+    pub(super) async fn elect_single_replicas(&self) {
+        loop {
+            let image = self.observed.borrow().newest_image();
+            let topics = image.iter().flat_map(|image| image.topics());
+            let offline = topics
+                .filter(|topic| topic.name.starts_with(EXTRA_PREFIX))
+                .filter(|topic| topic.partitions().any(|(_, it)| it.replicas.len() == 1 && it.leader.0 < 0));
+            let names: Vec<_> = offline.map(|topic| topic.name.to_string()).collect();
+            if names.is_empty() {
+                return;
+            }
+            elect(&self.client.admin("admin"), UNCLEAN, Some(&names)).await;
             sleep(PAUSE).await;
         }
     }
