@@ -17,6 +17,7 @@ use crate::TIMEOUT;
 mod calls;
 mod mirrors;
 mod modern_groups;
+mod streams_groups;
 mod visibility;
 
 /// Kafka's codes for resource types and operations.

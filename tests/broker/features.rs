@@ -104,9 +104,9 @@ fn kafka_features_describes_and_upgrades() {
     let upgraded = tool(&["upgrade", "--feature", "metadata.version=30"]).unwrap();
     assert!(upgraded.contains("metadata.version was upgraded to 30."), "{upgraded}");
     if broker.flavor() == Flavor::Milena {
-        let rejected = tool(&["upgrade", "--feature", "streams.version=1"]).unwrap_err();
+        let rejected = tool(&["upgrade", "--feature", "streams.version=2"]).unwrap_err();
         let rejected = format!("{rejected:#}");
-        assert!(rejected.contains("does not support this feature."), "{rejected}");
+        assert!(rejected.contains("only supports versions 0-1"), "{rejected}");
     }
 }
 

@@ -1,6 +1,5 @@
 //! Tests a directory that Apache Kafka formatted with its defaults. It contains transactions (one still open), consumer groups,
-//! share groups, and streams groups, which Milena does not implement. Milena serves what it supports and preserves the rest.
-//! Apache Kafka can then use all of the data again.
+//! share groups and streams groups. Milena serves the data, and Apache Kafka can then use all of it again.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -33,12 +32,13 @@ use crate::TIMEOUT;
 
 const TOPIC: &str = "rides";
 /// Features that Milena supports.
-const SUPPORTED_FEATURES: [&str; 6] = [
+const SUPPORTED_FEATURES: [&str; 7] = [
     "eligible.leader.replicas.version",
     "group.version",
     "kraft.version",
     "metadata.version",
     "share.version",
+    "streams.version",
     "transaction.version",
 ];
 const TRANSACTION: &str = "copier";
@@ -367,9 +367,7 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
     client.create_topic();
     client.find_coordinators();
     let levels = client.finalized();
-    let unsupported = levels.iter().filter(|(name, _)| !SUPPORTED_FEATURES.contains(&&**name));
-    let unsupported: Vec<_> = unsupported.cloned().collect();
-    assert!(unsupported.contains(&("streams.version".to_owned(), 1)), "{unsupported:?}");
+    assert_eq!(Vec::from_iter(levels.iter().map(|(name, _)| name.as_str())), SUPPORTED_FEATURES);
     for (group, offset) in [("left", 3), ("turned", 5)] {
         let epoch = client.consume(group, 0);
         client.commit(group, Some(epoch), offset);
@@ -395,19 +393,15 @@ fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back
 
     broker.restart_as(Flavor::Milena).unwrap();
     let mut client = Client::new(&broker);
-    let warnings = broker.process().lines();
-    for (name, level) in &unsupported {
-        let is_named = |line: &&String| line.contains("kept but not implemented") && line.contains(&**name);
-        assert_eq!(warnings.iter().filter(is_named).count(), 1, "{name}={level}: {warnings:#?}");
-    }
-    let served: Vec<_> = client.finalized().into_iter().map(|(name, _)| name).collect();
-    assert_eq!(served, SUPPORTED_FEATURES);
+    assert_eq!(client.finalized(), levels);
     assert_eq!(client.view(), theirs);
     assert_eq!(client.consume("there", there), there);
     assert_eq!(client.join("shared"), ErrorCode::InconsistentGroupProtocol);
     assert_eq!(client.join("turned"), ErrorCode::MemberIdRequired);
     client.commit("turned", None, 6);
     client.commit("left", None, 9);
+    client.stream("streamed", 0);
+    client.stream("streamed", LEAVING);
     client.produce(None);
     let (producer, open) = client.commit_and_begin(producer);
     let ours = client.view();

@@ -1,5 +1,5 @@
-//! Tests consumer groups (KIP-848) and share groups (KIP-932). Apache Kafka and Milena get the same requests and must return the
-//! same responses. Each must also continue the groups in the other's data directory.
+//! Tests consumer groups (KIP-848), share groups (KIP-932) and streams groups (KIP-1071). Apache Kafka and Milena get the same
+//! requests and must return the same responses. Each must also continue the groups in the other's data directory.
 
 use std::cell::RefCell;
 use std::fmt::Debug;
@@ -14,14 +14,17 @@ use crate::TIMEOUT;
 
 mod consumer;
 mod share;
+pub(crate) mod streams;
 
-const SETTINGS: [(&str, &str); 8] = [
+const SETTINGS: [(&str, &str); 10] = [
     ("broker.rack", "zone-ä"),
     ("group.consumer.assignment.interval.ms", "0"),
     ("group.consumer.assignors", "range,uniform"),
     ("group.consumer.max.size", "3"),
     ("group.share.assignment.interval.ms", "0"),
     ("group.share.record.lock.duration.ms", "60000"),
+    ("group.streams.assignment.interval.ms", "0"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
     ("share.coordinator.state.topic.prune.interval.ms", "1000"),
     ("offsets.topic.num.partitions", "1"),
 ];
@@ -178,6 +181,7 @@ fn groups_are_unchanged_by_migration_to_apache_kafka_and_back() {
         for (phase, next) in [Some(visited), Some(Flavor::Milena), None].into_iter().enumerate() {
             consumer::run_phase(&fixture, phase);
             share::run_phase(&fixture, phase);
+            streams::run_phase(&fixture, phase);
             next.into_iter().for_each(|flavor| fixture.restart_as(flavor));
         }
         fixture.transcript.take()

@@ -139,6 +139,7 @@ fn registration(cluster_id: ByteString) -> BrokerRegistrationRequest {
         ("transaction.version", 0, 2),
         ("group.version", 0, 1),
         ("share.version", 0, 1),
+        ("streams.version", 0, 1),
     ];
     let feature = |(name, min, max): (&str, i16, i16)| Feature {
         name: name.into(),

@@ -7,6 +7,8 @@ use std::process::Command;
 
 use milena_client::admin::AccessRule;
 use milena_client::security::scram::Hash;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::StreamsGroupHeartbeatRequest;
 use milena_protocol::messages::offset_fetch::OffsetFetchRequest;
 use milena_tests::cluster::ReadRecord;
 use milena_tests::{Flavor, Role, TestCluster, eventually, paths, transactional};
@@ -116,6 +118,12 @@ fn check_across_restart(mut cluster: TestCluster, check: impl Fn(&TestCluster)) 
     (1..=3).for_each(|id| cluster.launch_with(id, &[CLUSTER_ID]).unwrap());
     cluster.await_all();
     check(&cluster);
+    let response = cluster.node(1).send(0, &StreamsGroupHeartbeatRequest::default()).unwrap();
+    assert_eq!(
+        ErrorCode::from(response.error_code),
+        ErrorCode::UnsupportedVersion,
+        "streams.version stays 0"
+    );
 }
 
 /// Returns the values that the selected ones of the 20 transactions wrote to a partition of `_ledger`.

@@ -23,8 +23,6 @@ use crate::{Process, frame, http, java, paths};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 /// The cluster id of every test.
 const CLUSTER_ID: &str = "bWlsZW5hLXRlc3RzLTAwMA";
-/// Features that Milena does not implement. They are disabled in both brokers, so that their responses can be compared.
-pub(crate) const DISABLED_FEATURES: &[&str] = &["streams"];
 /// The Java system property that lists the identity provider URLs that Kafka's programs may contact.
 pub const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 /// Settings of every test's broker.
@@ -84,15 +82,6 @@ impl TestBroker {
     /// Starts a broker with additional settings, which override the shared ones. In the values, `{client}` and `{controller}` are
     /// replaced by the addresses of its two listeners, and `{directory}` by its temporary directory.
     pub fn start_with(flavor: Flavor, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        Self::start_without(DISABLED_FEATURES, flavor, settings)
-    }
-
-    /// Starts Apache Kafka on a directory formatted with Kafka's defaults, with all of its features enabled.
-    pub fn start_kafka_by_default(settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        Self::start_without(&[], Flavor::Kafka, settings)
-    }
-
-    fn start_without(features: &[&str], flavor: Flavor, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix("milena-test-")?;
         let settings =
             SETTINGS.iter().chain(settings).map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -100,12 +89,17 @@ impl TestBroker {
         let (port, controller_port) = free_ports()?;
         write_properties(directory.path(), &settings, port, controller_port)?;
         if flavor == Flavor::Kafka {
-            format(directory.path(), features)?;
+            format_with(Release::default(), directory.path(), &["--standalone"])?;
         }
         let process = spawn(flavor, Release::default(), directory.path(), &[], None)?;
         let mut broker = Self { flavor, directory, settings, port, controller_port, http: None, process };
         broker.await_ready();
         Ok(broker)
+    }
+
+    /// Starts Apache Kafka on a directory formatted with Kafka's defaults, with all of its features enabled.
+    pub fn start_kafka_by_default(settings: &[(&str, &str)]) -> anyhow::Result<Self> {
+        Self::start_with(Flavor::Kafka, settings)
     }
 
     /// Returns the broker implementation.
@@ -241,23 +235,11 @@ fn write_properties(
     fs::write(directory.join("server.properties"), text)
 }
 
-fn format(directory: &Path, without: &[&str]) -> anyhow::Result<()> {
-    format_with(Release::default(), directory, without, &["--standalone"])
-}
-
 /// Formats the directory of an Apache Kafka node.
-pub(crate) fn format_with(
-    release: Release,
-    directory: &Path,
-    without: &[&str],
-    extra: &[&str],
-) -> anyhow::Result<()> {
+pub(crate) fn format_with(release: Release, directory: &Path, extra: &[&str]) -> anyhow::Result<()> {
     let properties = directory.join("server.properties").to_string_lossy().into_owned();
-    let mut arguments: Vec<String> =
+    let arguments: Vec<String> =
         ["format", "-t", CLUSTER_ID, "-c", &properties].iter().chain(extra).map(|&a| a.to_owned()).collect();
-    for feature in without {
-        arguments.extend(["--feature".to_owned(), format!("{feature}.version=0")]);
-    }
     let mut command = release.java();
     command.arg("kafka.tools.StorageTool").args(&arguments);
     java::run(command, "").map(drop).with_context(|| format!("run StorageTool {}", arguments.join(" ")))

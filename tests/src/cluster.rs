@@ -13,7 +13,7 @@ use milena_protocol::NodeId;
 use tempfile::TempDir;
 
 use crate::Process;
-use crate::broker::{DISABLED_FEATURES, Flavor, TIMEOUT, format_with, terminate};
+use crate::broker::{Flavor, TIMEOUT, format_with, terminate};
 use crate::java::Release;
 use crate::network::Network;
 use crate::ports::free_port;
@@ -157,7 +157,7 @@ impl TestCluster {
         for node in &cluster.nodes {
             cluster.write_properties(node)?;
             if node.flavor == Flavor::Kafka {
-                format_with(node.release, &node.dir, DISABLED_FEATURES, &[])?;
+                format_with(node.release, &node.dir, &[])?;
             }
         }
         Ok(cluster)
@@ -204,7 +204,7 @@ impl TestCluster {
         let node = self.node(id);
         match node.flavor {
             Flavor::Milena => Ok(()),
-            Flavor::Kafka => format_with(node.release, &node.dir, DISABLED_FEATURES, &["--ignore-formatted"]),
+            Flavor::Kafka => format_with(node.release, &node.dir, &["--ignore-formatted"]),
         }
     }
 

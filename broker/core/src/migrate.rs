@@ -37,8 +37,6 @@ pub enum Code {
     Feature,
     /// Milena rejects a setting, or would work incorrectly without it.
     ConfigKey,
-    /// A group uses the streams protocol (KIP-1071).
-    StreamsGroup,
     /// A log has records in format v0 or v1.
     OldRecordFormat,
     /// A partition has no leader, or a replica outside the ISR.
@@ -65,7 +63,6 @@ impl Code {
             Self::MetadataVersion => "metadata-version",
             Self::Feature => "feature",
             Self::ConfigKey => "config-key",
-            Self::StreamsGroup => "streams-group",
             Self::OldRecordFormat => "old-record-format",
             Self::UnderReplicated => "under-replicated",
             Self::QuorumLag => "quorum-lag",

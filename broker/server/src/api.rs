@@ -6,3 +6,4 @@ pub(crate) mod auto_create;
 pub(crate) mod dispatch;
 pub(crate) mod forward;
 pub(crate) mod handlers;
+mod topology_topics;

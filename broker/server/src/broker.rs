@@ -44,6 +44,7 @@ use crate::request::quotas::Quotas;
 use crate::restore;
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
+use crate::rpc::topic_creations::TopicCreations;
 use crate::runtime::task;
 use crate::share::Shares;
 
@@ -72,6 +73,7 @@ pub(crate) struct Broker {
     pub(crate) transactions: Coordinators<Transactions>,
     pub(crate) share_states: Coordinators<ShareStates>,
     pub(crate) shares: Arc<Shares>,
+    pub(crate) topic_creations: TopicCreations,
     pub(crate) quorum: QuorumHandle,
     /// Channel to the active controller for this broker's own requests.
     pub(crate) controller: ControllerChannel,
@@ -162,6 +164,7 @@ impl Broker {
                 partitions,
                 remote,
                 isr_changes: IsrChanges::default(),
+                topic_creations: TopicCreations::default(),
                 quorum,
                 metrics,
                 request_memory: RequestMemory::new(REQUEST_MEMORY_BYTES),

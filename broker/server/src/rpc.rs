@@ -3,4 +3,5 @@
 pub(crate) mod broker_channel;
 pub(crate) mod controller_channel;
 pub(crate) mod local_client;
+pub(crate) mod topic_creations;
 pub(crate) mod update_queue;

@@ -65,6 +65,7 @@ pub(super) fn calls(topic_id: Uuid) -> Vec<Call> {
     calls.extend(modern_groups::member_calls(topic_id));
     calls.extend(modern_groups::share_offset_calls());
     calls.extend(modern_groups::share_coordinator_calls());
+    calls.extend(streams_groups::member_calls());
     calls.extend(controller_calls().into_iter().map(Call::at_controller));
     calls
 }

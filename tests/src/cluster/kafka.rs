@@ -37,7 +37,7 @@ impl TestCluster {
         };
         for node in &cluster.nodes {
             cluster.write_properties(node)?;
-            format_with(release, &node.dir, &[], &arguments)?;
+            format_with(release, &node.dir, &arguments)?;
         }
         Ok(cluster)
     }

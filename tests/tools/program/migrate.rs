@@ -145,7 +145,7 @@ fn return_needs_a_kafka_release_with_the_levels_of_the_cluster() {
 }
 
 #[test]
-fn return_to_apache_kafka_needs_the_levels_that_milena_hides_from_clients() {
+fn return_to_apache_kafka_needs_the_levels_that_it_finalized() {
     let (shell, mut broker) = (Shell::new(), TestBroker::start_kafka_by_default(&[]).unwrap());
     broker.stop();
     broker.restart_as(Flavor::Milena).unwrap();
@@ -155,7 +155,7 @@ fn return_to_apache_kafka_needs_the_levels_that_milena_hides_from_clients() {
 }
 
 #[test]
-fn streams_groups_and_settings_of_apache_kafka_are_found() {
+fn settings_of_apache_kafka_are_found_and_streams_groups_do_not_block() {
     let (shell, kafka) =
         (Shell::new(), TestBroker::start_kafka_by_default(&[("plugin.password", "hunter2")]).unwrap());
     let bootstrap = kafka.bootstrap();
@@ -181,7 +181,7 @@ fn streams_groups_and_settings_of_apache_kafka_are_found() {
     });
     let file = kafka.data().with_file_name("server.properties");
     let found = Findings::of(&shell, &format!("{bootstrap} --config {}", file.display()));
-    assert_eq!(found.blockers(), BTreeSet::from(["streams-group"]), "{found:#?}");
+    assert!(found.blockers().is_empty(), "{found:#?}");
     found.assert_has("ignored-key", "broker 1: plugin.password");
     assert!(!found.has("ignored-key", "topic t: local.retention.ms"), "{found:#?}");
     shell.check(&format!("migrate wait -b {bootstrap} --node 1"), 0, "Node 1 is ready.");

@@ -48,20 +48,14 @@ pub fn for_broker_key(key: &Key) -> Effect {
     }
 }
 
-/// Returns true if the broker key provides the default, minimum or maximum for a per-group key. Only the keys of consumer groups
-/// and share groups count.
+/// Returns true if the broker key provides the default, minimum or maximum for a per-group key.
 pub fn is_group_default_or_bound(key: &Key) -> bool {
-    let Some((kind @ ("consumer" | "share"), rest)) =
-        key.name.strip_prefix("group.").and_then(|it| it.split_once('.'))
-    else {
+    let Some((kind, rest)) = key.name.strip_prefix("group.").and_then(|it| it.split_once('.')) else {
         return false;
     };
-    group::key(&format!("{kind}.{}", rest.trim_start_matches("min.").trim_start_matches("max."))).is_some()
-}
-
-/// Returns the effect of setting a group key. Streams groups are not implemented.
-pub fn for_group_key(key: &Key) -> Effect {
-    if key.name.starts_with("streams.") { Effect::Unimplemented } else { Effect::Supported }
+    let rest = rest.trim_start_matches("min.").trim_start_matches("max.");
+    // The name of a bound omits `num.`, as in `group.streams.max.standby.replicas`.
+    ["", "num."].iter().any(|prefix| group::key(&format!("{kind}.{prefix}{rest}")).is_some())
 }
 
 /// Returns the effect of setting a topic key.
@@ -132,6 +126,7 @@ const SUPPORTED: &[&str] = &[
     "group.share.initialize.retry.interval.ms",
     "group.share.max.share.sessions",
     "group.share.max.size",
+    "group.streams.max.size",
     "initial.broker.registration.timeout.ms",
     "inter.broker.listener.name",
     "internal.metadata.log.segment.bytes",

@@ -26,7 +26,7 @@ impl<'a> GroupConfig<'a> {
 
     /// Returns the effective integer value. A value that is set on the group is clamped to the broker's minimum and maximum,
     /// because these bounds may have changed after the value was validated.
-    pub(crate) fn int(&self, key: &'static Key) -> i32 {
+    pub fn int(&self, key: &'static Key) -> i32 {
         let mut value: i64 = self.text(key).parse().unwrap_or_default();
         if self.0.own.is_some_and(|own| own.contains_key(key.name)) {
             value = bound(key, "min", self.0.file).map_or(value, |(_, min)| value.max(min));

@@ -63,7 +63,7 @@ pub fn markdown() -> String {
                   takes its value from the broker key in the column *default from*.";
     table(&mut page, "Topic", topics, topic::KEYS, from_broker, effect::for_topic_key);
     let groups = "Set with `kafka-configs.sh --entity-type groups`.";
-    table(&mut page, "Group", groups, group::KEYS, from_group, effect::for_group_key);
+    table(&mut page, "Group", groups, group::KEYS, from_group, |_| Effect::Supported);
     let metrics = "Set with `kafka-client-metrics.sh`.";
     table(
         &mut page,

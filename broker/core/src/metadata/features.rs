@@ -41,6 +41,9 @@ pub const GROUP_VERSION: &str = "group.version";
 /// The feature that enables share groups (KIP-932).
 pub const SHARE_VERSION: &str = "share.version";
 
+/// The feature that enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
+
 /// All implemented features.
 pub const SUPPORTED: &[Feature] = &[
     Feature {
@@ -53,6 +56,7 @@ pub const SUPPORTED: &[Feature] = &[
     Feature { name: TRANSACTION_VERSION, levels: 0..=2, initial: 2 },
     Feature { name: GROUP_VERSION, levels: 0..=1, initial: 1 },
     Feature { name: SHARE_VERSION, levels: 0..=1, initial: 1 },
+    Feature { name: STREAMS_VERSION, levels: 0..=1, initial: 1 },
 ];
 
 /// All features of Kafka 4.3 with their highest levels. Features that are not implemented may be lowered to level 0.
@@ -63,7 +67,7 @@ pub const KNOWN: &[(&str, i16)] = &[
     (GROUP_VERSION, 1),
     (ELIGIBLE_LEADER_REPLICAS_VERSION, 1),
     (SHARE_VERSION, 1),
-    ("streams.version", 1),
+    (STREAMS_VERSION, 1),
 ];
 
 /// Returns true if this version implements the feature at `level`.

@@ -56,7 +56,7 @@ pub fn bootstrap_levels(requested: &[(String, i16)]) -> Vec<(&str, i16)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::features::{GROUP_VERSION, SUPPORTED, TRANSACTION_VERSION};
+    use crate::metadata::features::{GROUP_VERSION, STREAMS_VERSION, SUPPORTED, TRANSACTION_VERSION};
 
     #[test]
     fn new_cluster_has_only_the_features_of_its_release() {
@@ -66,6 +66,8 @@ mod tests {
             bootstrap_levels(&[(TRANSACTION_VERSION.to_owned(), 1), version(25)]),
             [(METADATA_VERSION, 25), (GROUP_VERSION, 1), (TRANSACTION_VERSION, 1)]
         );
+        assert!(!bootstrap_levels(&[version(28)]).contains(&(STREAMS_VERSION, 1)));
+        assert!(bootstrap_levels(&[version(29)]).contains(&(STREAMS_VERSION, 1)));
         let initial = SUPPORTED.iter().filter(|it| it.initial > 0).map(|it| (it.name, it.initial));
         assert_eq!(BTreeMap::from_iter(bootstrap_levels(&[])), BTreeMap::from_iter(initial));
     }

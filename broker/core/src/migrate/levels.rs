@@ -6,7 +6,7 @@ use std::str::FromStr;
 use super::{Code, Report, Target};
 use crate::metadata::features::{
     self, ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION,
-    METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL_MIN, SHARE_VERSION, TRANSACTION_VERSION,
+    METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL_MIN, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
 };
 use crate::metadata::releases;
 
@@ -30,7 +30,7 @@ const RELEASES: [(&str, &[(&str, i16)]); 5] = [
         ],
     ),
     ("4.1", &[(METADATA_VERSION, 27), (SHARE_VERSION, 1)]),
-    ("4.2", &[(METADATA_VERSION, 29), ("streams.version", 1)]),
+    ("4.2", &[(METADATA_VERSION, 29), (STREAMS_VERSION, 1)]),
     ("4.3", &[(METADATA_VERSION, 30)]),
 ];
 
@@ -145,11 +145,7 @@ impl Report {
         let feature = match group_type.to_ascii_lowercase().as_str() {
             "consumer" => GROUP_VERSION,
             "share" => SHARE_VERSION,
-            "streams" => {
-                let remedy = "Stop all instances of the application, then start them with group.protocol=classic. \
-                              If the group is unused, delete it.";
-                return self.add(Code::StreamsGroup, format!("group {id}"), remedy);
-            }
+            "streams" => STREAMS_VERSION,
             _ => return,
         };
         if !levels.contains_key(feature) {

@@ -161,14 +161,13 @@ fn check_without_a_release_names_the_oldest_possible_one() {
 #[test]
 fn groups_need_a_supported_and_enabled_protocol() {
     let levels = Levels::from([("group.version".to_owned(), 1)]);
-    for (kind, expected) in [
-        ("classic", ""),
-        ("consumer", ""),
-        ("share", "feature group g"),
-        ("Streams", "streams-group group g"),
-    ] {
+    for (kind, expected) in
+        [("classic", ""), ("consumer", ""), ("share", "feature group g"), ("Streams", "feature group g")]
+    {
         assert_eq!(summary(|report| report.check_group("g", kind, &levels)), expected);
     }
+    let levels = Levels::from([("streams.version".to_owned(), 1)]);
+    assert_eq!(summary(|report| report.check_group("g", "Streams", &levels)), "");
 }
 
 /// A topic on brokers 1 and 2, with one partition for each ISR.

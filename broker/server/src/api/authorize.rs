@@ -29,6 +29,7 @@ mod cluster;
 mod configs;
 mod groups;
 mod modern_groups;
+mod streams_groups;
 pub(crate) mod tokens;
 mod topics;
 mod transactions;

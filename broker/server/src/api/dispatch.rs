@@ -310,6 +310,8 @@ apis! {
     WriteShareGroupStateRequest, 0..=1, B => share_group_state;
     DeleteShareGroupStateRequest, 0..=0, B => share_group_state;
     ReadShareGroupStateSummaryRequest, 0..=1, B => share_group_state;
+    StreamsGroupHeartbeatRequest, 0..=0, B => streams_group_heartbeat;
+    StreamsGroupDescribeRequest, 0..=0, B => streams_group_describe;
     DescribeShareGroupOffsetsRequest, 0..=1, B => describe_share_group_offsets;
     AlterShareGroupOffsetsRequest, 0..=0, B => alter_share_group_offsets;
     DeleteShareGroupOffsetsRequest, 0..=0, B => delete_share_group_offsets;

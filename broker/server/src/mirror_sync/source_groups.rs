@@ -11,7 +11,7 @@ use milena_protocol::messages::list_groups::ListedGroup;
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use milena_protocol::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
-    ShareGroupDescribeRequest,
+    ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
 
 /// Maximum number of groups in one request.
@@ -68,6 +68,15 @@ async fn read_members(
     if !group_ids.is_empty() {
         let response = broker.send(&ShareGroupDescribeRequest { group_ids, ..Default::default() }).await?;
         response.groups.into_iter().for_each(|group| groups.add_share(group));
+    }
+    let group_ids = ids(&active, |it| has_type(it, "streams"));
+    // An older Milena lists streams groups but cannot describe them. Their topics then stay unknown.
+    if !group_ids.is_empty()
+        && let Some(version) = broker.versions().highest(StreamsGroupDescribeRequest::KEY, 0..=0)
+    {
+        let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
+        let response = broker.send_at(version, &request).await?;
+        response.groups.into_iter().for_each(|group| groups.add_streams(group));
     }
     Ok(())
 }

@@ -99,6 +99,7 @@ async fn a_new_directory_becomes_a_cluster_of_one() {
             ("group.version".into(), 1),
             ("metadata.version".into(), 30),
             ("share.version".into(), 1),
+            ("streams.version".into(), 1),
             ("transaction.version".into(), 2)
         ]
     );
@@ -305,7 +306,7 @@ async fn a_directory_with_unsupported_feature_levels_is_rejected_and_left_unchan
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unimplemented_feature_levels_are_kept() {
+async fn formatted_feature_levels_are_kept() {
     let (disk, config) = (Arc::new(MemDisk::new()), config(&[]));
     let levels = [("metadata.version", 30), ("streams.version", 1), ("transaction.version", 2)];
     formatted(&disk, &levels);

@@ -38,7 +38,9 @@ fn feature_level_changes_only_if_all_nodes_support_it() {
         (kraft, 2, 1, "Local controller 1 only supports versions 0-1"),
         (kraft, 0, 1, downgrade),
         (kraft, 0, 3, "Can't downgrade the version of this feature."),
-        (group, 1, 1, "Local controller 1 does not support this feature."),
+        (group, 1, 1, "Broker 1 does not support this feature."),
+        (group, 2, 1, "Local controller 1 only supports versions 0-1"),
+        ("nope", 1, 1, "Local controller 1 does not support this feature."),
         ("nope", 0, 1, "Feature nope not found."),
     ] {
         let message = format!("Invalid update version {level} for feature {name}. {reason}");
@@ -59,7 +61,7 @@ fn feature_level_changes_only_if_all_nodes_support_it() {
     assert_eq!(
         quorum.send(lower(2)).1,
         ControllerReply::Done(Ok(())),
-        "an unimplemented feature can be disabled"
+        "a feature that a broker lacks can be disabled"
     );
     assert_eq!(quorum.image().features().get(group), None);
     quorum.0.replay(&RegisterBrokerRecord { broker_id: 2, ..Default::default() }.into());

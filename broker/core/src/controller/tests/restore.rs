@@ -79,6 +79,12 @@ fn only_durable_changes_need_a_new_upload() {
 }
 
 #[test]
+fn restore_enables_no_feature() {
+    let quorum = original();
+    assert_eq!(restore(&quorum, &[]).unwrap().image().features(), quorum.image().features());
+}
+
+#[test]
 fn damaged_or_impossible_metadata_is_rejected() {
     let bytes = encode_metadata(original().image());
     for end in [1, 4, 5, bytes.len() - 1] {

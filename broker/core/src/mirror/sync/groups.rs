@@ -8,7 +8,9 @@ use milena_protocol::messages::client_data::ConsumerProtocolSubscription;
 use milena_protocol::messages::offset_fetch::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
-use milena_protocol::messages::{consumer_group_describe, describe_groups, share_group_describe};
+use milena_protocol::messages::{
+    consumer_group_describe, describe_groups, share_group_describe, streams_group_describe,
+};
 use milena_protocol::{Decoder, Message as _};
 
 use super::Findings;
@@ -58,6 +60,20 @@ impl SourceGroups {
             group.error_code,
             group.members.into_iter().flat_map(|it| it.subscribed_topic_names),
         );
+    }
+
+    /// Records the source topics and repartition source topics of a streams group. They stay unknown if a group with members has
+    /// no subtopologies in its description.
+    pub fn add_streams(&mut self, group: streams_group_describe::DescribedGroup) {
+        let subtopologies = group.topology.and_then(|it| it.subtopologies).unwrap_or_default();
+        if group.members.is_empty() {
+            self.add(&group.group_id, group.error_code, std::iter::empty());
+        } else if !subtopologies.is_empty() {
+            let topics = subtopologies.into_iter().flat_map(|it| {
+                it.repartition_source_topics.into_iter().map(|topic| topic.name).chain(it.source_topics)
+            });
+            self.add(&group.group_id, group.error_code, topics);
+        }
     }
 
     fn add(&mut self, group: &ByteString, error_code: i16, topics: impl Iterator<Item = ByteString>) {

@@ -189,20 +189,23 @@ impl Access {
     pub(crate) fn authorize_cluster_or_topic(&self, operation: Operation, name: &ByteString) -> bool {
         self.is_allowed(operation, Kind::Cluster, &CLUSTER) || self.authorize_topic(operation, name)
     }
+
+    /// Checks the permissions that the creation of `topic` needs.
+    pub(crate) fn check_creation(&self, topic: &create_topics::CreatableTopic) -> Result<(), ErrorCode> {
+        if !self.authorize_cluster_or_topic(Operation::Create, &topic.name) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        // A mirrored topic reads the source with the mirror's credentials.
+        if creates_mirrored_topic(topic) && !self.authorize_cluster(Operation::AlterConfigs) {
+            return Err(ErrorCode::ClusterAuthorizationFailed);
+        }
+        Ok(())
+    }
 }
 
 impl Guard for CreateTopicsRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<CreateTopicsResponse> {
-        let denied = remove_rejected(&mut self.topics, |topic: &create_topics::CreatableTopic| {
-            if !access.authorize_cluster_or_topic(Operation::Create, &topic.name) {
-                return Err(ErrorCode::TopicAuthorizationFailed);
-            }
-            // A mirrored topic reads the source with the mirror's credentials.
-            if creates_mirrored_topic(topic) && !access.authorize_cluster(Operation::AlterConfigs) {
-                return Err(ErrorCode::ClusterAuthorizationFailed);
-            }
-            Ok(())
-        });
+        let denied = remove_rejected(&mut self.topics, |topic| access.check_creation(topic));
         let access = access.clone();
         GuardOutcome::then(move |response: &mut CreateTopicsResponse| {
             for topic in &mut response.topics {

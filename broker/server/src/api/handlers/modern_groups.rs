@@ -1,4 +1,4 @@
-//! Code shared by the consumer group and share group APIs: the feature check, the call to the group coordinator, and the
+//! Code shared by the APIs of consumer, share and streams groups: the feature check, the call to the group coordinator, and the
 //! resulting calls to share coordinators.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use milena_core::group::{
     SharedPartitions, SharedStep,
 };
 use milena_core::machine::TypedRequest;
-use milena_core::metadata::features::{GROUP_VERSION, SHARE_VERSION};
+use milena_core::metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use milena_core::share::ShareKey;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::consumer_group_describe::DescribedGroup;
@@ -29,14 +29,23 @@ pub(super) const UNKNOWN_PARTITION: &str = "This server does not host this topic
 /// Returns UNSUPPORTED_VERSION unless this group type is enabled by its finalized feature and by the broker's config.
 pub(super) fn check_enabled(broker: &Broker, kind: ModernType) -> Result<(), Rejection> {
     let feature = if kind == ModernType::Share { SHARE_VERSION } else { GROUP_VERSION };
+    check_protocol(broker, kind.name(), feature)
+}
+
+/// Like [`check_enabled`], for streams groups.
+pub(super) fn check_streams_enabled(broker: &Broker) -> Result<(), Rejection> {
+    check_protocol(broker, "streams", STREAMS_VERSION)
+}
+
+/// As in Kafka, the broker's list of protocols does not apply to share groups.
+fn check_protocol(broker: &Broker, name: &str, feature: &str) -> Result<(), Rejection> {
     let key = &GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
     let message = if broker.image().features().get(feature).is_none_or(|level| *level < 1) {
         format!(
-            "The cluster has not enabled the {} protocol. Run: kafka-features upgrade --feature {feature}=1",
-            kind.name()
+            "The cluster has not enabled the {name} protocol. Run: kafka-features upgrade --feature {feature}=1"
         )
-    } else if kind == ModernType::Consumer && !broker.config.properties.list(key).contains(&kind.name()) {
-        format!("The consumer protocol is disabled: the broker setting {} does not list consumer.", key.name)
+    } else if feature != SHARE_VERSION && !broker.config.properties.list(key).contains(&name) {
+        format!("The {name} protocol is disabled: the broker setting {} does not list {name}.", key.name)
     } else {
         return Ok(());
     };

@@ -24,8 +24,8 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of groups, and of committed offsets, on the page. Rows are taken in order of group id.
 const ROWS_MAX: usize = 20_000;
 /// All group states, so that a state without groups is reported as 0.
-const STATES: [&str; 6] =
-    ["Empty", "Assigning", "Reconciling", "PreparingRebalance", "CompletingRebalance", "Stable"];
+const STATES: [&str; 7] =
+    ["Empty", "NotReady", "Assigning", "Reconciling", "PreparingRebalance", "CompletingRebalance", "Stable"];
 
 /// The group metrics of one scrape.
 #[derive(Debug, Default)]

@@ -6,6 +6,7 @@ use milena_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupM
 use milena_protocol::messages::offset_fetch::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
+use milena_protocol::messages::streams_group_describe as streams;
 use milena_protocol::{ErrorCode, Message as _};
 
 use super::*;
@@ -100,5 +101,37 @@ fn group_blocks_its_subscription_or_else_the_topics_of_its_offsets() {
             expected,
             "{state}"
         );
+    }
+}
+
+#[test]
+fn streams_group_blocks_its_input_topics_or_else_the_topics_of_its_offsets() {
+    let topic = |name: &str| streams::TopicInfo { name: name.into(), ..Default::default() };
+    let known = Some(vec![streams::Subtopology {
+        source_topics: vec!["input".into()],
+        repartition_source_topics: vec![topic("repartition")],
+        state_changelog_topics: vec![topic("changelog")],
+        ..Default::default()
+    }]);
+    for (code, members, subtopologies, expected) in [
+        (ErrorCode::None, 1, known.clone(), vec!["input", "repartition"]),
+        (ErrorCode::None, 0, known, vec![]),
+        (ErrorCode::None, 1, None, vec!["old"]),
+        (ErrorCode::None, 1, Some(Vec::new()), vec!["old"]),
+        (ErrorCode::UnsupportedVersion, 0, None, vec!["old"]),
+    ] {
+        let mut groups =
+            groups::SourceGroups { offsets: vec![group("g", &[("old", 1)])], ..Default::default() };
+        groups.active.insert("g".into(), None);
+        groups.add_streams(streams::DescribedGroup {
+            error_code: code.code(),
+            group_id: "g".into(),
+            members: vec![streams::Member::default(); members],
+            topology: Some(streams::Topology { epoch: 0, subtopologies }),
+            ..Default::default()
+        });
+        let mut findings = Findings::default();
+        groups.report(&mut findings);
+        assert_eq!(Vec::from_iter(findings.blockers.keys().filter_map(Option::as_deref)), expected);
     }
 }
