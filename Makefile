@@ -208,15 +208,16 @@ test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
 	@tests/monitoring/install.sh
 	$(NEXTEST) --test monitoring --test-threads=1
 
+LONG_STREAMS := streams_kills streams_groups
 .PHONY: test-ecosystem
 test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams, the calls of Kafdrop and the test suite of franz-go
 	@tests/kafka/install.sh ecosystem
-	$(NEXTEST) --test ecosystem --test-threads=1 -- --skip streams_kills
+	$(NEXTEST) --test ecosystem --test-threads=1 -- $(addprefix --skip ,$(LONG_STREAMS))
 
 .PHONY: test-streams
-test-streams: setup binaries ## Kafka Streams counts exactly once while three brokers are killed in turn: KILLS=20
+test-streams: setup kafka binaries ## Kafka Streams counts exactly once during kills, scaling and a move from Kafka and back: KILLS=20
 	@tests/kafka/install.sh ecosystem
-	MILENA_STREAMS_KILLS=$(or $(KILLS),20) $(TEST) --test ecosystem streams_kills -- --nocapture
+	MILENA_STREAMS_KILLS=$(or $(KILLS),20) $(TEST) --test ecosystem -- --test-threads=1 --nocapture $(LONG_STREAMS)
 
 .PHONY: test-packages
 test-packages: binaries ## the unpacked image and the installed packages serve a record

@@ -80,10 +80,7 @@ fn move_and_return(driver: &mut Driver, scenario: &Scenario) {
     let roll = |driver: &mut Driver, nodes: &[i32], flavor: Flavor| {
         driver.roll(nodes, flavor, scenario.stop);
         for node in driver.cluster.nodes() {
-            // Milena keeps the level of a feature that it does not implement, but does not report it to clients.
-            let mut expected = levels.clone();
-            expected.retain(|name, _| node.flavor() == Flavor::Kafka || name != "streams.version");
-            assert_eq!(feature_levels(node), expected, "node {} ({:?})", node.id(), node.flavor());
+            assert_eq!(feature_levels(node), levels, "node {} ({:?})", node.id(), node.flavor());
         }
         from_kafka.check(&driver.cluster, &driver.scram_addresses);
     };

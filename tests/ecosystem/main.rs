@@ -19,7 +19,9 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 mod franz_go;
+mod streams_groups;
 mod streams_kills;
+mod word_count;
 
 /// Connect takes half a minute to start on a small machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
