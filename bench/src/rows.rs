@@ -14,6 +14,7 @@ mod process;
 mod produce;
 mod scale;
 mod security;
+mod streams;
 mod synced;
 mod transactions;
 
@@ -65,6 +66,7 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
 /// Rows that run only when they are named, after [`ROWS`]. They start their own brokers. Those with loop devices require root.
 pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
     ("synced", synced::synced),
+    ("streams", streams::streams),
     ("mirror", mirror::mirror),
     ("cold", cold::plain),
     ("cold-tls", cold::tls),

@@ -15,7 +15,7 @@ use super::{Bench, measure};
 use crate::cluster::{Cluster, wait_for};
 use crate::server::Server;
 
-const GROUPS: usize = 1_000;
+pub(super) const GROUPS: usize = 1_000;
 const MEMBERS: usize = 10 * GROUPS;
 /// Connections that carry the heartbeats of those members.
 const CONNECTIONS: usize = 50;
@@ -23,10 +23,13 @@ const TOPIC: &str = "crowd";
 const PARTITIONS: usize = 20;
 const OFFSETS: &str = "__consumer_offsets";
 
+/// Sends the heartbeat of one member. Returns `None` if it fails.
+pub(super) type Beat<M> = fn(&mut TcpStream, &mut M) -> Option<()>;
+
 /// Uses new brokers, so that earlier rows do not affect the memory measurement.
 pub(super) fn members(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench.peers().map(|peer| {
-        let [memory, of_groups, heartbeat] = costs(&Server::start(peer, &bench.data)?)?;
+        let [memory, of_groups, heartbeat] = consumer_costs(&Server::start(peer, &bench.data)?)?;
         let [elected, loaded] = failover(Cluster::start(peer, &bench.data, None)?)?;
         Ok((peer, [memory, of_groups, heartbeat, elected, loaded]))
     });
@@ -42,19 +45,29 @@ pub(super) fn members(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn costs(server: &Server) -> anyhow::Result<[f64; 3]> {
-    const ROUNDS: usize = 10;
+fn consumer_costs(server: &Server) -> anyhow::Result<[f64; 3]> {
     server.create_topic(TOPIC, PARTITIONS)?;
+    costs(server, join_all, beat)
+}
+
+/// Returns the resident MiB after all members have joined, the increase in MiB, and the CPU µs per heartbeat.
+pub(super) fn costs<M: Send>(
+    server: &Server,
+    join_all: fn(&str) -> anyhow::Result<Vec<M>>,
+    beat: Beat<M>,
+) -> anyhow::Result<[f64; 3]> {
+    const ROUNDS: usize = 10;
     let resident = || server.memory().map(|memory| (memory.anonymous + memory.file) / MIB);
     let idle = resident()?;
     create_offsets_topic(&server.address)?;
     let mut members = join_all(&server.address)?;
-    let mut rounds =
-        || (0..ROUNDS).all(|_| beat_all(&server.address, &mut members)).then_some(()).context("heartbeats");
+    let mut rounds = || {
+        (0..ROUNDS).all(|_| beat_all(&server.address, &mut members, beat)).then_some(()).context("heartbeats")
+    };
     rounds()?;
     let ((), cost) = measure(server, rounds)?;
     let busy = resident()?;
-    Ok([busy, busy - idle, cost.cpu_seconds * 1e6 / (ROUNDS * MEMBERS) as f64])
+    Ok([busy, busy - idle, cost.cpu_seconds * 1e6 / (ROUNDS * members.len()) as f64])
 }
 
 /// One of three brokers coordinates all groups, and is not the active controller. The next broker takes over all of them.
@@ -72,12 +85,12 @@ fn failover(mut cluster: Cluster) -> anyhow::Result<[f64; 2]> {
     let elected = killed.elapsed().as_secs_f64();
     wait_for("loaded groups", || are_stable(&successor.address).then_some(()))?;
     let loaded = killed.elapsed().as_secs_f64();
-    beat_all(&successor.address, &mut members)
+    beat_all(&successor.address, &mut members, beat)
         .then_some([elected, loaded - elected])
         .context("heartbeats to the new coordinator")
 }
 
-fn create_offsets_topic(address: &str) -> std::io::Result<()> {
+pub(super) fn create_offsets_topic(address: &str) -> std::io::Result<()> {
     let find = FindCoordinatorRequest { coordinator_keys: vec![TOPIC.into()], ..Default::default() };
     frame::exchange(&mut frame::connect(address)?, 6, &find).map(drop)
 }
@@ -93,27 +106,28 @@ fn join_all(address: &str) -> anyhow::Result<Vec<Heartbeat>> {
         ..Heartbeat::default()
     };
     let mut members: Vec<_> = (0..MEMBERS).map(member).collect();
-    wait_for("stable groups", || (beat_all(address, &mut members) && are_stable(address)).then_some(()))?;
+    wait_for("stable groups", || {
+        (beat_all(address, &mut members, beat) && are_stable(address)).then_some(())
+    })?;
     Ok(members)
 }
 
-fn are_stable(address: &str) -> bool {
+pub(super) fn are_stable(address: &str) -> bool {
     let request = ListGroupsRequest { states_filter: vec!["Stable".into()], ..Default::default() };
     let listed = frame::connect(address).and_then(|mut stream| frame::exchange(&mut stream, 5, &request));
     listed.is_ok_and(|listed| listed.groups.len() == GROUPS)
 }
 
 /// Sends one heartbeat per member. Returns true if all succeeded.
-fn beat_all(address: &str, members: &mut [Heartbeat]) -> bool {
-    let beat_some = |members: &mut [Heartbeat]| {
+pub(super) fn beat_all<M: Send>(address: &str, members: &mut [M], beat: Beat<M>) -> bool {
+    let per_connection = members.len().div_ceil(CONNECTIONS);
+    let beat_some = |members: &mut [M]| {
         let mut stream = frame::connect(address).ok()?;
         members.iter_mut().try_for_each(|member| beat(&mut stream, member))
     };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = members
-            .chunks_mut(MEMBERS / CONNECTIONS)
-            .map(|some| scope.spawn(move || beat_some(some)))
-            .collect();
+        let threads: Vec<_> =
+            members.chunks_mut(per_connection).map(|some| scope.spawn(move || beat_some(some))).collect();
         threads.into_iter().all(|thread| thread.join().is_ok_and(|result| result.is_some()))
     })
 }
