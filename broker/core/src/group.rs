@@ -1,5 +1,5 @@
 //! The group coordinator of one `__consumer_offsets` partition. It manages classic groups, consumer and share groups
-//! (`modern.rs`), and committed offsets. Records of streams groups are only preserved (`streams.rs`).
+//! (`modern.rs`), streams groups (`streams.rs`), and committed offsets.
 //!
 //! The server's coordinator task calls [`Coordinator`]. `classic.rs` lists the states of a classic group. A request that waits
 //! for other members (JoinGroup for the rebalance, SyncGroup for the leader) stores its call id in the member, and a later step
@@ -49,6 +49,8 @@ pub use re2::{PatternError, compile_pattern};
 pub use record::GroupRecord;
 pub use request::*;
 pub use settings::GroupSettings;
+pub use streams::record::StreamsRecord;
+pub use streams::request::*;
 
 use classic::ClassicGroup;
 use deadlines::{Deadlines, Timer};
@@ -103,7 +105,6 @@ impl Coordinator {
 
     /// Ends the replay of the log and starts the members' session timers.
     pub fn loaded(&mut self, now: Timestamp) -> GroupOutcome {
-        self.groups.members_until = now.plus_ms(settings::STREAMS_SESSION_MS_MAX);
         self.run_step(now, |groups, _, context| expiry::start_loaded_timers(groups, context))
     }
 
@@ -171,6 +172,9 @@ impl Machine for Coordinator {
                 }
                 Request::Leave(request) => return leave::leave(groups, context, call_id, request),
                 Request::Member(beat) => Reply::Member(modern::heartbeat::heartbeat(groups, context, &beat)),
+                Request::StreamsMember(beat) => {
+                    Reply::StreamsMember(streams::heartbeat::heartbeat(groups, context, &beat))
+                }
                 Request::Resolved(resolved) => {
                     modern::patterns::resolved(groups, context, resolved);
                     Reply::Resolved
@@ -188,7 +192,10 @@ impl Machine for Coordinator {
                 Request::DescribeModern(request) => {
                     Reply::DescribeModern(modern::describe::describe(groups, context, request))
                 }
-                Request::List(filter) => Reply::List(describe::list(groups, context, &filter)),
+                Request::DescribeStreams(request) => {
+                    Reply::DescribeStreams(streams::describe::describe(groups, context, request))
+                }
+                Request::List(filter) => Reply::List(describe::list(groups, &filter)),
                 Request::Delete(ids) => Reply::Delete(describe::delete(groups, offsets, context, ids)),
                 Request::DeleteOffsets(request) => {
                     Reply::DeleteOffsets(offsets.delete(groups, context, request))
@@ -242,9 +249,10 @@ impl Machine for Coordinator {
                     self.keep_offsets(&record.group);
                 }
             }
-            GroupRecord::Streams { group, key, value } => {
-                if self.groups.replay_streams(group, key, value.is_some()) {
-                    self.keep_offsets(group);
+            GroupRecord::Streams(record) => {
+                if self.groups.replay_streams(record) {
+                    self.deadlines.cancel(&Timer::InitialDelay(record.group.clone()));
+                    self.keep_offsets(&record.group);
                 }
             }
         }
@@ -257,6 +265,13 @@ impl Machine for Coordinator {
     fn on_deadline(&mut self, now: Timestamp) -> GroupOutcome {
         let Some(timer) = self.deadlines.pop_due(now) else { return Outcome::default() };
         self.run_step(now, |groups, offsets, context| match timer {
+            Timer::Session(group, member) if groups.streams(&group).is_some() => {
+                streams::removal::session_ended(groups, context, &group, &member)
+            }
+            Timer::Rebalance(group, member) if groups.streams(&group).is_some() => {
+                streams::removal::rebalance_ended(groups, context, &group, &member)
+            }
+            Timer::InitialDelay(group) => streams::heartbeat::initial_delay_ended(groups, context, &group),
             Timer::Session(group, member) if groups.modern(&group).is_some() => {
                 removal::session_ended(groups, context, &group, member)
             }

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
+use super::StepContext;
+
 /// Identifies a timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
@@ -14,9 +16,11 @@ pub(super) enum Timer {
     Join(ByteString),
     /// The deadline for the members of a group to sync.
     Sync(ByteString),
-    /// The deadline for a consumer group member to revoke partitions. For a member that uses the classic protocol, it is the
+    /// The deadline for a member to revoke partitions or tasks. For a member that uses the classic protocol, it is the
     /// deadline to send JoinGroup or SyncGroup.
     Rebalance(ByteString, ByteString),
+    /// The end of the time for which the first member of a streams group waits for more members.
+    InitialDelay(ByteString),
     /// Fires after the records that change a group's type have been replayed.
     Converted(ByteString),
     /// The periodic check for expired offsets.
@@ -73,5 +77,31 @@ impl Deadlines {
     /// Returns the deadline of `timer` if it is running.
     pub(super) fn at(&self, timer: &Timer) -> Option<Timestamp> {
         self.by_timer.get(timer).map(|at| at.plus_ms(self.ahead_ms))
+    }
+}
+
+/// Caches the earliest session expiry of a group, so that most heartbeats do not need to scan the members.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct FirstExpiry {
+    at: Timestamp,
+    /// True if the expiry was less than one heartbeat interval away when it was cached.
+    was_near: bool,
+}
+
+impl FirstExpiry {
+    /// Returns the milliseconds until the first of `sessions` expires, if that is within `interval_ms`.
+    pub(super) fn within(
+        &mut self,
+        context: &StepContext<'_>,
+        sessions: impl Iterator<Item = Timer>,
+        interval_ms: i32,
+    ) -> Option<i32> {
+        let near =
+            |at: Timestamp| i32::try_from(at.ms_since(context.now)).ok().filter(|ms| *ms < interval_ms);
+        if self.at <= context.now || near(self.at).is_some() && !self.was_near {
+            let at = sessions.filter_map(|session| context.deadlines.at(&session)).min()?;
+            *self = Self { at, was_near: near(at).is_some() };
+        }
+        near(self.at)
     }
 }

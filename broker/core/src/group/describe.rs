@@ -10,11 +10,14 @@ use super::modern::topics::Topics;
 use super::offsets::{Offsets, matches_topic};
 use super::record::GroupRecord;
 use super::request::{DescribeResult, Description, GroupListing, ListFilter, Progress};
+use super::streams::{NOT_READY, StreamsGroup};
 use super::table::Groups;
 
 /// Kafka's name of this type of group.
 const CLASSIC: &str = "classic";
 const STREAMS: &str = "streams";
+/// Kafka's name of the state NotReady in a ListGroups filter.
+const NOT_READY_FILTER: &str = "not_ready";
 
 pub(super) fn describe(groups: &Groups, ids: Vec<ByteString>) -> Vec<(ByteString, DescribeResult)> {
     let described = |id: &ByteString| match groups.classic(id) {
@@ -35,26 +38,24 @@ fn description(group: &ClassicGroup) -> Description {
     }
 }
 
-pub(super) fn list(groups: &Groups, context: &StepContext<'_>, filter: &ListFilter) -> Vec<GroupListing> {
+pub(super) fn list(groups: &Groups, filter: &ListFilter) -> Vec<GroupListing> {
     let passes = |names: &[ByteString], name: &str| {
         names.is_empty() || names.iter().any(|requested| requested.trim().eq_ignore_ascii_case(name))
     };
-    let others = groups
-        .streams_groups()
-        .map(|(id, group)| streams_listing(id, groups.has_members(group, context.now)));
+    let streams = groups.streams_groups().map(streams_listing);
     let listed =
-        groups.classics().map(classic_listing).chain(groups.moderns().map(modern_listing)).chain(others);
-    let passes =
-        |group: &GroupListing| passes(&filter.types, group.group_type) && passes(&filter.states, group.state);
-    listed.filter(passes).collect()
+        groups.classics().map(classic_listing).chain(groups.moderns().map(modern_listing)).chain(streams);
+    let has_state = |state: &str| {
+        passes(&filter.states, state) || state == NOT_READY && passes(&filter.states, NOT_READY_FILTER)
+    };
+    listed.filter(|group| passes(&filter.types, group.group_type) && has_state(group.state)).collect()
 }
 
-/// Lists a streams group. Its real state is unknown, so it is reported as Stable if it has members and as Empty otherwise.
-fn streams_listing(id: &ByteString, has_members: bool) -> GroupListing {
+fn streams_listing(group: &StreamsGroup) -> GroupListing {
     GroupListing {
-        group: id.clone(),
+        group: group.id.clone(),
         protocol_type: STREAMS.into(),
-        state: if has_members { State::Stable } else { State::Empty }.name(),
+        state: group.state(),
         group_type: STREAMS,
     }
 }
@@ -83,7 +84,8 @@ pub(super) fn progress(groups: &Groups, offsets: &Offsets, topics: &Topics, max:
     let mut room = max;
     let classic = groups.classics().map(|group| (&group.id, group.members.len(), group.generation));
     let modern = groups.moderns().map(|group| (&group.id, group.len(), group.epoch));
-    let all = classic.chain(modern).chain(groups.streams_groups().map(|(id, _)| (id, 0, 0)));
+    let streams = groups.streams_groups().map(|group| (&group.id, group.len(), group.epoch()));
+    let all = classic.chain(modern).chain(streams);
     let progress = |(id, members, generation): (&ByteString, usize, i32)| {
         let offsets =
             offsets.for_group(id).filter(|(topic, _, it)| matches_topic(it, topics.id_of(topic))).take(room);
@@ -109,7 +111,7 @@ pub(super) fn delete(
         let removed = match classic {
             None if !groups.contains(&id) => Err(ErrorCode::GroupIdNotFound),
             Some(group) if !group.is(State::Empty) => Err(ErrorCode::NonEmptyGroup),
-            _ => groups.remove_other(&id, context.now),
+            _ => groups.remove_other(&id),
         };
         let error = match removed {
             Ok(group) => {

@@ -11,6 +11,7 @@ use super::modern::ModernType;
 use super::offsets::Offsets;
 use super::record::GroupRecord;
 use super::settings::{EXPIRED_PER_STEP_MAX, EXPIRY_PAUSE_MS};
+use super::streams;
 use super::table::Groups;
 
 /// Starts the timers of the groups that were loaded from the log.
@@ -20,6 +21,7 @@ pub(super) fn start_loaded_timers(groups: &mut Groups, context: &mut StepContext
         .set(Timer::Retention, context.now.plus_ms(context.settings.offsets_retention_check_interval_ms));
     groups.classics_mut().for_each(|group| start_timers(group, context));
     groups.moderns().for_each(|group| group.start_timers(context));
+    streams::removal::start_timers(groups, context);
 }
 
 /// Starts the timers of a group that has changed its type.
@@ -110,12 +112,22 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut St
             && group.is(State::Empty)
             && !pending_groups.contains(&group.id)
         {
+            context.out.records.extend(groups.make_room(&group.id).unwrap_or_default());
             context.out.records.push(GroupRecord::group_tombstone(&group.id));
         }
     }
     for group in groups.moderns().filter(|group| group.kind == ModernType::Consumer) {
         let topics = group.topics();
         let unused_since = |topic: &ByteString, at| (!topics.contains(topic)).then_some(at);
+        if expire_offsets(&group.id, offsets, context, unused_since)
+            && group.is_empty()
+            && !pending_groups.contains(&group.id)
+        {
+            context.out.records.extend(group.tombstones());
+        }
+    }
+    for group in groups.streams_groups() {
+        let unused_since = |topic: &ByteString, at| (!group.is_subscribed(topic)).then_some(at);
         if expire_offsets(&group.id, offsets, context, unused_since)
             && group.is_empty()
             && !pending_groups.contains(&group.id)

@@ -41,7 +41,7 @@ pub(super) fn join(groups: &mut Groups, context: &mut StepContext<'_>, call_id: 
         let joined = classic_members::join(groups, context, request);
         return context.reply(call_id, Reply::Join(joined));
     }
-    let tombstones = match groups.make_room(&request.group, context.now) {
+    let tombstones = match groups.make_room(&request.group) {
         Ok(tombstones) => tombstones,
         Err(error) => return reject_join(context, call_id, error, ByteString::new()),
     };

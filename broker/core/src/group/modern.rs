@@ -21,6 +21,7 @@ use milena_protocol::messages::group_records::{
 };
 use milena_protocol::{ErrorCode, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 
+use super::deadlines::FirstExpiry;
 use super::member::owned;
 use super::record::GroupRecord;
 use crate::controller::Rejection;
@@ -42,9 +43,11 @@ pub(super) mod topics;
 
 pub use assignor::Assignor;
 use pending_changes::PendingChanges;
-use reconcile::{CurrentAssignment, MemberState};
+use reconcile::CurrentAssignment;
+pub(super) use reconcile::MemberState;
 use record::Change;
 pub use record::ModernRecord;
+pub(super) use record::{detached, read};
 use share_partitions::SharedTopics;
 
 /// A topic id and a partition index.
@@ -114,9 +117,7 @@ pub(super) struct TransientState {
     /// The state epoch of the running attempt to initialize share partitions.
     attempt: Option<i32>,
     next_attempt_at: Timestamp,
-    /// The cache of `expiry_within`: the earliest session expiry of all members, and whether that expiry was less than one
-    /// heartbeat interval away when it was cached.
-    first_expiry: (Timestamp, bool),
+    first_expiry: FirstExpiry,
 }
 
 /// A consumer group or share group.
@@ -291,7 +292,8 @@ impl ModernGroup {
     }
 }
 
-fn put<V: Clone>(map: &mut OrdMap<ByteString, V>, key: &ByteString, value: Option<V>) {
+/// Inserts the value under a copy of `key`, or removes the key if the value is `None`.
+pub(super) fn put<V: Clone>(map: &mut OrdMap<ByteString, V>, key: &ByteString, value: Option<V>) {
     match value {
         Some(value) => map.insert(owned(key), value),
         None => map.remove(key),

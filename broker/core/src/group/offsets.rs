@@ -228,9 +228,9 @@ impl Offsets {
         context: &mut StepContext<'_>,
         request: DeleteOffsets,
     ) -> Result<Vec<DeletedOffsets>, ErrorCode> {
-        groups.check_offset_delete(&request.group, context.now)?;
         let group = groups.classic(&request.group);
         let modern = groups.modern(&request.group);
+        let streams = groups.streams(&request.group);
         if !groups.contains(&request.group) || modern.is_some_and(|group| group.kind == ModernType::Share) {
             return Err(ErrorCode::GroupIdNotFound);
         }
@@ -242,13 +242,15 @@ impl Offsets {
         let subscribed = modern.map(ModernGroup::topics).unwrap_or_default();
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic, indexes) in request.topics {
-            let error =
-                if subscribed.contains(&topic) || group.is_some_and(|group| group.is_subscribed(&topic)) {
-                    ErrorCode::GroupSubscribedToTopic
-                } else {
-                    context.out.records.extend(self.tombstones(&request.group, &topic, &indexes));
-                    ErrorCode::None
-                };
+            let is_subscribed = subscribed.contains(&topic)
+                || group.is_some_and(|group| group.is_subscribed(&topic))
+                || streams.is_some_and(|group| group.is_subscribed(&topic));
+            let error = if is_subscribed {
+                ErrorCode::GroupSubscribedToTopic
+            } else {
+                context.out.records.extend(self.tombstones(&request.group, &topic, &indexes));
+                ErrorCode::None
+            };
             results.push((topic, indexes, error));
         }
         Ok(results)
@@ -278,6 +280,9 @@ impl Offsets {
         request: FetchOffsets,
     ) -> Result<Vec<TopicOffsets>, ErrorCode> {
         if let Some((group, caller)) = groups.consumer(&request.group).zip(request.caller.as_ref()) {
+            group.check_fetch(caller)?;
+        }
+        if let Some((group, caller)) = groups.streams(&request.group).zip(request.caller.as_ref()) {
             group.check_fetch(caller)?;
         }
         let must_be_stable = |key: &&Key| request.requires_stable && key.0 == request.group;
@@ -360,13 +365,12 @@ pub(super) fn commit(
         return Err(ErrorCode::InvalidGroupId);
     }
     let is_anonymous = request.transaction.is_some() && has_no_member(&request);
-    if !is_anonymous {
-        groups.check_commit(&request.caller.group, request.caller.generation, context.now)?;
-    }
+    let streams = groups.streams(&request.caller.group);
+    streams.map_or(Ok(()), |group| group.check_commit(&request, is_anonymous))?;
     let modern = groups.modern(&request.caller.group);
     modern.map_or(Ok(()), |group| group.check_commit(&request, is_anonymous))?;
     match groups.classic(&request.caller.group) {
-        None if modern.is_some() => {}
+        None if modern.is_some() || streams.is_some() => {}
         Some(_) if is_anonymous => {}
         Some(group) if request.transaction.is_some() => {
             let is_outside = request.caller.generation < 0 && group.is(State::Empty);

@@ -2,8 +2,7 @@
 //!
 //! A key starts with a two-byte record type, and a value with a two-byte version. A null value is a tombstone. Types 0 and 1 are
 //! offsets (0 has not been written since Kafka 0.9), and type 2 is a classic group. Types 3 to 16 are in `modern/record.rs`.
-//! Types 17 to 23 belong to streams groups: the coordinator tracks their keys but does not parse their values. Source: Kafka's
-//! `common/message` schemas of the group coordinator.
+//! Types 17 to 23 are in `streams/record.rs`. Source: Kafka's `common/message` schemas of the group coordinator.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -15,6 +14,7 @@ use milena_protocol::{DecodeError, Decoder, Message, ProducerEpoch, ProducerId, 
 
 use super::modern::ModernRecord;
 use super::request::EndTransaction;
+use super::streams::record::StreamsRecord;
 
 /// The version with a topic id, written since Kafka 4.1.
 const OFFSET_VERSION: i16 = 4;
@@ -58,14 +58,7 @@ pub enum GroupRecord {
     /// A record of a consumer group or share group.
     Modern(ModernRecord),
     /// A record of a streams group.
-    Streams {
-        /// The group.
-        group: ByteString,
-        /// The raw key.
-        key: Bytes,
-        /// The raw value, or `None` for a tombstone.
-        value: Option<Bytes>,
-    },
+    Streams(StreamsRecord),
 }
 
 impl GroupRecord {
@@ -85,7 +78,7 @@ impl GroupRecord {
         match self {
             Self::Group { key, .. } => Some(&key.group),
             Self::Modern(record) => Some(&record.group),
-            Self::Streams { group, .. } => Some(group),
+            Self::Streams(record) => Some(&record.group),
             Self::Offset { .. } | Self::Pending { .. } | Self::Ended(_) => None,
         }
     }
@@ -103,7 +96,7 @@ impl GroupRecord {
                 (Bytes::copy_from_slice(&ended.kind().key()), Some(marker.to_versioned_bytes(0)))
             }
             Self::Modern(record) => (record.key(), record.value()),
-            Self::Streams { key, value, .. } => (key.clone(), value.clone()),
+            Self::Streams(record) => (record.key(), record.value()),
         }
     }
 
@@ -123,7 +116,7 @@ impl GroupRecord {
     /// # Errors
     /// Fails if the key or value is malformed for its type and version.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {
-        let mut decoder = Decoder::new(key.clone());
+        let mut decoder = Decoder::new(key);
         Ok(match decoder.i16()? {
             LegacyOffsetCommitKey::KEY => {
                 let key = LegacyOffsetCommitKey::decode(&mut decoder, 0)?;
@@ -138,11 +131,7 @@ impl GroupRecord {
                 let key = GroupMetadataKey::decode(&mut decoder, 0)?;
                 Some(Self::Group { key, value: decode_value(value)? })
             }
-            17..=23 => {
-                // Copy the key, so that the group does not keep the log's read buffer in memory.
-                let group = decoder.string()?.as_deref().map(ByteString::from).unwrap_or_default();
-                Some(Self::Streams { group, key: Bytes::copy_from_slice(&key), value })
-            }
+            kind @ 17..=23 => StreamsRecord::decode(kind, &mut decoder, value.as_deref())?.map(Self::Streams),
             kind => ModernRecord::decode(kind, &mut decoder, value.as_deref())?.map(Self::Modern),
         })
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::messages::consumer_group_describe::DescribedGroup;
+use milena_protocol::messages::streams_group_describe;
 use milena_protocol::records::ControlRecordType;
 use milena_protocol::{
     ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
@@ -11,6 +12,7 @@ use milena_protocol::{
 use super::Coordinator;
 use super::modern::Partitions;
 use super::modern::request::*;
+use super::streams::request::{DescribeStreams, StreamsHeartbeat, StreamsMembership};
 use crate::controller::Rejection;
 use crate::machine::typed_requests;
 
@@ -35,6 +37,10 @@ pub enum Request {
     AlterStarts(AlterStarts),
     /// Lists or changes the partitions for which a share group has state.
     Shared(SharedPartitions),
+    /// A heartbeat for a streams group.
+    StreamsMember(Box<StreamsHeartbeat>),
+    /// Describes a streams group.
+    DescribeStreams(DescribeStreams),
     /// Commits offsets.
     Commit(CommitOffsets),
     /// Fetches committed offsets.
@@ -76,6 +82,10 @@ pub enum Reply {
     AlterStarts(Result<Initialization, Rejection>),
     /// The affected partitions.
     Shared(Result<Partitions, Rejection>),
+    /// The member's epoch and tasks.
+    StreamsMember(Result<StreamsMembership, Rejection>),
+    /// The group with its topology and members.
+    DescribeStreams(Result<streams_group_describe::DescribedGroup, Rejection>),
     /// The result per partition, or an error for the whole request.
     Commit(Result<Vec<TopicErrors>, ErrorCode>),
     /// Offsets by topic.
@@ -279,8 +289,8 @@ pub struct CommitOffsets {
     pub caller: Caller,
     /// The retention time that the client requested (request versions 2 to 4), or -1 to use the broker's setting.
     pub retention_time_ms: i64,
-    /// True if the request has version 9 or later. Members of consumer groups may then commit, and an unknown group fails with
-    /// GROUP_ID_NOT_FOUND.
+    /// True if the request has version 9 or later. Members of consumer and streams groups may then commit, and an unknown group
+    /// fails with GROUP_ID_NOT_FOUND.
     pub knows_member_epochs: bool,
     /// The offsets by topic.
     pub topics: Vec<TopicCommit>,
@@ -376,7 +386,7 @@ pub type DeletedOffsets = (ByteString, Vec<PartitionIndex>, ErrorCode);
 pub struct FetchOffsets {
     /// The group.
     pub group: ByteString,
-    /// The member id and epoch, if a consumer group member sent the request.
+    /// The member id and epoch, if a member of a consumer or streams group sent the request.
     pub caller: Option<Caller>,
     /// The topics and partitions to fetch. `None` requests all offsets of the group.
     pub topics: Option<Vec<(ByteString, TopicId, Vec<PartitionIndex>)>>,
@@ -465,7 +475,7 @@ pub struct ListFilter {
 pub struct Progress {
     /// The group id.
     pub group: ByteString,
-    /// The number of members. 0 for group types that are not implemented.
+    /// The number of members.
     pub members: usize,
     /// The group generation or group epoch, which increases with every rebalance.
     pub generation: i32,

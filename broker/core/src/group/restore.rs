@@ -5,7 +5,7 @@ use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp};
 
 use super::offsets::{CommittedOffset, Offsets};
 use super::table::Groups;
-use super::{Coordinator, GroupRecord, removal};
+use super::{Coordinator, GroupRecord, removal, streams};
 
 impl Coordinator {
     /// Returns the records that remove all members, so that no group waits for their sessions to expire, and that lower each
@@ -26,6 +26,7 @@ impl Coordinator {
                 context.out.records.push(record);
             }
             removal::remove_all(groups, context);
+            streams::removal::remove_all(groups, context);
             context.out.records.extend(changed_offsets(groups, offsets, now, end_of));
         });
         outcome.records
@@ -41,10 +42,13 @@ fn changed_offsets(
     let mut records = Vec::new();
     for group in offsets.group_ids() {
         let is_active_consumer = groups.consumer(group).is_some_and(|it| !it.is_empty());
+        let is_active_streams = groups.streams(group).is_some_and(|it| !it.is_empty());
         let is_active_classic = groups.classic(group).is_some_and(|it| !it.members.is_empty());
         for (topic, partition, committed) in offsets.for_group(group) {
             // In a classic group, the default retention starts when the group becomes empty.
-            let is_renewed = is_active_consumer || (is_active_classic && committed.expires_at.is_some());
+            let is_renewed = is_active_consumer
+                || is_active_streams
+                || (is_active_classic && committed.expires_at.is_some());
             let mut value = recommitted(committed, if is_renewed { now } else { committed.committed_at });
             if let Some(end) = end_of(topic, PartitionIndex(partition)).filter(|end| *end < committed.offset)
             {

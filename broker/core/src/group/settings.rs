@@ -23,16 +23,27 @@ pub(super) const INITIAL_DELAY_MS_MIN: i32 = 5;
 pub(super) const GROUPS_MAX: usize = 200_000;
 /// The maximum number of members of a consumer group, regardless of `group.consumer.max.size`.
 pub(super) const MEMBERS_MAX: usize = 100_000;
-/// The heartbeat interval of a member that is waiting for partitions or revoking them.
+/// The heartbeat interval of a member that is waiting for partitions or tasks, or revoking them.
 pub(super) const WAITING_INTERVAL_MS: i32 = 250;
 /// The maximum number of issued but unused member ids per group (KIP-394). Each expires after its session timeout.
 pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;
 /// The maximum number of protocols per member. The limit is needed because a join compares the member's protocols with the
 /// protocols of all other members. Real clients list only a few.
 pub(super) const PROTOCOLS_MAX: usize = 100;
-/// How long the members of streams groups are assumed to be alive after the coordinator has loaded the log. This is the longest
-/// session timeout that Kafka's defaults allow.
-pub(super) const STREAMS_SESSION_MS_MAX: i64 = 60_000;
+/// The maximum number of members of a streams group, regardless of `group.streams.max.size`.
+pub(super) const STREAMS_MEMBERS_MAX: usize = 10_000;
+/// The maximum total size of a streams group member's id, rack, process id, endpoint host and client tags.
+pub(super) const MEMBER_METADATA_BYTES_MAX: usize = 8_192;
+/// The maximum encoded size of a topology. Its record must fit into one batch with the other records of a join.
+pub(super) const TOPOLOGY_BYTES_MAX: usize = 512 * 1024;
+/// The maximum number of subtopologies per topology.
+pub(super) const SUBTOPOLOGIES_MAX: usize = 1_000;
+/// The maximum length of a subtopology id, which the assignments of all members repeat.
+pub(super) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
+/// The maximum number of tasks per topology, and per task list of a heartbeat.
+pub(super) const TASKS_MAX: usize = 20_000;
+/// The maximum total number of partitions of a topology's internal topics.
+pub(super) const INTERNAL_PARTITIONS_MAX: usize = 100_000;
 /// The maximum length of a name in a record, where string lengths have 16 bits. A longer name would be truncated to a different
 /// name.
 pub(super) const NAME_BYTES_MAX: usize = i16::MAX as usize;
@@ -62,6 +73,7 @@ pub struct GroupSettings {
     pub group_consumer_regex_refresh_interval_ms: i64,
     pub group_share_max_size: usize,
     pub group_share_initialize_retry_interval_ms: i64,
+    pub group_streams_max_size: usize,
     /// Whether `group.consumer.migration.policy` allows upgrades.
     pub may_upgrade: bool,
     /// Whether `group.consumer.migration.policy` allows downgrades.
@@ -72,12 +84,20 @@ pub struct GroupSettings {
     pub file: Arc<Properties>,
 }
 
-/// The effective timeouts and intervals of one consumer group or share group.
+/// The effective timeouts and intervals of one consumer, share or streams group.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct GroupTimeouts {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
     pub(super) assignment_interval_ms: i32,
+}
+
+/// The effective settings of one streams group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StreamsSettings {
+    pub(super) timeouts: GroupTimeouts,
+    pub(super) initial_delay_ms: i32,
+    pub(super) standby_replicas: usize,
 }
 
 impl GroupSettings {
@@ -96,6 +116,19 @@ impl GroupSettings {
                 &group::CONSUMER_ASSIGNMENT_INTERVAL_MS,
                 &group::SHARE_ASSIGNMENT_INTERVAL_MS,
             ),
+        }
+    }
+
+    pub(super) fn streams(&self, image: &MetadataImage, id: &ByteString) -> StreamsSettings {
+        let config = GroupConfig::new(image, self.node_id, &self.file, id);
+        StreamsSettings {
+            timeouts: GroupTimeouts {
+                session_timeout_ms: config.int(&group::STREAMS_SESSION_TIMEOUT_MS),
+                heartbeat_interval_ms: config.int(&group::STREAMS_HEARTBEAT_INTERVAL_MS),
+                assignment_interval_ms: config.int(&group::STREAMS_ASSIGNMENT_INTERVAL_MS),
+            },
+            initial_delay_ms: config.int(&group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
+            standby_replicas: clamp::count(config.int(&group::STREAMS_NUM_STANDBY_REPLICAS)),
         }
     }
 
@@ -135,6 +168,7 @@ impl From<&Properties> for GroupSettings {
             group_share_max_size: size(&keys::GROUP_SHARE_MAX_SIZE),
             group_share_initialize_retry_interval_ms: properties
                 .long(&keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS),
+            group_streams_max_size: size(&keys::GROUP_STREAMS_MAX_SIZE),
             may_upgrade: policy == "bidirectional" || policy == "upgrade",
             may_downgrade: policy == "bidirectional" || policy == "downgrade",
             node_id: NodeId::NONE,

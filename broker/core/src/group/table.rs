@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use bytestring::ByteString;
-use milena_protocol::{ErrorCode, Timestamp};
+use milena_protocol::ErrorCode;
 
 use super::classic::ClassicGroup;
 use super::modern::{ModernGroup, ModernRecord, ModernType, TransientState};
 use super::record::GroupRecord;
-use super::streams::StreamsGroup;
+use super::streams::record::StreamsRecord;
+use super::streams::{self, StreamsGroup};
 
 /// A group of any type.
 #[derive(Debug, Clone, PartialEq)]
@@ -17,8 +17,7 @@ use super::streams::StreamsGroup;
 pub(super) enum Group {
     Classic(ClassicGroup),
     Modern(ModernGroup),
-    /// A streams group. This type is not implemented.
-    Streams(StreamsGroup),
+    Streams(Box<StreamsGroup>),
 }
 
 /// All groups of a coordinator.
@@ -27,8 +26,8 @@ pub(super) struct Groups {
     by_id: BTreeMap<ByteString, Group>,
     /// The in-memory state of consumer groups and share groups.
     pub(super) transient: BTreeMap<ByteString, TransientState>,
-    /// Until this time, the members of streams groups in the log are assumed to be alive.
-    pub(super) members_until: Timestamp,
+    /// The in-memory state of streams groups that have members.
+    pub(super) streams_transient: BTreeMap<ByteString, streams::TransientState>,
 }
 
 impl Groups {
@@ -85,44 +84,42 @@ impl Groups {
     }
 
     pub(super) fn streams(&self, id: &str) -> Option<&StreamsGroup> {
-        if let Group::Streams(group) = self.other(id)? { Some(group) } else { None }
+        self.by_id.get(id).and_then(as_streams)
     }
 
     /// Returns the tombstones that remove a non-classic group. Fails if the group has members, or if share coordinators may still
     /// have state for it.
-    pub(super) fn remove_other(
-        &self,
-        id: &ByteString,
-        now: Timestamp,
-    ) -> Result<Vec<GroupRecord>, ErrorCode> {
+    pub(super) fn remove_other(&self, id: &ByteString) -> Result<Vec<GroupRecord>, ErrorCode> {
         match self.other(id) {
             None => Ok(Vec::new()),
             Some(Group::Modern(group)) if group.is_empty() && !group.has_share_state() => {
                 Ok(group.tombstones())
             }
-            Some(Group::Streams(group)) if !self.has_members(group, now) => Ok(group.tombstones(id)),
+            // The members of a replaced group have no sessions, so they would never expire.
+            Some(Group::Streams(group)) if group.is_empty() || self.classic(id).is_some() => {
+                Ok(group.tombstones())
+            }
             Some(_) => Err(ErrorCode::NonEmptyGroup),
         }
     }
 
     /// Checks that a classic group may use `id`. If a non-classic group has that id, returns the tombstones that remove the
     /// non-classic group.
-    pub(super) fn make_room(&self, id: &ByteString, now: Timestamp) -> Result<Vec<GroupRecord>, ErrorCode> {
+    pub(super) fn make_room(&self, id: &ByteString) -> Result<Vec<GroupRecord>, ErrorCode> {
         let is_share = self.modern(id).is_some_and(|group| group.kind == ModernType::Share);
-        self.remove_other(id, now).ok().filter(|_| !is_share).ok_or(ErrorCode::InconsistentGroupProtocol)
+        self.remove_other(id).ok().filter(|_| !is_share).ok_or(ErrorCode::InconsistentGroupProtocol)
     }
 
-    /// Removes the `transient` entries that have no group. Such an entry remains if the first records of a new group could not be
+    /// Removes the transient entries that have no group. Such an entry remains if the first records of a new group could not be
     /// appended.
     pub(super) fn prune_transient(&mut self) {
         self.transient.retain(|id, _| self.by_id.contains_key(id));
+        self.streams_transient
+            .retain(|id, _| self.by_id.get(id).and_then(as_streams).is_some_and(|group| !group.is_empty()));
     }
 
-    pub(super) fn streams_groups(&self) -> impl Iterator<Item = (&ByteString, &StreamsGroup)> {
-        self.by_id.iter().filter_map(|(id, group)| match group {
-            Group::Streams(group) => Some((id, group)),
-            _ => None,
-        })
+    pub(super) fn streams_groups(&self) -> impl Iterator<Item = &StreamsGroup> {
+        self.by_id.values().filter_map(as_streams)
     }
 
     /// Inserts a classic group. A non-classic group with the same id stays in `group.replaces` until its records are removed.
@@ -156,14 +153,14 @@ impl Groups {
         group.kind == record.kind && group.replay(record) && self.drop_other(&record.group)
     }
 
-    /// Applies a record of a streams group. Returns true if the group's last record was removed.
-    pub(super) fn replay_streams(&mut self, id: &ByteString, key: &Bytes, has_value: bool) -> bool {
-        if has_value && self.streams(id).is_none() {
-            self.by_id.insert(id.clone(), Group::Streams(StreamsGroup::default()));
+    /// Applies a record of a streams group. Returns true if the record removes the group.
+    pub(super) fn replay_streams(&mut self, record: &StreamsRecord) -> bool {
+        if !record.is_tombstone() && self.streams(&record.group).is_none() {
+            let group = Box::new(StreamsGroup::new(&record.group));
+            self.by_id.insert(group.id.clone(), Group::Streams(group));
         }
-        let Some(Group::Streams(group)) = self.other_mut(id) else { return false };
-        let is_changed = if has_value { group.keys.insert(key.clone()) } else { group.keys.remove(key) };
-        is_changed && group.keys.is_empty() && self.drop_other(id)
+        let Some(Group::Streams(group)) = self.other_mut(&record.group) else { return false };
+        group.replay(record) && self.drop_other(&record.group)
     }
 
     fn drop_other(&mut self, id: &str) -> bool {
@@ -177,6 +174,10 @@ impl Groups {
 
 fn as_modern(group: &Group) -> Option<&ModernGroup> {
     if let Group::Modern(group) = group { Some(group) } else { None }
+}
+
+fn as_streams(group: &Group) -> Option<&StreamsGroup> {
+    if let Group::Streams(group) = group { Some(group.as_ref()) } else { None }
 }
 
 fn as_classic(group: &Group) -> Option<&ClassicGroup> {

@@ -21,6 +21,8 @@ mod property;
 mod restore;
 mod static_members;
 mod streams;
+mod streams_members;
+mod streams_records;
 
 const GROUP: &str = "trucks";
 const SESSION_MS: i32 = 10_000;

@@ -42,7 +42,7 @@ pub(super) fn open_or_create(
     let mut pending = PendingChanges::new(ModernGroup::new(id, kind));
     match groups.classic(id) {
         Some(classic) if kind == ModernType::Consumer => {
-            pending.records = groups.make_room(id, context.now)?;
+            pending.records = groups.make_room(id)?;
             pending.records.push(GroupRecord::group_tombstone(id));
             pending.upgrade(context, classic).map_err(|reason| {
                 let message =

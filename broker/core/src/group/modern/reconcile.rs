@@ -20,9 +20,9 @@ use super::{ModernGroup, ModernType, Partitions, TopicPartition};
 /// Partitions, each with the member epoch at which it was assigned (KIP-1251).
 pub(super) type PartitionEpochs = BTreeMap<TopicPartition, i32>;
 
-/// The reconciliation state of a member. The values are the codes stored in the record.
+/// The reconciliation state of a member. The values are the codes in the records of consumer groups and share groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MemberState {
+pub(in crate::group) enum MemberState {
     Stable = 0,
     Unrevoked = 1,
     Unreleased = 2,

@@ -158,13 +158,13 @@ fn bytes(value: &impl Message) -> Bytes {
 }
 
 /// Decodes a copy of the value, so that the group does not keep the log's read buffer in memory.
-fn read<M: Message>(value: Option<&[u8]>) -> Result<Option<M>, DecodeError> {
+pub(in crate::group) fn read<M: Message>(value: Option<&[u8]>) -> Result<Option<M>, DecodeError> {
     value.map(Bytes::copy_from_slice).map(M::from_versioned_bytes).transpose()
 }
 
-/// Returns a copy of the subscription that does not keep the request's buffer in memory.
-pub(super) fn detached(subscription: Subscription) -> Subscription {
-    read(Some(&bytes(&subscription))).ok().flatten().unwrap_or(subscription)
+/// Returns a copy of a record value that does not keep the request's buffer in memory.
+pub(in crate::group) fn detached<M: Message>(value: M) -> M {
+    read(Some(&bytes(&value))).ok().flatten().unwrap_or(value)
 }
 
 fn share_member(member: &Subscription) -> ShareGroupMemberMetadataValue {

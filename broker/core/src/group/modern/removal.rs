@@ -1,7 +1,7 @@
 //! Removes members that leave, are removed by an administrator, or time out.
 
 use bytestring::ByteString;
-use milena_protocol::{ErrorCode, Timestamp};
+use milena_protocol::ErrorCode;
 
 use super::{MemberState, ModernGroup, ModernType, PendingChanges};
 use crate::group::StepContext;
@@ -29,19 +29,10 @@ impl PendingChanges {
         }
     }
 
-    /// Returns the milliseconds until the earliest session expiry, if that is within `interval_ms`. The expiry is cached, so most
-    /// calls do not need to scan the members.
+    /// Returns the milliseconds until the earliest session expiry, if that is within `interval_ms`.
     pub(super) fn expiry_within(&mut self, context: &StepContext<'_>, interval_ms: i32) -> Option<i32> {
-        let near =
-            |end: Timestamp| i32::try_from(end.ms_since(context.now)).ok().filter(|ms| *ms < interval_ms);
-        let (end, was_near) = self.transient.first_expiry;
-        if end <= context.now || near(end).is_some() && !was_near {
-            let sessions =
-                self.group.members.keys().map(|id| Timer::Session(self.group.id.clone(), id.clone()));
-            let end = sessions.filter_map(|session| context.deadlines.at(&session)).min()?;
-            self.transient.first_expiry = (end, near(end).is_some());
-        }
-        near(self.transient.first_expiry.0)
+        let sessions = self.group.members.keys().map(|id| Timer::Session(self.group.id.clone(), id.clone()));
+        self.transient.first_expiry.within(context, sessions, interval_ms)
     }
 }
 

@@ -13,9 +13,9 @@ use crate::mirror::{TopicState, keys};
 /// The current metadata image with cached topic hashes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::group) struct Topics {
-    pub(super) image: Arc<MetadataImage>,
+    pub(in crate::group) image: Arc<MetadataImage>,
     /// The metadata offset at the last change of a replica assignment or broker.
-    pub(super) version: Offset,
+    pub(in crate::group) version: Offset,
     /// The metadata offset at the last creation or deletion of a topic.
     pub(super) names_version: Offset,
     hashes: BTreeMap<TopicId, i64>,
@@ -51,7 +51,7 @@ impl Topics {
 
     /// Returns the metadata hash of these topics (KIP-1101). It must equal the hash that Kafka computes. Otherwise every group
     /// would rebalance after a migration from or to Kafka.
-    pub(super) fn hash(&mut self, names: &BTreeSet<&ByteString>) -> i64 {
+    pub(in crate::group) fn hash(&mut self, names: &BTreeSet<&ByteString>) -> i64 {
         let mut bytes = Vec::new();
         for topic in names.iter().filter_map(|name| self.image.topic(name)) {
             let hash = self.hashes.entry(topic.id).or_insert_with(|| topic_hash(&self.image, topic));

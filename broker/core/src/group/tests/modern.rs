@@ -22,7 +22,7 @@ fn client(id: &str) -> Client {
 }
 
 impl Fixture {
-    fn with_partitions(count: i32) -> Self {
+    pub(super) fn with_partitions(count: i32) -> Self {
         let mut fixture = Self::new();
         fixture.set_partitions(count);
         fixture
@@ -89,7 +89,7 @@ impl Fixture {
     }
 
     /// Keeps the last record of each key.
-    fn compact(&mut self) {
+    pub(super) fn compact(&mut self) {
         let last: BTreeMap<_, _> =
             self.log.iter().enumerate().map(|(position, (key, _))| (key.clone(), position)).collect();
         let retained = self
