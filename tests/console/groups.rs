@@ -1,5 +1,5 @@
-//! Tests the pages of consumer groups and share groups: epochs, partitions being reassigned, and records that members have
-//! acquired.
+//! Tests the pages of consumer, share and streams groups: epochs, partitions being reassigned, records that members have
+//! acquired, and tasks.
 
 use milena_client::{AcknowledgeType, ShareConsumer};
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
@@ -8,6 +8,7 @@ use milena_protocol::{PartitionIndex, Uuid};
 use serde_json::json;
 
 use crate::fixture::{Fixture, WRITES, column, record};
+use crate::streams_members;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partition_moving_to_another_member_is_shown() {
@@ -70,4 +71,31 @@ async fn records_of_a_share_group_are_counted_and_its_start_is_reset() {
     member.close().await.unwrap();
     fixture.console.change("reset", &json!({"id": "workers", "offsets": "jobs:0:7"}));
     fixture.console.wait_for_data("groups", |page| column(&page["groups"], "/lag") == [3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tasks_endpoints_and_lag_of_a_streams_group_are_shown() {
+    let fixture = Fixture::configured(&streams_members::SETTINGS);
+    let (bootstrap, members) = (fixture.cluster.bootstrap(), ["<b>", "a"]);
+    streams_members::create_topics(&bootstrap, 1);
+    fixture.write(Compression::None, (0..3).map(|_| record("extra", "k", "v"))).await;
+    fixture.commit("app", "extra", 1).await;
+    streams_members::join(&bootstrap, &members);
+    let page = fixture.console.data("group?id=app");
+    assert_eq!(json!([page["kind"], page["state"], page["lag"]]), json!(["streams", "Stable", 2]));
+    assert_eq!(column(&page["partitions"], "/readers"), [1; 5]);
+    assert_eq!(column(&page["tasks"], "/endpoint"), ["<b>.invalid:8080", "a.invalid:8080"]);
+    let tasks = |role: &str| {
+        let lists: Vec<Vec<String>> = serde_json::from_value(column(&page["tasks"], role).into()).unwrap();
+        let mut ids = lists.concat();
+        ids.sort();
+        ids
+    };
+    assert_eq!(tasks("/active"), ["0_0", "0_1", "1_0", "1_1"]);
+    assert_eq!(tasks("/standby"), ["1_0", "1_1"]);
+    let html = fixture.console.request("GET /group?id=app", "").body;
+    assert!(html.contains("&lt;b&gt;.invalid:8080"), "{html}");
+    fixture.console.wait_for_data("groups", |page| column(&page["groups"], "/members") == [2]);
+    streams_members::leave(&bootstrap, &members);
+    assert_eq!(fixture.console.data("reset?id=app&to=latest")["offsets"], "extra:0:3");
 }

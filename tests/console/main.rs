@@ -12,6 +12,8 @@ mod permissions;
 mod records;
 mod round_trip;
 mod storage;
+#[path = "../tools/streams_members.rs"]
+mod streams_members;
 mod usability;
 mod writes;
 

@@ -19,6 +19,7 @@ mod program;
 mod security_page;
 mod sides;
 mod state;
+mod streams_members;
 mod system_properties;
 
 use calls::Call;

@@ -166,7 +166,7 @@ fn epochs_and_targets_are_described_alike() {
 }
 
 /// Sorts the lines, because members are listed in any order.
-fn sorted(text: &str) -> Vec<String> {
+pub(crate) fn sorted(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = without_ids(text).lines().map(ToOwned::to_owned).collect();
     lines.sort();
     lines

@@ -20,6 +20,7 @@ mod backup;
 mod dump_log;
 mod migrate;
 mod mirror;
+mod streams_groups;
 
 /// Shorter than the time after which a tool stops retrying.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -34,6 +34,7 @@ mod quotas;
 mod reassignments;
 mod records;
 mod share_groups;
+mod streams_groups;
 mod topics;
 mod user_quotas;
 
@@ -49,6 +50,9 @@ pub use quorum::{NewVoter, QuorumDescription, QuorumReplica};
 pub use quotas::{QuotaEntity, QuotaMatch};
 pub use reassignments::{Reassignment, TopicPartition};
 pub use records::BatchRead;
+pub use streams_groups::{
+    StreamsGroupDescription, StreamsMemberDescription, StreamsTasks, SubtopologyDescription, TaskId,
+};
 pub use topics::{NewTopic, PartitionDescription, TopicDescription};
 pub use user_quotas::Quotas;
 

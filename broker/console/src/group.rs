@@ -15,6 +15,8 @@ use crate::quantity::grouped;
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
+mod tasks;
+
 /// Maximum number of lag graphs per group. The topics with the largest lag are shown.
 const CHARTS_MAX: usize = 12;
 
@@ -22,7 +24,7 @@ const CHARTS_MAX: usize = 12;
 pub(crate) struct Group {
     id: String,
     state: String,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     kind: String,
     /// `epoch` and `target_epoch` are `None` for classic groups.
     epoch: Option<i32>,
@@ -31,6 +33,8 @@ pub(crate) struct Group {
     coordinator: i32,
     charts: Vec<Chart>,
     members: Vec<Member>,
+    /// Empty unless this is a streams group.
+    tasks: Vec<tasks::MemberTasks>,
     #[serde(flatten)]
     part: Pagination,
     partitions: Vec<Progress>,
@@ -85,6 +89,8 @@ pub(crate) async fn describe(user: &ConsoleUser) -> Result<GroupDescription, Fai
 pub(crate) async fn show(user: ConsoleUser) -> Result<Group, Failure> {
     let (id, described) = (user.fields.exact("id"), describe(&user).await?);
     let (part, partitions) = progress(&user, &described).await?;
+    let kind = described.epochs.map_or("classic".to_owned(), |_| described.protocol_type);
+    let tasks = if kind == "streams" { tasks::describe(&user, id).await? } else { Vec::new() };
     let stats = user.console.stats.latest().await;
     let lags = stats.groups.get(id).into_iter().flat_map(|group| &group.lags);
     let mut lags: Vec<_> = lags.filter(|it| user.can_describe(Kind::Topic, &it.topic)).collect();
@@ -110,13 +116,14 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Group, Failure> {
     Ok(Group {
         id: id.to_owned(),
         state: described.state,
-        kind: described.epochs.map_or("classic".to_owned(), |_| described.protocol_type),
+        kind,
         epoch: described.epochs.map(|epochs| epochs.group),
         target_epoch: described.epochs.map(|epochs| epochs.target),
         assignor: described.protocol,
         coordinator: described.coordinator.id.0,
         charts: charts.collect(),
         members: members.collect(),
+        tasks,
         part,
         partitions,
         lag,
@@ -236,7 +243,7 @@ impl Group {
     }
 
     fn members_table(&self) -> Markup {
-        let has_targets = self.kind == "consumer";
+        let has_targets = matches!(self.kind.as_str(), "consumer" | "streams");
         let members = html! {
             @for member in &self.members {
                 tr {
@@ -298,6 +305,7 @@ impl Page for Group {
                 (panel("Delete this group", "Deletes the group and its committed offsets permanently.", &delete))
             } @else {
                 (self.members_table())
+                @if !self.tasks.is_empty() { (tasks::render(&self.tasks)) }
             }
         }
     }

@@ -79,7 +79,7 @@ impl Page for Groups {
         };
         html! {
             (forms.search("Part of the id", &SORTS))
-            (table("Consumer and share groups", &["Id", "State", "Type", "#Members", "#Topics", "#Lag"], &rows))
+            (table("Consumer, share and streams groups", &["Id", "State", "Type", "#Members", "#Topics", "#Lag"], &rows))
             (self.part.links(forms))
             p { small { (self.age) } }
         }

@@ -16,8 +16,10 @@ use crate::options::{self, Options, Spec, Takes};
 use crate::{Out, java};
 
 mod describe;
+mod listing;
 mod reset;
 pub(crate) mod share;
+pub(crate) mod streams;
 
 const ABOUT: &str = "List, describe and delete consumer groups, or reset their offsets.";
 const SPECS: &[Spec] = &[
@@ -94,7 +96,8 @@ fn check(options: &Options, action: &str) -> Result<(), Failure> {
         let message = format!("Option [{action}] takes one of these options: [group], [all-groups]");
         return Err(Failure::Usage(message));
     }
-    if action == "delete-offsets" && !(options.has("group") && options.has("topic")) {
+    let has_topic = ["topic", "input-topic", "all-input-topics"].iter().any(|name| options.has(name));
+    if action == "delete-offsets" && !(options.has("group") && has_topic) {
         let message = "Option [delete-offsets] takes the following options: [group], [topic]";
         return Err(Failure::Usage(message.to_owned()));
     }
@@ -191,6 +194,10 @@ enum DeleteError {
     NotShareGroup(String),
     #[error("org.apache.kafka.common.errors.GroupNotEmptyException: Share group '{0}' is not EMPTY.")]
     ShareGroupNotEmpty(String),
+    #[error("java.lang.IllegalArgumentException: Group '{0}' does not exist or is not a streams group.")]
+    NotStreamsGroup(String),
+    #[error("org.apache.kafka.common.errors.GroupNotEmptyException: Streams group '{0}' is not EMPTY.")]
+    StreamsGroupNotEmpty(String),
 }
 
 async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
@@ -223,15 +230,16 @@ fn print_deleted(
         writeln!(out, "* Group '{group}' could not be deleted due to: {reason}")?;
     }
     if !deleted.is_empty() {
-        writeln!(out, "\nThese {kind} groups were deleted successfully: {deleted}")?;
+        let end = if kind == "streams" { "." } else { "" };
+        writeln!(out, "\nThese {kind} groups were deleted successfully: {deleted}{end}")?;
     }
     Ok(())
 }
 
-/// Returns the partitions that `--topic` selects: a whole topic, or the partitions listed as `topic:0,1`.
+/// Returns the partitions that `--topic` or `--input-topic` selects: a whole topic, or the partitions listed as `topic:0,1`.
 async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<TopicPartition>, Failure> {
     let mut partitions = BTreeSet::new();
-    for argument in options.values("topic") {
+    for argument in options.values("topic").chain(options.values("input-topic")) {
         if let Some((topic, indexes)) = argument.split_once(':') {
             for index in indexes.split(',') {
                 let invalid = |_| {
@@ -255,8 +263,16 @@ async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<Top
 }
 
 async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let group = options.required("group")?;
-    let partitions: Vec<_> = partitions(options, cluster).await?.into_iter().collect();
+    delete_offsets_of(cluster, options.required("group")?, partitions(options, cluster).await?, out).await
+}
+
+async fn delete_offsets_of(
+    cluster: &Cluster,
+    group: &str,
+    partitions: BTreeSet<TopicPartition>,
+    out: &mut Out,
+) -> Result<(), Failure> {
+    let partitions = Vec::from_iter(partitions);
     let deleted = cluster.retry(async || cluster.admin.delete_group_offsets(group, &partitions).await).await;
     let results = match deleted {
         Ok(results) => results,

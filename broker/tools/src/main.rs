@@ -60,7 +60,7 @@ type Out = BufWriter<io::Stdout>;
 const BROKERS: [&str; 2] = ["milena-broker", "kafka-server-start"];
 
 /// Names of the tools.
-const TOOLS: [&str; 25] = [
+const TOOLS: [&str; 26] = [
     "kafka-acls",
     "kafka-broker-api-versions",
     "kafka-cluster",
@@ -84,6 +84,7 @@ const TOOLS: [&str; 25] = [
     "kafka-run-class",
     "kafka-share-groups",
     "kafka-storage",
+    "kafka-streams-groups",
     "kafka-topics",
     "kafka-transactions",
 ];
@@ -175,6 +176,7 @@ async fn run_tool(name: &str, arguments: Vec<String>, out: &mut Out) -> Result<(
         "kafka-producer-perf-test" => perf::producer::run(arguments, out).await,
         "kafka-reassign-partitions" => reassign_partitions::run(arguments, out).await,
         "kafka-storage" => storage::run(arguments, out).await,
+        "kafka-streams-groups" => consumer_groups::streams::run(arguments, out).await,
         "kafka-topics" => topics::run(arguments, out).await,
         "kafka-transactions" => transactions::run(arguments, out).await,
         "version" => Ok(writeln!(out, "milena {}", env!("MILENA_VERSION"))?),

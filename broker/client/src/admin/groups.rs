@@ -69,7 +69,7 @@ pub struct MemberDescription {
     pub partitions: Vec<TopicPartition>,
     /// The member epoch, or `None` in a classic group.
     pub epoch: Option<i32>,
-    /// In a consumer group: the partitions that the member will own after the rebalance.
+    /// In a consumer or streams group: the partitions that the member will own after the rebalance.
     pub target: Option<Vec<TopicPartition>>,
     /// Whether the member uses the classic protocol in a consumer group.
     pub is_classic: bool,

@@ -50,10 +50,18 @@ impl Admin {
         })
     }
 
-    /// Describes a group of any type.
+    /// Describes a group of any type. In a streams group, a member has the partitions that its active tasks read.
     pub async fn describe_any_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         match self.describe_share_group(group).await {
-            Err(error) if is_of_other_type(&error) => self.describe_group(group).await,
+            Err(error) if is_of_other_type(&error) => {}
+            described => return described,
+        }
+        let not_found = match self.describe_group(group).await {
+            Err(error) if is_of_other_type(&error) => error,
+            described => return described,
+        };
+        match self.describe_streams_partitions(group).await {
+            Err(error) if is_of_other_type(&error) => Err(not_found),
             described => described,
         }
     }

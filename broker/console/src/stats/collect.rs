@@ -163,6 +163,7 @@ impl Collector<'_> {
         match (&*group.state, &*group.kind) {
             ("Empty", _) => Some(0),
             (_, "share") => Some(self.admin.describe_share_group(&group.id).await.ok()?.members.len()),
+            (_, "streams") => Some(self.admin.describe_streams_group(&group.id).await.ok()?.members.len()),
             // `describe_group` first asks for a consumer group, which the broker would count as a request error.
             (_, "classic") => {
                 let request =

@@ -19,6 +19,8 @@ pub(super) enum Command {
     List,
     /// Show the offsets, lag and members of a group
     Describe { group: String },
+    /// Show the tasks and endpoints of the members of a streams group
+    Tasks { group: String },
     /// Reset the offsets of a group that has no members
     Reset {
         group: String,
@@ -59,6 +61,7 @@ pub(super) async fn run(
             table.print(format, out)
         }
         Command::Describe { group } => describe(cluster, &group, format, out).await,
+        Command::Tasks { group } => tasks(cluster, &group, format, out).await,
         Command::Reset { group, topic, to, consent } => {
             let requested = reset(cluster, &group, topic, to).await?;
             let mut table = Table::new(["topic", "partition", "offset"]);
@@ -143,6 +146,21 @@ async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out)
             end.into(),
             committed.get(&partition).zip(end).map(|(at, end)| at.lag(end)).into(),
             read.get(&partition).map_or(Value::Null, |client| client.join(",").into()),
+        ]);
+    }
+    table.print(format, out)
+}
+
+async fn tasks(cluster: &Cluster, group: &str, format: Format, out: &mut Out) -> Result<(), Failure> {
+    let description = cluster.retry(async || cluster.admin.describe_streams_group(group).await).await?;
+    let mut table = Table::new(["member", "process", "endpoint", "active", "standby"]);
+    for member in description.members {
+        table.row([
+            member.client_id.into(),
+            member.process_id.into(),
+            member.endpoint.into(),
+            member.tasks.active.iter().map(ToString::to_string).collect(),
+            member.tasks.standby.iter().map(ToString::to_string).collect(),
         ]);
     }
     table.print(format, out)

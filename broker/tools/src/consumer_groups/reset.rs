@@ -26,7 +26,7 @@ const TARGETS: [&str; 8] = [
     "from-file",
 ];
 
-type Offsets = BTreeMap<TopicPartition, i64>;
+pub(super) type Offsets = BTreeMap<TopicPartition, i64>;
 
 pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     options.exclude("dry-run", &["execute"])?;
@@ -35,19 +35,13 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             "WARN: No action will be performed as the --execute option is missing. Add --dry-run if that is intended."
         );
     }
-    let target = options.one_of(&TARGETS).map_err(|_| {
-        let names = TARGETS.map(|target| format!("[{target}]")).join(", ");
-        Failure::Usage(format!("Option '[reset-offsets]' requires one of the following scenarios: {names}"))
-    })?;
+    let target = target(options)?;
     let groups = selected_groups(options, cluster).await.map_err(java_failure)?;
     let plan = options.value("from-file").map(|path| read_plan(path, &groups)).transpose()?;
     let mut resets = BTreeMap::new();
     for group in &groups {
         if let Some(state) = active_state(cluster, group).await? {
-            writeln!(
-                out,
-                "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
-            )?;
+            print_active(group, &state, out)?;
             resets.insert(group.as_str(), Offsets::new());
             continue;
         }
@@ -55,15 +49,44 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             Some(plan) => clamp_to_logs(cluster, plan.get(group).cloned().unwrap_or_default()).await?,
             None => offsets(options, cluster, group, target, out).await?,
         };
-        if options.has("execute") && !offsets.is_empty() {
-            let set = cluster.retry(async || cluster.admin.alter_group_offsets(group, &offsets).await).await;
-            for result in set.map_err(java_failure)?.into_values() {
-                result.map_err(|rejection| java_failure(rejection.into()))?;
-            }
+        if options.has("execute") {
+            commit(cluster, group, &offsets).await?;
         }
         resets.insert(group.as_str(), offsets);
     }
     if options.has("export") { export(&resets, out) } else { print(&resets, out) }
+}
+
+/// Returns the option that selects the target of the reset.
+pub(super) fn target(options: &Options) -> Result<&'static str, Failure> {
+    options.one_of(&TARGETS).map_err(|_| {
+        let names = TARGETS.map(|target| format!("[{target}]")).join(", ");
+        Failure::Usage(format!("Option '[reset-offsets]' requires one of the following scenarios: {names}"))
+    })
+}
+
+pub(super) fn print_active(group: &str, state: &str, out: &mut Out) -> Result<(), Failure> {
+    Ok(writeln!(
+        out,
+        "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+    )?)
+}
+
+pub(super) async fn committed(cluster: &Cluster, group: &str) -> Result<Offsets, Failure> {
+    let committed =
+        cluster.retry(async || cluster.admin.group_offsets(group).await).await.map_err(java_failure)?;
+    Ok(committed.into_iter().map(|(partition, at)| (partition, at.offset.0)).collect())
+}
+
+pub(super) async fn commit(cluster: &Cluster, group: &str, offsets: &Offsets) -> Result<(), Failure> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let set = cluster.retry(async || cluster.admin.alter_group_offsets(group, offsets).await).await;
+    for result in set.map_err(java_failure)?.into_values() {
+        result.map_err(|rejection| java_failure(rejection.into()))?;
+    }
+    Ok(())
 }
 
 /// Returns the state of the group if it has members, and `None` otherwise.
@@ -85,9 +108,7 @@ async fn offsets(
     target: &str,
     out: &mut Out,
 ) -> Result<Offsets, Failure> {
-    let committed =
-        cluster.retry(async || cluster.admin.group_offsets(group).await).await.map_err(java_failure)?;
-    let committed: Offsets = committed.into_iter().map(|(partition, at)| (partition, at.offset.0)).collect();
+    let committed = committed(cluster, group).await?;
     let partitions: BTreeSet<TopicPartition> = match () {
         () if options.has("all-topics") => committed.keys().cloned().collect(),
         () if options.has("topic") => partitions(options, cluster).await?,
@@ -96,6 +117,18 @@ async fn offsets(
             return Err(Failure::Usage(message.to_owned()));
         }
     };
+    target_offsets(options, cluster, target, partitions, committed, out).await
+}
+
+/// Returns the new offset of each partition.
+pub(super) async fn target_offsets(
+    options: &Options,
+    cluster: &Cluster,
+    target: &str,
+    partitions: BTreeSet<TopicPartition>,
+    committed: Offsets,
+    out: &mut Out,
+) -> Result<Offsets, Failure> {
     match target {
         "to-earliest" => offsets_at(cluster, &partitions, OffsetSpec::Earliest).await,
         "to-latest" => offsets_at(cluster, &partitions, OffsetSpec::Latest).await,
@@ -168,7 +201,7 @@ pub(super) async fn at_time(
 }
 
 /// Clamps each offset to the range between the log start offset and the log end offset.
-async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets, Failure> {
+pub(super) async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets, Failure> {
     let partitions = requested.keys().cloned().collect();
     let starts = offsets_at(cluster, &partitions, OffsetSpec::Earliest).await?;
     let ends = offsets_at(cluster, &partitions, OffsetSpec::Latest).await?;
@@ -209,7 +242,7 @@ pub(super) fn time(options: &Options, target: &str) -> Result<Timestamp, Failure
 }
 
 /// Reads a CSV file with lines of `topic,partition,offset` (for one group) or `group,topic,partition,offset`.
-fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>, Failure> {
+pub(super) fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>, Failure> {
     let text = std::fs::read_to_string(path).map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
     let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
@@ -246,7 +279,7 @@ fn quote(cell: &str) -> String {
     if cell.contains([',', '"']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell.to_owned() }
 }
 
-fn export(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure> {
+pub(super) fn export(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure> {
     for (group, offsets) in resets {
         let group = if resets.len() == 1 { String::new() } else { format!("{},", quote(group)) };
         for ((topic, index), offset) in offsets {

@@ -1,6 +1,5 @@
 //! `kafka-share-groups`: lists, describes and deletes share groups, and sets their start offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
 use milena_client::ClientError;
@@ -8,6 +7,7 @@ use milena_client::admin::{GroupDescription, OffsetSpec};
 use milena_protocol::ErrorCode;
 
 use super::describe::{assignment, format_optional};
+use super::listing::{GroupType, table};
 use super::{
     ACTIONS, DeleteError, check, cluster, java_failure, partitions, print_deleted, report_failure, reset,
 };
@@ -20,8 +20,7 @@ const ABOUT: &str = "List, describe and delete share groups, or reset their offs
 /// The options of `kafka-consumer-groups` that this tool lacks.
 const EXCLUDED_OPTIONS: [&str; 8] =
     ["validate-regex", "type", "export", "to-current", "to-offset", "shift-by", "by-duration", "from-file"];
-/// The columns that are shown only with `--verbose`.
-const VERBOSE: [&str; 4] = ["LEADER-EPOCH", "MEMBER-EPOCH", "GROUP-EPOCH", "ASSIGNMENT-EPOCH"];
+const SHARE: GroupType = GroupType { name: "share", states: &["Stable", "Empty", "Dead"] };
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let specs: Vec<_> =
@@ -32,7 +31,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let cluster = cluster(&options, "kafka-share-groups")?;
     check(&options, action)?;
     let done = match action {
-        "list" => list(&options, &cluster, out).await,
+        "list" => SHARE.list(&options, &cluster, out).await,
         "describe" => describe(&options, &cluster, out).await,
         "delete" => delete(&options, &cluster, out).await,
         "reset-offsets" => reset_offsets(&options, &cluster, out).await,
@@ -41,58 +40,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     report_failure("share", done, out)
 }
 
-/// Formats a table. Each column has a title and a minimum width.
-fn table<const N: usize>(
-    options: &Options,
-    columns: [(&str, usize); N],
-    rows: impl IntoIterator<Item = [String; N]>,
-) -> String {
-    let rows: Vec<_> = std::iter::once(columns.map(|(title, _)| title.to_owned())).chain(rows).collect();
-    let widths: [usize; N] = std::array::from_fn(|at| {
-        rows.iter().map(|row| row[at].chars().count()).fold(columns[at].1, usize::max)
-    });
-    let line = |row: &[String; N]| {
-        let padded = (0..N - 1).filter(|at| options.has("verbose") || !VERBOSE.contains(&columns[*at].0));
-        padded.map(|at| format!("{:<1$} ", row[at], widths[at])).collect::<String>() + &row[N - 1] + "\n"
-    };
-    rows.iter().map(line).collect()
-}
-
-/// Returns the state of each share group.
-async fn states(cluster: &Cluster) -> Result<BTreeMap<String, String>, Failure> {
-    let groups = cluster.retry(async || cluster.admin.list_groups().await).await.map_err(java_failure)?;
-    Ok(groups
-        .into_iter()
-        .filter(|it| it.kind.eq_ignore_ascii_case("share"))
-        .map(|it| (it.id, it.state))
-        .collect())
-}
-
-async fn selected_groups(options: &Options, cluster: &Cluster) -> Result<BTreeSet<String>, Failure> {
-    match options.has("all-groups") {
-        true => Ok(states(cluster).await?.into_keys().collect()),
-        false => Ok(options.values("group").map(ToOwned::to_owned).collect()),
-    }
-}
-
-async fn list(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let argument = options.value("state").unwrap_or_default();
-    let requested: Vec<_> = argument.split_terminator(',').map(|state| state.trim().to_lowercase()).collect();
-    if !requested.iter().all(|state| ["stable", "empty", "dead"].contains(&&**state)) {
-        return Err(Failure::Usage(format!(
-            "Invalid state list '{argument}'. Valid states are: Stable, Empty, Dead"
-        )));
-    }
-    let mut groups = states(cluster).await?;
-    if !options.has("state") {
-        return Ok(groups.keys().try_for_each(|group| writeln!(out, "{group}"))?);
-    }
-    groups.retain(|_, state| requested.is_empty() || requested.contains(&state.to_lowercase()));
-    Ok(write!(out, "{}", table(options, [("GROUP", 15), ("STATE", 0)], groups.into_iter().map(Into::into)))?)
-}
-
 async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    for id in selected_groups(options, cluster).await? {
+    for id in SHARE.selected_groups(options, cluster).await? {
         let group = cluster
             .retry(async || cluster.admin.describe_share_group(&id).await)
             .await
@@ -182,8 +131,8 @@ async fn offsets(options: &Options, cluster: &Cluster, id: &str) -> Result<Strin
 }
 
 async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    let (states, mut results) = (states(cluster).await?, Vec::new());
-    for group in selected_groups(options, cluster).await? {
+    let (states, mut results) = (SHARE.group_states(cluster).await?, Vec::new());
+    for group in SHARE.selected_groups(options, cluster).await? {
         let result = match states.get(&group).map(String::as_str) {
             None => Err(DeleteError::NotShareGroup(group.clone())),
             Some("Empty") => cluster

@@ -11,8 +11,16 @@ use crate::failure::Failure;
 pub(super) const LOCAL: &str = "localhost:9092";
 const HOST_NAME_PATH: &str = "/proc/sys/kernel/hostname";
 /// The options with which a tool deletes something. `kafka-delete-records` requires `offset-json-file`.
-const DELETING_OPTIONS: [&str; 6] =
-    ["delete", "delete-config", "delete-offsets", "expire", "offset-json-file", "remove"];
+const DELETING_OPTIONS: [&str; 8] = [
+    "delete",
+    "delete-all-internal-topics",
+    "delete-config",
+    "delete-internal-topic",
+    "delete-offsets",
+    "expire",
+    "offset-json-file",
+    "remove",
+];
 /// The subcommands that delete a node or discard a transaction.
 const DELETING_COMMANDS: [&str; 4] =
     ["abort", "forceTerminateTransaction", "remove-controller", "unregister"];

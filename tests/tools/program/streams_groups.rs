@@ -1,0 +1,139 @@
+//! Tests `kafka-streams-groups`, and `milena group` with a streams group.
+
+use milena_tests::{Flavor, TestBroker};
+use serde_json::{Value, json};
+
+use super::Shell;
+use crate::sides::{Kafka, Ours, Side as _};
+use crate::streams_members::{SETTINGS, create_topics, join, leave};
+use crate::{calls, state};
+
+/// The calls that both tools run while the group has members, and again when it is empty.
+const CALLS: [&str; 24] = [
+    "--list",
+    "--list --state",
+    "--list --state stable,notready",
+    "--list --state nonsense",
+    "--describe",
+    "--describe --group none",
+    "--describe --all-groups",
+    "--describe --group app --verbose",
+    "--describe --group app --members",
+    "--describe --group app --members --verbose",
+    "--describe --group app --state",
+    "--describe --group app --state --verbose",
+    "--describe --group app --state stable",
+    "--reset-offsets --group app --all-input-topics --to-latest",
+    "--reset-offsets --group app --all-input-topics --to-latest --dry-run",
+    "--reset-offsets --group app --all-input-topics --to-current --dry-run --export",
+    "--reset-offsets --group app --all-input-topics --to-latest --dry-run --delete-all-internal-topics",
+    "--reset-offsets --group app --input-topic extra --to-latest --dry-run",
+    "--reset-offsets --group app --input-topic lines:0 --shift-by 1 --execute",
+    "--reset-offsets --group app --input-topic lines --to-earliest --execute --delete-internal-topic missing",
+    "--delete-offsets --group app --input-topic lines:1",
+    "--delete-offsets --group app --all-input-topics",
+    "--delete --group app --input-topic lines",
+    "--delete --group app --group none --delete-all-internal-topics",
+];
+
+/// A broker with the group `app`, which has read one of the three records in partition 0 of `lines`.
+struct Application {
+    shell: Shell,
+    broker: TestBroker,
+}
+
+impl Application {
+    fn start(members: &[&str], extra_partitions: i32) -> Self {
+        let broker = TestBroker::start_with(Flavor::Milena, &SETTINGS).unwrap();
+        let (shell, bootstrap) = (Shell::new(), broker.bootstrap());
+        create_topics(&bootstrap, extra_partitions);
+        shell.check(&format!("produce lines --partition 0 -b {bootstrap} << a\nb\nc\n"), 0, "Wrote 3");
+        for topic in ["lines", "app-words-repartition"] {
+            shell.check(&format!("group reset app --topic {topic} --to 1 --yes -b {bootstrap}"), 0, "Reset");
+        }
+        join(&bootstrap, members);
+        Self { shell, broker }
+    }
+
+    /// Runs `kafka-streams-groups`. Returns its output as one line with single spaces.
+    fn tool(&self, arguments: &str, code: i32) -> String {
+        let line = format!("kafka-streams-groups --bootstrap-server {} {arguments}", self.broker.bootstrap());
+        Vec::from_iter(self.shell.check(&line, code, "").split_whitespace()).join(" ")
+    }
+
+    fn assert_prints(&self, arguments: &str, code: i32, part: &str) {
+        let printed = self.tool(arguments, code);
+        assert!(printed.contains(part), "{arguments}: {printed}");
+    }
+
+    /// Runs one of Milena's own commands. Returns one field of each row.
+    fn column(&self, command: &str, field: &str) -> Value {
+        let printed = self.shell.check(&format!("{command} -o json -b {}", self.broker.bootstrap()), 0, "");
+        let rows: Vec<Value> = serde_json::from_str(&printed).unwrap();
+        rows.iter().map(|row| row[field].clone()).collect()
+    }
+}
+
+#[test]
+fn tasks_and_the_lag_of_existing_partitions_are_described() {
+    let app = Application::start(&["a"], 1);
+    assert_eq!(app.tool("--list --state stable", 0), "GROUP STATE app Stable");
+    assert_eq!(app.tool("--list --state notready", 0), "GROUP STATE");
+    app.assert_prints("--describe --group app --state", 0, "(1) Stable 1");
+    app.assert_prints("--describe --group app --members", 0, "ACTIVE: 0:[0,1]; 1:[0,1];");
+    app.assert_prints(
+        "--describe --group app",
+        0,
+        "repartition 1 0 app extra 0 0 app lines 0 2 app lines 1 0",
+    );
+    app.assert_prints("--describe --group none", 1, "GroupIdNotFoundException");
+    assert_eq!(app.column("group list", "type"), json!(["streams"]));
+    assert_eq!(app.column("group describe app", "lag"), json!([0, 0, null, 2, 0]));
+    assert_eq!(app.column("group tasks app", "active"), json!([["0_0", "0_1", "1_0", "1_1"]]));
+    assert_eq!(app.column("group tasks app", "endpoint"), json!(["a.invalid:8080"]));
+}
+
+#[test]
+fn internal_topics_are_deleted_only_after_a_successful_change() {
+    let app = Application::start(&["a"], 2);
+    let reset = |rest: &str| format!("--reset-offsets --group app --to-latest {rest}");
+    let (all, before) = ("--delete-all-internal-topics", state::for_broker(&app.broker));
+    app.assert_prints(&format!("--delete --group app {all}"), 0, "is not EMPTY");
+    app.assert_prints(&reset(&format!("--all-input-topics --execute {all}")), 0, "state is Stable");
+    leave(&app.broker.bootstrap(), &["a"]);
+    app.tool(&format!("--delete --group app --dry-run {all}"), 1);
+    app.tool(&reset(&format!("--all-input-topics --dry-run {all}")), 1);
+    app.assert_prints(&reset(&format!("--input-topic extra --execute {all}")), 0, "not part of the group");
+    assert_eq!(app.tool(&reset("--all-input-topics --dry-run --export"), 0), "lines,0,3 lines,1,0");
+    assert_eq!(state::for_broker(&app.broker), before);
+
+    app.tool(&reset("--all-input-topics --execute --delete-internal-topic app-counts-changelog"), 0);
+    assert_eq!(app.column("group describe app", "committed"), json!([0, 0, 3, 0]));
+    app.tool("--delete-offsets --group app --all-input-topics", 0);
+    assert_eq!(app.column("group describe app", "committed"), json!([0, 0]));
+    let failure = "Failed to delete internal topic: app-counts-changelog";
+    app.assert_prints(&format!("--delete --group app {all}"), 0, failure);
+    assert_eq!(app.tool("--list", 0), "");
+    assert_eq!(app.column("topic list", "topic"), json!(["audit", "extra", "lines"]));
+}
+
+#[test]
+fn output_and_effects_match_the_streams_tool_of_kafka() {
+    let members = ["a", "b"];
+    let [theirs, ours] = [(); 2].map(|()| Application::start(&members, 2).broker);
+    let (mut kafka, mut milena) = (Kafka::start(&theirs), Ours::new(&ours, &theirs.data()));
+    let mut compare = || {
+        for arguments in CALLS {
+            let call =
+                calls::parse_line(&format!("kafka-streams-groups --bootstrap-server {{b}} {arguments}"));
+            let [expected, found] = [kafka.run(&call), milena.run(&call)]
+                .map(|outcome| crate::members::sorted(&outcome.to_string()));
+            assert_eq!(found, expected, "{arguments}");
+            assert_eq!(state::for_broker(&ours), state::for_broker(&theirs), "{arguments}");
+        }
+    };
+    compare();
+    leave(&theirs.bootstrap(), &members);
+    leave(&ours.bootstrap(), &members);
+    compare();
+}
