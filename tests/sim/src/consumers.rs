@@ -1,10 +1,9 @@
 //! Members of a consumer group (KIP-848) that join, leave and stop sending heartbeats.
 //!
-//! - A partition has one owner. A member may get a partition that another member has not released only if that other member was
-//!   fenced. The fenced member must not reach the new owner's epoch without rejoining.
+//! - A partition has one owner; see `ownership`.
 //! - Once the faults have ended, every partition gets an owner and all members reach one epoch.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,55 +19,36 @@ use tokio::time::sleep;
 use crate::clients::Client;
 use crate::counters::count;
 use crate::history::PartitionName;
+use crate::ownership::Ownership;
 
 const GROUP: &str = "assigned";
 pub(crate) const MEMBERS: usize = 3;
 /// How long a member stops sending heartbeats. Longer than the session timeout.
-const SILENCE: Duration = Duration::from_secs(4);
-
-/// A member's own view of its state since it last joined.
-#[derive(Debug, Default)]
-struct MemberView {
-    epoch: i32,
-    /// Each owned partition, with the epoch in which it was assigned.
-    owned: BTreeMap<i32, i32>,
-    /// The epoch at which another member was assigned one of these partitions.
-    fenced_at: Option<i32>,
-}
+pub(crate) const SILENCE: Duration = Duration::from_secs(4);
 
 /// The views of all members, and whether the group became stable after the faults.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Owners(Arc<Mutex<([MemberView; MEMBERS], bool)>>);
+pub(crate) struct Owners(Arc<Mutex<(Ownership<i32>, bool)>>);
 
 impl Owners {
-    fn lock(&self) -> MutexGuard<'_, ([MemberView; MEMBERS], bool)> {
+    fn lock(&self) -> MutexGuard<'_, (Ownership<i32>, bool)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn assigned(&self, client: &Client, member: usize, epoch: i32, partitions: &[i32]) {
         let views = &mut self.lock().0;
-        let own = &mut views[member];
-        own.owned
-            .keys()
-            .filter(|index| !partitions.contains(index))
-            .for_each(|_| count("partitions revoked", 1));
-        own.owned =
-            partitions.iter().map(|index| (*index, own.owned.get(index).copied().unwrap_or(epoch))).collect();
-        own.epoch = epoch;
-        for (_, other) in views.iter_mut().enumerate().filter(|(other, _)| *other != member) {
-            if partitions.iter().any(|index| other.owned.get(index).is_some_and(|since| *since <= epoch)) {
-                other.fenced_at.get_or_insert(epoch);
-            }
-        }
-        if views.iter().any(|view| view.fenced_at.is_some_and(|at| view.epoch >= at)) {
-            client.history.violated(format!("a partition has two owners: {views:?}"));
+        let partitions: BTreeSet<i32> = partitions.iter().copied().collect();
+        views.owned(member).difference(&partitions).for_each(|_| count("partitions revoked", 1));
+        if let Err(views) = views.update(member, epoch, &partitions) {
+            client.history.violated(format!("a partition has two owners: {views}"));
         }
     }
 
     fn were_stable(&self, partitions: usize) -> bool {
         let (views, were_stable) = &mut *self.lock();
-        *were_stable |=
-            views.iter().all(|view| view.epoch == views[0].epoch && view.owned.len() == partitions / MEMBERS);
+        *were_stable |= (0..MEMBERS).all(|member| {
+            views.epoch(member) == views.epoch(0) && views.owned(member).len() == partitions / MEMBERS
+        });
         *were_stable
     }
 }
@@ -78,7 +58,7 @@ pub(crate) async fn member(client: Client, owners: Owners, number: usize, partit
     let (admin, mut random) =
         (client.admin("consumer"), Random::new(client.seed ^ 0x848 ^ (number as u64) << 40));
     let first = |random: &mut Random| {
-        owners.lock().0[number] = MemberView::default();
+        owners.lock().0.release_all(number);
         let (topic, by_pattern) = (partitions[0].0.as_str(), random.one_in(4));
         Request {
             group_id: GROUP.into(),

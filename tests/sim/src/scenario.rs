@@ -36,7 +36,7 @@ use crate::storage::{self, BackgroundWork, Model, Tier, Topic, Workload};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::voters::QuorumAdmin;
 use crate::writes::Writes;
-use crate::{Flaw, consumers, share_consumers};
+use crate::{Flaw, consumers, share_consumers, streams_members};
 
 mod backup;
 mod mirror;
@@ -320,6 +320,10 @@ fn begin_clients(
             let member =
                 share_consumers::member(client.clone(), finished.clone(), number, partitions.to_vec());
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("sharer-{number}")), member));
+        }
+        for (number, member) in streams_members::clients(client, partitions).into_iter().enumerate() {
+            let host = milena_sim_runtime::add_host(&format!("streams-{number}"));
+            running.push(task::spawn_on(host, OneThread(member)));
         }
     }
     let host = milena_sim_runtime::add_host("administrator");

@@ -22,8 +22,8 @@ pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
 const TARGET_CLUSTER_ID: &str = "dGFyZ2V0LW9mLW1pcnJvcg";
 /// The prefix of the first cluster's host names.
 const HOST_PREFIX: &str = "node";
-/// Short timeouts for consumer groups and share groups.
-const MODERN_GROUPS: [(&str, &str); 14] = [
+/// Short timeouts for consumer, share and streams groups, and one standby replica.
+const MODERN_GROUPS: [(&str, &str); 21] = [
     ("group.consumer.session.timeout.ms", "3000"),
     ("group.consumer.min.session.timeout.ms", "3000"),
     ("group.consumer.heartbeat.interval.ms", "700"),
@@ -35,6 +35,13 @@ const MODERN_GROUPS: [(&str, &str); 14] = [
     ("group.share.record.lock.duration.ms", "2000"),
     ("group.share.min.record.lock.duration.ms", "2000"),
     ("group.share.delivery.count.limit", "10"),
+    ("group.streams.session.timeout.ms", "3000"),
+    ("group.streams.min.session.timeout.ms", "3000"),
+    ("group.streams.heartbeat.interval.ms", "700"),
+    ("group.streams.min.heartbeat.interval.ms", "700"),
+    ("group.streams.initial.rebalance.delay.ms", "300"),
+    ("group.streams.assignment.interval.ms", "300"),
+    ("group.streams.num.standby.replicas", "1"),
     ("share.coordinator.state.topic.num.partitions", "2"),
     ("share.coordinator.state.topic.prune.interval.ms", "5000"),
     ("share.coordinator.snapshot.update.records.per.snapshot", "7"),
@@ -64,7 +71,7 @@ pub(crate) struct Shape {
     pub(crate) is_joining: bool,
     /// Members of a group commit offsets.
     pub(crate) has_group: bool,
-    /// A consumer group and a share group also read the records.
+    /// A consumer group and a share group also read the records, and a streams group assigns tasks for them.
     pub(crate) has_modern_groups: bool,
     /// Writers have transactional ids.
     pub(crate) has_transactions: bool,

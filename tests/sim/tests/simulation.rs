@@ -15,7 +15,7 @@ const PAIR_SEARCH: &str = "2000";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 68] = [
+const REACHED: [&str; 71] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -33,6 +33,9 @@ const REACHED: [&str; 68] = [
     "committed offsets read",
     "partitions revoked",
     "consumers fenced",
+    "tasks revoked",
+    "streams members fenced",
+    "streams groups scaled",
     "shared records finished",
     "shared records delivered again",
     "transactions committed",

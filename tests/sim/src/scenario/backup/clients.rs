@@ -24,7 +24,7 @@ use crate::shape::Shape;
 use crate::storage::{CopyClient, Workload, delivered_batches, earliest_offset};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::writes::Scan;
-use crate::{clock, consumers};
+use crate::{clock, consumers, streams_members};
 
 /// During faults, the reader switches to another replica after this time.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -89,6 +89,9 @@ impl Auditor {
                 number,
                 partitions_of(TOPIC),
             )));
+        }
+        if shape.has_modern_groups {
+            clients.extend(streams_members::clients(client, &partitions_of(TOPIC)));
         }
         for id in 0..transactions::IDS {
             clients.push(Box::pin(self.clone().continue_writer(id)));

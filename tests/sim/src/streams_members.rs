@@ -1,0 +1,292 @@
+//! A Kafka Streams application (KIP-1071) that repeatedly scales to 1, 4 and 2 members. Its members also release tasks late and
+//! stop sending heartbeats. The brokers create its repartition topic and its changelog topic.
+//!
+//! | invariant | checked |
+//! |---|---|
+//! | a task has one active owner; see `ownership` | each heartbeat, and each StreamsGroupDescribe |
+//! | a process has a task at most once | each StreamsGroupDescribe |
+//! | a stable group has all active and standby tasks | each StreamsGroupDescribe |
+//! | the group becomes stable, and its members run the described active tasks | after the faults |
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use milena_client::{Admin, ClientError};
+use milena_protocol::messages::streams_group_describe::{DescribedGroup, StreamsGroupDescribeRequest};
+use milena_protocol::messages::streams_group_heartbeat::{
+    RequestEndpoint, RequestTaskIds, ResponseTaskIds, StreamsGroupHeartbeatRequest as Heartbeat,
+    StreamsGroupHeartbeatResponse as Response, Subtopology, TopicInfo, Topology,
+};
+use milena_protocol::{ByteString, ErrorCode, Request};
+use milena_sim_runtime::Random;
+use tokio::time::{Instant, sleep};
+
+use crate::clients::Client;
+use crate::consumers::SILENCE;
+use crate::counters::count;
+use crate::history::PartitionName;
+use crate::ownership::Ownership;
+
+mod described;
+
+const GROUP: &str = "counter";
+const REPARTITION: &str = "counter-repartition";
+const CHANGELOG: &str = "counter-changelog";
+/// The ids of the two subtopologies.
+const STATELESS: &str = "0";
+const STATEFUL: &str = "1";
+const MEMBERS: usize = 4;
+/// The first and the last member share a process.
+const PROCESSES: usize = MEMBERS - 1;
+const SIZES: [usize; 3] = [1, MEMBERS, 2];
+/// Salt for the random streams of the members.
+const STREAMS: u64 = 0x1071;
+const DESCRIBE_INTERVAL: Duration = Duration::from_millis(400);
+/// During faults, the application scales after this time even if the group is not stable.
+const SCALE_INTERVAL: Duration = Duration::from_secs(4);
+/// Time limit for the group to become stable after the faults. A wrong clock can extend a session.
+const STABLE_TIMEOUT: Duration = Duration::from_secs(80);
+
+/// A subtopology id and a partition.
+type Task = (ByteString, i32);
+
+/// Returns the members and the client that scales them. They run until the group is stable after the faults.
+pub(crate) fn clients(client: &Client, source: &[PartitionName]) -> Vec<LocalBoxFuture<'static, ()>> {
+    let application = Rc::new(Application {
+        client: client.clone(),
+        source: source.to_vec(),
+        size: Cell::new(SIZES[0]),
+        ownership: RefCell::default(),
+    });
+    let mut clients: Vec<LocalBoxFuture<'static, ()>> = vec![Box::pin(application.clone().scale())];
+    for number in 0..MEMBERS {
+        clients.push(Box::pin(Member::new(application.clone(), number).run()));
+    }
+    clients
+}
+
+struct Application {
+    client: Client,
+    /// The partitions of the source topic.
+    source: Vec<PartitionName>,
+    /// The members with a lower number are in the group. 0 stops all members.
+    size: Cell<usize>,
+    ownership: RefCell<Ownership<Task>>,
+}
+
+impl Application {
+    async fn scale(self: Rc<Self>) {
+        let admin = self.client.admin("streams-admin");
+        for (step, size) in SIZES.into_iter().cycle().enumerate() {
+            let is_last = step + 1 >= SIZES.len() && self.client.stop.is_cancelled();
+            self.size.set(size);
+            self.await_stable(&admin).await;
+            if is_last {
+                break;
+            }
+        }
+        self.size.set(0);
+    }
+
+    /// Describes and checks the group until it is stable. A timeout is a violation only after the faults.
+    async fn await_stable(&self, admin: &Admin) {
+        let request = StreamsGroupDescribeRequest { group_ids: vec![GROUP.into()], ..Default::default() };
+        let is_healed = self.client.stop.is_cancelled();
+        let until = Instant::now() + if is_healed { STABLE_TIMEOUT } else { SCALE_INTERVAL };
+        let mut last = None;
+        while Instant::now() < until {
+            sleep(DESCRIBE_INTERVAL).await;
+            last = send(admin, &request).await.ok().and_then(|mut response| response.groups.pop());
+            let Some(group) = &last else { continue };
+            if let Err(violation) = described::check(group, self.source.len() as i32) {
+                self.client.history.violated(format!("{violation}: {group:?}"));
+            }
+            if self.is_stable(group) {
+                count("streams groups scaled", 1);
+                return;
+            }
+        }
+        if is_healed {
+            let (size, views) = (self.size.get(), self.ownership.borrow());
+            let violation =
+                format!("the streams group is not stable with {size} members: {last:?}; {views:?}");
+            self.client.history.violated(violation);
+        }
+    }
+
+    fn is_stable(&self, group: &DescribedGroup) -> bool {
+        let views = self.ownership.borrow();
+        let mut running: Vec<_> =
+            (0..self.size.get()).map(|number| (views.epoch(number), views.owned(number))).collect();
+        let mut assigned: Vec<_> = group
+            .members
+            .iter()
+            .map(|it| (it.member_epoch, described::tasks(&it.assignment.active_tasks)))
+            .collect();
+        running.sort();
+        assigned.sort();
+        &*group.group_state == described::STABLE && running == assigned
+    }
+
+    fn topology(&self) -> Topology {
+        let internal = |name: &str| vec![TopicInfo { name: name.into(), ..TopicInfo::default() }];
+        let stateless = Subtopology {
+            subtopology_id: STATELESS.into(),
+            source_topics: vec![self.source[0].0.as_str().into()],
+            repartition_sink_topics: vec![REPARTITION.into()],
+            ..Subtopology::default()
+        };
+        let stateful = Subtopology {
+            subtopology_id: STATEFUL.into(),
+            repartition_source_topics: internal(REPARTITION),
+            state_changelog_topics: internal(CHANGELOG),
+            ..Subtopology::default()
+        };
+        Topology { epoch: 0, subtopologies: vec![stateless, stateful] }
+    }
+}
+
+/// One stream thread. Its epoch and its running active tasks are in the application's [`Ownership`].
+struct Member {
+    application: Rc<Application>,
+    admin: Admin,
+    random: Random,
+    number: usize,
+    /// `None` while the member does not try to be in the group.
+    id: Option<ByteString>,
+    /// The last assignment.
+    active: BTreeSet<Task>,
+    standby: BTreeSet<Task>,
+}
+
+impl Member {
+    fn new(application: Rc<Application>, number: usize) -> Self {
+        let admin = application.client.admin("streams");
+        let random = Random::new(application.client.seed ^ STREAMS ^ ((number as u64) << 40));
+        Self {
+            application,
+            admin,
+            random,
+            number,
+            id: None,
+            active: BTreeSet::new(),
+            standby: BTreeSet::new(),
+        }
+    }
+
+    async fn run(mut self) {
+        while self.application.size.get() > 0 {
+            if self.number < self.application.size.get() {
+                self.heartbeat().await;
+            } else if let Some(member_id) = self.id.take() {
+                self.release_all();
+                let leave =
+                    Heartbeat { group_id: GROUP.into(), member_id, member_epoch: -1, ..Heartbeat::default() };
+                // If the request fails, the session expires.
+                send(&self.admin, &leave).await.ok();
+            }
+            let is_silent = self.id.is_some() && self.has_fault(40);
+            sleep(if is_silent { SILENCE } else { Duration::from_millis(self.random.between(50, 500)) })
+                .await;
+        }
+    }
+
+    async fn heartbeat(&mut self) {
+        let request = self.request();
+        let result = send(&self.admin, &request).await;
+        match result.map(|response| (ErrorCode::from(response.error_code), response)) {
+            Ok((ErrorCode::None, response)) => self.reconcile(response),
+            // A former coordinator may not know the group.
+            Ok((
+                ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound,
+                _,
+            )) => {
+                count("streams members fenced", 1);
+                self.release_all();
+            }
+            Ok((code, response)) if !code.retriable() => {
+                self.application.client.history.violated(format!("a streams heartbeat fails: {response:?}"));
+            }
+            // Join with a new id, because the heartbeat may still arrive with an outdated list of tasks.
+            Err(ClientError::Timeout { .. }) => {
+                self.id = None;
+                self.release_all();
+            }
+            _ => {}
+        }
+    }
+
+    fn request(&mut self) -> Heartbeat {
+        let (number, process) = (self.number, format!("process-{}", self.number % PROCESSES));
+        let id = self.id.get_or_insert_with(|| format!("{number}-{}", self.random.draw()).into());
+        let views = self.application.ownership.borrow();
+        let joins = views.epoch(number) == 0;
+        let reports = joins || !self.random.one_in(5);
+        Heartbeat {
+            group_id: GROUP.into(),
+            member_id: id.clone(),
+            member_epoch: views.epoch(number),
+            rebalance_timeout_ms: if joins { 2_000 } else { -1 },
+            topology: joins.then(|| self.application.topology()),
+            process_id: joins.then(|| process.as_str().into()),
+            user_endpoint: joins.then(|| RequestEndpoint { host: process.as_str().into(), port: 8080 }),
+            active_tasks: reports.then(|| reported(&views.owned(number))),
+            standby_tasks: reports.then(|| reported(&self.standby)),
+            warmup_tasks: reports.then(Vec::new),
+            ..Heartbeat::default()
+        }
+    }
+
+    fn reconcile(&mut self, response: Response) {
+        if let Some((active, standby)) = response.active_tasks.zip(response.standby_tasks) {
+            (self.active, self.standby) = (assigned(&active), assigned(&standby));
+        }
+        let releases_late = self.has_fault(3);
+        let mut views = self.application.ownership.borrow_mut();
+        let mut running = self.active.clone();
+        for revoked in views.owned(self.number).difference(&self.active) {
+            if releases_late {
+                running.insert(revoked.clone());
+            } else {
+                count("tasks revoked", 1);
+            }
+        }
+        if let Err(views) = views.update(self.number, response.member_epoch, &running) {
+            self.application.client.history.violated(format!("a task has two active owners: {views}"));
+        }
+    }
+
+    fn release_all(&mut self) {
+        self.application.ownership.borrow_mut().release_all(self.number);
+        self.active.clear();
+        self.standby.clear();
+    }
+
+    /// Returns true with a probability of 1 in `sides`, until the faults have ended.
+    fn has_fault(&mut self, sides: u64) -> bool {
+        self.random.one_in(sides) && !self.application.client.stop.is_cancelled()
+    }
+}
+
+fn assigned(lists: &[ResponseTaskIds]) -> BTreeSet<Task> {
+    lists
+        .iter()
+        .flat_map(|ids| ids.partitions.iter().map(move |at| (ids.subtopology_id.clone(), *at)))
+        .collect()
+}
+
+fn reported(tasks: &BTreeSet<Task>) -> Vec<RequestTaskIds> {
+    let tasks: Vec<_> = tasks.iter().collect();
+    let lists = tasks.chunk_by(|a, b| a.0 == b.0).map(|chunk| RequestTaskIds {
+        subtopology_id: chunk[0].0.clone(),
+        partitions: chunk.iter().map(|task| task.1).collect(),
+    });
+    lists.collect()
+}
+
+async fn send<R: Request>(admin: &Admin, request: &R) -> Result<R::Response, ClientError> {
+    admin.broker(admin.coordinator(GROUP).await?.id).await?.send(request).await
+}
