@@ -84,11 +84,11 @@ const CLIENT_METRICS_ENTRIES: &[(&str, &[&str])] = &[
 ];
 
 const UNKNOWN: i8 = 0;
-const TOPIC: i8 = 2;
+pub(crate) const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
+pub(crate) const GROUP: i8 = 32;
 
 /// A config key and its value. `None` is a null value in the request.
 type Entry = (ByteString, Option<ByteString>);

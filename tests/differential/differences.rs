@@ -116,7 +116,6 @@ fn closing(text: &str) -> usize {
 type Difference = (&'static str, fn(&Exchange) -> bool);
 
 const UNSUPPORTED_FEATURES: &[&str] = &[
-    "streams.version",
     // Milena supports only the levels of Kafka 3.9 to 4.3.
     "metadata.version",
 ];
@@ -143,11 +142,11 @@ const UNKNOWN_SERVER_ERROR_CASES: &[(&str, &str, &[&str])] = &[
     ("Produce", "PartitionProduceResponse", &["records: Some("]),
 ];
 
-/// Keys of the APIs that the ApiVersions comparison ignores: security, quorum voters, reassignments, telemetry, and consumer,
-/// share and streams groups.
+/// Keys of the APIs that the ApiVersions comparison ignores: security, quorum voters, reassignments, telemetry, and consumer
+/// and share groups.
 const UNADVERTISED: &[i16] = &[
     17, 29, 30, 31, 34, 36, 38, 39, 40, 41, 43, 45, 46, 50, 51, 55, 61, 64, 68, 69, 71, 72, 73, 76, 77, 78,
-    79, 80, 81, 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 92,
+    79, 80, 81, 82, 83, 84, 85, 86, 87, 90, 91, 92,
 ];
 
 const DIFFERENCES: &[Difference] = &[
@@ -159,7 +158,8 @@ const DIFFERENCES: &[Difference] = &[
         let built = |text: &str| {
             let apis = Parts::split(text, "ApiVersion").without(is_unbuilt);
             let features = Parts::split(&apis, "SupportedFeatureKey");
-            features.without(|feature| !feature.contains("\"kraft.version\""))
+            let compared = ["\"kraft.version\"", "\"streams.version\""];
+            features.without(|feature| !compared.iter().any(|name| feature.contains(name)))
         };
         exchange.api == "ApiVersions" && built(exchange.theirs()) == built(exchange.ours())
     }),

@@ -34,7 +34,7 @@ const LONG: &str = "g12345678901234567890123456789012345678901234567890123456789
 /// Number of clients that may join each group.
 const CLIENTS: usize = 2;
 /// Long enough that nothing expires during a run.
-const TIMEOUT_MS: i32 = 1_000_000;
+pub(crate) const TIMEOUT_MS: i32 = 1_000_000;
 
 fn group(random: &mut Random) -> &'static str {
     random.mostly(GROUPS, ODD_GROUPS)
@@ -103,7 +103,7 @@ pub(crate) fn join(lockstep: &mut Lockstep, random: &mut Random) {
 
 const MEMBER_ID_REQUIRED: i16 = 79;
 
-fn protocol(name: &&str) -> JoinGroupRequestProtocol {
+pub(crate) fn protocol(name: &&str) -> JoinGroupRequestProtocol {
     JoinGroupRequestProtocol { name: (*name).into(), metadata: Bytes::from_static(b"\0\x01\0\0\0\0\0\0\0\0") }
 }
 

@@ -21,7 +21,7 @@ use milena_tests::{Flavor, Random, eventually, frame};
 use crate::differences::Exchange;
 use crate::pending::PendingRequest;
 use crate::side::{Reply, Side};
-use crate::{groups, text};
+use crate::{groups, streams, text};
 
 /// How long to retry until the responses agree, because Apache Kafka applies metadata with a short delay. Only a real mismatch
 /// takes this long.
@@ -202,6 +202,15 @@ impl Lockstep {
         self.settle();
     }
 
+    /// Waits until both brokers have created the topics `names` and have applied them.
+    pub(crate) fn await_topics(&mut self, names: &[&str]) {
+        eventually("the new topics", TIMEOUT, || {
+            let topics = all_topics(&mut self.theirs);
+            names.iter().all(|name| topics.iter().any(|(topic, _)| **topic == **name)).then_some(())
+        });
+        self.await_same_topics();
+    }
+
     /// Waits until both brokers have applied all metadata that they acknowledged, then records the topic ids.
     pub(crate) fn settle(&mut self) {
         // The first marker may become visible in the same metadata update as earlier changes. The second follows that update.
@@ -308,7 +317,8 @@ fn warm_up(side: &mut Side) {
         let Reply::Response(found) = side.exchange(2, &find) else { return None };
         (found.error_code == 0).then_some(())
     });
-    for group in groups::GROUPS.iter().chain(groups::ODD_GROUPS).filter(|group| !group.is_empty()) {
+    let all = groups::GROUPS.iter().chain(groups::ODD_GROUPS).chain(streams::GROUPS);
+    for group in all.filter(|group| !group.is_empty()) {
         let find = FindCoordinatorRequest { key: (*group).into(), ..Default::default() };
         let beat =
             HeartbeatRequest { group_id: (*group).into(), member_id: "none".into(), ..Default::default() };

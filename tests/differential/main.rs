@@ -23,6 +23,7 @@ mod pending;
 mod records;
 mod sessions;
 mod side;
+mod streams;
 mod text;
 mod topics;
 mod transactions;
@@ -71,6 +72,9 @@ const STEPS_BY_WEIGHT: &[(usize, Step)] = &[
     (8, groups::commit),
     (8, groups::offsets),
     (3, groups::delete_offsets),
+    (3, streams::one_member),
+    (1, streams::scale),
+    (1, streams::convert),
     (4, leaders::reassign),
     (2, leaders::list_reassignments),
     (3, leaders::elect),
@@ -98,6 +102,7 @@ fn responses_match_apache_kafka() {
     let (seed, steps) = (setting("SEED", SEED), setting("STEPS", STEPS));
     let mut lockstep = Lockstep::start(seed).unwrap();
     let started = Instant::now();
+    streams::prepare(&mut lockstep, &mut Random::new(seed, 0));
     for _ in 0..steps {
         let mut random = lockstep.next_step();
         one_of(&mut random)(&mut lockstep, &mut random);
