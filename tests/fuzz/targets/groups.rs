@@ -3,14 +3,22 @@
 //! Input: one byte with the number of records, the records, then requests. A record is a key chunk, a byte that is 0 for a
 //! tombstone, and a value chunk. A request is a kind byte followed by its arguments.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use milena_core::group::{
-    Caller, CommitOffsets, Coordinator, DescribeResult, FetchOffsets, GroupOutcome, GroupRecord, JoinGroup,
-    LeaveGroup, ListFilter, MemberHeartbeat, ModernType, PartitionCommit, Protocol, Reply, Request,
-    SyncGroup, TopicCommit, compile_pattern,
+    Caller, CommitOffsets, Coordinator, DescribeResult, DescribeStreams, FetchOffsets, GroupOutcome,
+    GroupRecord, JoinGroup, LeaveGroup, ListFilter, MemberHeartbeat, ModernType, PartitionCommit, Protocol,
+    Reply, Request, StreamsHeartbeat, SyncGroup, TopicCommit, compile_pattern,
 };
 use milena_core::machine::{CallId, Machine};
+use milena_core::metadata::MetadataImage;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::messages::streams_group_heartbeat::{
+    CopartitionGroup, RequestEndpoint, RequestTaskIds, StreamsGroupHeartbeatRequest, Subtopology, TopicInfo,
+    Topology,
+};
 use milena_protocol::{ByteString, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 
 use super::bounded;
@@ -21,6 +29,8 @@ const ALLOCATED_BYTES_BASE: usize = 64 * 1024 * 1024;
 /// Maximum number of timers that one input may fire.
 const TIMERS_MAX: usize = 100;
 const REQUESTS_MAX: u64 = 200;
+/// The topics of streams topologies, with their partition counts. A topic without partitions does not exist.
+const TOPICS: [(&str, i32); 4] = [("t", 2), ("u", 2), ("v", 3), ("w", 0)];
 
 pub(super) fn run(data: &[u8]) {
     bounded(ALLOCATED_BYTES_BASE + 10_000 * data.len(), || serve(Input::new(data)));
@@ -37,6 +47,7 @@ fn serve(mut input: Input<'_>) {
         }
     }
     let mut now = Timestamp(1_000_000);
+    coordinator.set_image(Arc::new(image()));
     let outcome = coordinator.loaded(now);
     write(&mut coordinator, outcome);
     for ticket in 0..REQUESTS_MAX {
@@ -46,9 +57,25 @@ fn serve(mut input: Input<'_>) {
         let outcome = coordinator.handle(now, CallId(ticket), read_request(&mut input, ticket));
         write(&mut coordinator, outcome);
         now = now.plus_ms(i64::from(input.byte()) * 100);
+        let outcome = coordinator.on_deadline(now);
+        write(&mut coordinator, outcome);
     }
     query_groups(&mut coordinator, now);
     run_timers(&mut coordinator);
+}
+
+fn image() -> MetadataImage {
+    let mut image = MetadataImage::default();
+    for (id, (name, count)) in (7..).zip(TOPICS).filter(|(_, (_, count))| *count > 0) {
+        let topic_id = Uuid::from_u128(id);
+        let topic = TopicRecord { name: name.into(), topic_id };
+        image.replay(image.next_offset(), &topic.into()).expect("a new topic");
+        for partition_id in 0..count {
+            let partition = PartitionRecord { topic_id, partition_id, ..Default::default() };
+            image.replay(image.next_offset(), &partition.into()).expect("a new partition");
+        }
+    }
+    image
 }
 
 fn check_record(record: &GroupRecord) {
@@ -78,6 +105,7 @@ fn read_request(input: &mut Input<'_>, random: u64) -> Request {
         generation: i32::from(input.byte()) - 1,
     };
     match kind & 0x07 {
+        0 if kind & 0x40 != 0 => Request::StreamsMember(Box::new(streams_heartbeat(input, caller))),
         1 if kind & 0x40 != 0 => Request::Member(Box::new(heartbeat(input, caller))),
         0 | 1 => Request::Join(join(input, &caller, random)),
         2 => {
@@ -109,6 +137,73 @@ fn heartbeat(input: &mut Input<'_>, caller: Caller) -> MemberHeartbeat {
     };
     let kind = if is_share { ModernType::Share } else { ModernType::Consumer };
     MemberHeartbeat { kind, request, client_id: text(input), client_host: ByteString::new() }
+}
+
+fn streams_heartbeat(input: &mut Input<'_>, caller: Caller) -> StreamsHeartbeat {
+    let flags = input.byte();
+    let has_tasks = flags & 1 == 0;
+    let request = StreamsGroupHeartbeatRequest {
+        group_id: caller.group,
+        member_id: caller.member,
+        member_epoch: caller.generation,
+        instance_id: caller.instance,
+        shutdown_application: flags & 2 != 0,
+        user_endpoint: (flags & 4 != 0).then(RequestEndpoint::default),
+        rebalance_timeout_ms: i32::from(input.byte()) * 100,
+        process_id: Some(small_id(input)),
+        active_tasks: has_tasks.then(|| list(input, tasks)),
+        standby_tasks: has_tasks.then(|| list(input, tasks)),
+        warmup_tasks: has_tasks.then(Vec::new),
+        topology: (caller.generation == 0)
+            .then(|| Topology { epoch: i32::from(flags >> 6), subtopologies: list(input, subtopology) }),
+        ..Default::default()
+    };
+    StreamsHeartbeat { request, client_id: "c".into(), client_host: "/h".into() }
+}
+
+fn tasks(input: &mut Input<'_>) -> RequestTaskIds {
+    RequestTaskIds {
+        subtopology_id: small_id(input),
+        partitions: list(input, |input| small_number(input).into()),
+    }
+}
+
+fn subtopology(input: &mut Input<'_>) -> Subtopology {
+    Subtopology {
+        subtopology_id: small_id(input),
+        source_topics: list(input, topic_name),
+        state_changelog_topics: list(input, internal_topic),
+        repartition_sink_topics: list(input, topic_name),
+        repartition_source_topics: list(input, internal_topic),
+        copartition_groups: list(input, |input| CopartitionGroup {
+            source_topics: list(input, small_number),
+            repartition_source_topics: list(input, small_number),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+fn internal_topic(input: &mut Input<'_>) -> TopicInfo {
+    TopicInfo { name: topic_name(input), partitions: small_number(input).into(), ..Default::default() }
+}
+
+fn topic_name(input: &mut Input<'_>) -> ByteString {
+    TOPICS[usize::from(input.byte()) % TOPICS.len()].0.into()
+}
+
+fn small_id(input: &mut Input<'_>) -> ByteString {
+    small_number(input).to_string().into()
+}
+
+/// Reads a number from -3 to 3.
+fn small_number(input: &mut Input<'_>) -> i16 {
+    i16::from(input.byte().cast_signed() % 4)
+}
+
+/// Reads up to three items.
+fn list<T>(input: &mut Input<'_>, item: impl Fn(&mut Input<'_>) -> T) -> Vec<T> {
+    (0..input.byte() % 4).map(|_| item(input)).collect()
 }
 
 fn text(input: &mut Input<'_>) -> ByteString {
@@ -165,6 +260,7 @@ fn query_groups(coordinator: &mut Coordinator, now: Timestamp) {
             topics: None,
             requires_stable: false,
         }));
+        call(Request::DescribeStreams(DescribeStreams(group.clone())));
     }
     let Reply::Describe(described) = call(Request::Describe(groups)) else { panic!("descriptions") };
     assert!(
@@ -188,19 +284,28 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     records.push([&[0], &requests[..]].concat());
     let all: Vec<u8> = kinds().iter().flat_map(encode_record).collect();
     records.push([&[u8::try_from(kinds().len()).expect("few")], &all[..], &requests].concat());
+    let heartbeats = [(b"a", 0), (b"b", 0), (b"a", 1), (b"b", 3), (b"a", -1)];
+    let heartbeats = heartbeats.map(|(member, epoch)| encode_streams_heartbeat(member, epoch));
+    records.push([vec![0], heartbeats.concat()].concat());
     records
 }
 
 /// Key number, key schema, value schema, value version.
 type Kind = (i16, &'static str, &'static str, i16);
 
-fn kinds() -> [Kind; 5] {
+fn kinds() -> [Kind; 11] {
     [
         (0, "LegacyOffsetCommitKey", "LegacyOffsetCommitValue", 0),
         (1, "OffsetCommitKey", "OffsetCommitValue", 1),
         (1, "OffsetCommitKey", "OffsetCommitValue", 4),
         (2, "GroupMetadataKey", "GroupMetadataValue", 0),
         (2, "GroupMetadataKey", "GroupMetadataValue", 3),
+        (17, "StreamsGroupMetadataKey", "StreamsGroupMetadataValue", 0),
+        (19, "StreamsGroupMemberMetadataKey", "StreamsGroupMemberMetadataValue", 0),
+        (20, "StreamsGroupTargetAssignmentMetadataKey", "StreamsGroupTargetAssignmentMetadataValue", 0),
+        (21, "StreamsGroupTargetAssignmentMemberKey", "StreamsGroupTargetAssignmentMemberValue", 0),
+        (22, "StreamsGroupCurrentMemberAssignmentKey", "StreamsGroupCurrentMemberAssignmentValue", 0),
+        (23, "StreamsGroupTopologyKey", "StreamsGroupTopologyValue", 0),
     ]
 }
 
@@ -229,4 +334,11 @@ fn encode_request(kind: u8) -> Vec<u8> {
     request.extend(chunk(b"\x00\x01\x00\x00\x00\x01\x00\x01t\x00\x00\x00\x00"));
     request.push(9);
     request
+}
+
+/// Encodes a heartbeat with an endpoint and no tasks. Its topology has the source topic `t` and the changelog topic `u`.
+fn encode_streams_heartbeat(member: &[u8], epoch: i8) -> Vec<u8> {
+    let fields = vec![(epoch + 1).cast_unsigned(), 4, 200, 0, 0, 0];
+    let topology = if epoch == 0 { vec![1, 0, 1, 0, 1, 1, 0, 0, 0, 0] } else { Vec::new() };
+    [vec![0x40], chunk(b"g"), chunk(member), fields, topology, vec![40]].concat()
 }

@@ -1,0 +1,267 @@
+//! Heartbeats of streams group members (KIP-1071). A member joins (epoch 0), stays, or leaves (-1).
+//!
+//! Differences from Kafka's `GroupMetadataManager`:
+//!
+//! - The heartbeat interval is shortened while a member revokes tasks, or waits for tasks, an assignment or internal topics. If
+//!   another member's session is about to expire, the next heartbeat is due just after that expiry.
+//! - A member that reports an old epoch, or other tasks than the assigned ones, receives its tasks again. Kafka sends each change
+//!   once, even if that response is lost.
+//! - Members also receive the endpoints after a member with an endpoint was removed, after a change of the coordinator, and when
+//!   they rejoin.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::streams_group_heartbeat::{
+    RequestTaskIds, ResponseTaskIds, Status, StreamsGroupHeartbeatRequest as Request,
+    StreamsGroupHeartbeatResponse as Response,
+};
+
+use super::configure::ConfiguredTopology;
+use super::endpoints::endpoints;
+use super::pending_changes::PendingChanges;
+use super::request::{StreamsHeartbeat, StreamsMembership, StreamsStatus};
+use super::tasks::{TaskSet, Tasks, by_subtopology, task_ids};
+use super::topology::Topology;
+use super::validate::{JOIN_EPOCH, check_request, check_tasks};
+use super::{Member, StreamsGroup};
+use crate::controller::Rejection;
+use crate::group::StepContext;
+use crate::group::deadlines::Timer;
+use crate::group::member::owned;
+use crate::group::modern::MemberState;
+use crate::group::settings::{STREAMS_MEMBERS_MAX, WAITING_INTERVAL_MS};
+use crate::group::table::Groups;
+
+pub(in crate::group) fn heartbeat(
+    groups: &mut Groups,
+    context: &mut StepContext<'_>,
+    heartbeat: &StreamsHeartbeat,
+) -> Result<StreamsMembership, Rejection> {
+    let (request, group) = (&heartbeat.request, &heartbeat.request.group_id);
+    check_request(request)?;
+    let topology = request.topology.as_ref().map(Topology::from_request).transpose()?;
+    let mut pending = match request.member_epoch {
+        JOIN_EPOCH => PendingChanges::open_or_create(groups, group)?,
+        epoch if epoch > JOIN_EPOCH => PendingChanges::open(groups, group)?,
+        _ if groups.contains(group) => return leave(groups, context, request),
+        _ => return Err(Rejection::new(ErrorCode::GroupIdNotFound, format!("Group {group} not found."))),
+    };
+    let membership = join_or_renew(&mut pending, context, heartbeat, topology)?;
+    // The tombstone of a replaced classic group cancels the session timers of its pending member ids.
+    if let Some(classic) = groups.classic_mut(group) {
+        classic.pending.remove(&request.member_id);
+    }
+    pending.finish(groups, context);
+    Ok(membership)
+}
+
+/// Computes the first target assignment of a group that was empty. If that fails, the next heartbeat computes it or receives the
+/// error.
+pub(in crate::group) fn initial_delay_ended(
+    groups: &mut Groups,
+    context: &mut StepContext<'_>,
+    group: &ByteString,
+) {
+    let Ok(mut pending) = PendingChanges::open(groups, group) else { return };
+    let settings = pending.group.settings(context);
+    if !pending.group.is_empty()
+        && let Ok(configured) = pending.update_epoch(context, settings, false)
+    {
+        pending.update_target(context, settings, &configured);
+        pending.finish(groups, context);
+    }
+}
+
+fn join_or_renew(
+    pending: &mut PendingChanges,
+    context: &mut StepContext<'_>,
+    heartbeat: &StreamsHeartbeat,
+    topology: Option<Topology>,
+) -> Result<StreamsMembership, Rejection> {
+    let (request, id) = (&heartbeat.request, &heartbeat.request.member_id);
+    let (settings, was_empty) = (pending.group.settings(context), pending.group.is_empty());
+    let reported = reported_tasks(request);
+    let before = match request.member_epoch {
+        JOIN_EPOCH => joining_member(&pending.group, context, id)?,
+        _ => known_member(&pending.group, request, reported.as_ref())?,
+    };
+    let is_member_changed = pending.update_member(&before, heartbeat);
+    if let Some(topology) = topology {
+        pending.initialize_topology(topology)?;
+    }
+    let configured = pending.update_epoch(context, settings, is_member_changed)?;
+    check_tasks(request, &configured)?;
+
+    // A rejection does not undo timers, so all checks come before this point.
+    if was_empty && settings.initial_delay_ms > 0 {
+        let ends_at = context.after_ms(settings.initial_delay_ms);
+        context.deadlines.start(Timer::InitialDelay(pending.group.id.clone()), ends_at);
+    }
+    let delay = pending.update_target(context, settings, &configured);
+    let member = pending.reconcile(id, reported.as_ref());
+    // The pointers are compared first, so that a steady heartbeat does not visit the member's tasks.
+    let has_advanced = !Arc::ptr_eq(&member.current, &before.current);
+    if has_advanced {
+        context.deadlines.cancel(&Timer::Rebalance(pending.group.id.clone(), id.clone()));
+    }
+    pending.group.renew_timers(context, id, settings.timeouts.session_timeout_ms);
+    store_shutdown_request(pending, request);
+    let (assigned, endpoint) = (&member.current.assigned, &member.metadata.user_endpoint);
+    let has_other_tasks = has_advanced && *assigned != before.current.assigned;
+    if *endpoint != before.metadata.user_endpoint || has_other_tasks && endpoint.is_some() {
+        pending.bump_endpoint_epoch();
+    }
+
+    let needs_tasks = has_other_tasks
+        || request.member_epoch == JOIN_EPOCH
+        || request.member_epoch != before.current.epoch
+        || reported.is_some_and(|reported| reported != *assigned);
+    let is_waiting = member.current.state != MemberState::Stable || delay.is_some();
+    let interval_ms = settings.timeouts.heartbeat_interval_ms;
+    let response = Response {
+        member_id: id.clone(),
+        member_epoch: member.current.epoch,
+        heartbeat_interval_ms: next_heartbeat_ms(pending, context, &configured, is_waiting, interval_ms),
+        status: Some(statuses(pending, &member, delay, &configured)),
+        active_tasks: needs_tasks.then(|| response_tasks(&assigned.active)),
+        standby_tasks: needs_tasks.then(|| response_tasks(&assigned.standby)),
+        warmup_tasks: needs_tasks.then(|| response_tasks(&assigned.warmup)),
+        endpoint_information_epoch: pending.transient.endpoint_epoch,
+        partitions_by_user_endpoint: needs_endpoints(request, pending.transient.endpoint_epoch)
+            .then(|| endpoints(&pending.group, &configured, &context.topics.image)),
+        ..Response::default()
+    };
+    Ok(StreamsMembership { response, missing_topics: configured.missing_topics.clone() })
+}
+
+fn leave(
+    groups: &mut Groups,
+    context: &mut StepContext<'_>,
+    request: &Request,
+) -> Result<StreamsMembership, Rejection> {
+    let mut pending = PendingChanges::open(groups, &request.group_id)?;
+    // As in Kafka, a member that has already been removed can still shut the application down.
+    store_shutdown_request(&mut pending, request);
+    let removed = pending.fence(context, &request.member_id);
+    pending.finish(groups, context);
+    let response = Response {
+        member_id: request.member_id.clone(),
+        member_epoch: request.member_epoch,
+        status: Some(Vec::new()),
+        ..Response::default()
+    };
+    removed.map(|()| StreamsMembership { response, missing_topics: Vec::new() })
+}
+
+fn store_shutdown_request(pending: &mut PendingChanges, request: &Request) {
+    if request.shutdown_application && pending.transient.shutdown_by.is_none() {
+        pending.transient.shutdown_by = Some(owned(&request.member_id));
+    }
+}
+
+/// Returns the stored member, or a new one if the group is not full.
+fn joining_member(
+    group: &StreamsGroup,
+    context: &StepContext<'_>,
+    id: &ByteString,
+) -> Result<Member, Rejection> {
+    let max = context.settings.group_streams_max_size.min(STREAMS_MEMBERS_MAX);
+    let member = group.members.get(id);
+    if member.is_some() || group.len() < max {
+        return Ok(member.cloned().unwrap_or_default());
+    }
+    let message = format!("The streams group has reached its maximum capacity of {max} members.");
+    Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message))
+}
+
+/// Returns the stored member, unless the request's epoch is fenced.
+fn known_member(
+    group: &StreamsGroup,
+    request: &Request,
+    reported: Option<&Tasks>,
+) -> Result<Member, Rejection> {
+    let member = group.member(&request.member_id)?;
+    let (epoch, current) = (request.member_epoch, &member.current);
+    let has_missed_response = epoch < current.epoch
+        && epoch == current.previous_epoch
+        && reported.is_some_and(|reported| reported.is_subset(&current.assigned));
+    if epoch == current.epoch || has_missed_response {
+        return Ok(member.clone());
+    }
+    let relation = if epoch > current.epoch { "greater" } else { "smaller" };
+    let message = format!(
+        "The streams group member has a {relation} member epoch ({epoch}) than the one known by the group coordinator ({}). The \
+         member must abandon all its partitions and rejoin.",
+        current.epoch
+    );
+    Err(Rejection::new(ErrorCode::FencedMemberEpoch, message))
+}
+
+/// Returns the tasks that the member says it runs. Clients omit them if they have not changed.
+fn reported_tasks(request: &Request) -> Option<Tasks> {
+    let task_set = |list: &[RequestTaskIds]| -> TaskSet {
+        list.iter().flat_map(|tasks| task_ids(&tasks.subtopology_id, &tasks.partitions)).collect()
+    };
+    Some(Tasks {
+        active: task_set(request.active_tasks.as_deref()?),
+        standby: task_set(request.standby_tasks.as_deref()?),
+        warmup: task_set(request.warmup_tasks.as_deref()?),
+    })
+}
+
+fn response_tasks(tasks: &TaskSet) -> Vec<ResponseTaskIds> {
+    let lists = by_subtopology(tasks).into_iter();
+    lists.map(|(subtopology_id, partitions)| ResponseTaskIds { subtopology_id, partitions }).collect()
+}
+
+/// The endpoint epoch restarts at 0, without endpoints, when a group becomes empty. A member that rejoins can therefore have
+/// the same epoch for other endpoints.
+fn needs_endpoints(request: &Request, endpoint_epoch: i32) -> bool {
+    request.endpoint_information_epoch != endpoint_epoch
+        || request.member_epoch == JOIN_EPOCH && endpoint_epoch != 0
+}
+
+/// Returns `interval_ms`, or less if the member's tasks are likely to change earlier.
+fn next_heartbeat_ms(
+    pending: &mut PendingChanges,
+    context: &StepContext<'_>,
+    configured: &ConfiguredTopology,
+    is_waiting: bool,
+    interval_ms: i32,
+) -> i32 {
+    let change_in_ms = match &configured.status {
+        Some(status) if status.status_code == StreamsStatus::MissingInternalTopics.code() => Some(0),
+        // Kafka Streams fails if source topics are missing for two heartbeat intervals.
+        Some(_) => None,
+        None if is_waiting => Some(0),
+        None => {
+            let group = &pending.group;
+            let sessions = group.members.keys().map(|id| Timer::Session(group.id.clone(), id.clone()));
+            pending.transient.first_expiry.within(context, sessions, interval_ms)
+        }
+    };
+    change_in_ms.map_or(interval_ms, |ms| interval_ms.min(ms.max(0).saturating_add(WAITING_INTERVAL_MS)))
+}
+
+fn statuses(
+    pending: &PendingChanges,
+    member: &Member,
+    delay: Option<Status>,
+    configured: &ConfiguredTopology,
+) -> Vec<Status> {
+    let epoch = member.metadata.topology_epoch;
+    let latest = pending.group.topology.as_ref().map_or(epoch, |topology| topology.epoch());
+    let stale = (epoch < latest).then(|| {
+        let detail =
+            format!("The member's topology epoch {epoch} is behind the group's topology epoch {latest}.");
+        StreamsStatus::StaleTopology.with_detail(detail)
+    });
+    let shutdown = pending.transient.shutdown_by.as_ref().map(|id| {
+        StreamsStatus::ShutdownApplication.with_detail(format!(
+            "Streams group member {id} encountered a fatal error and requested a shutdown for the entire application."
+        ))
+    });
+    [stale, delay, configured.status.clone(), shutdown].into_iter().flatten().collect()
+}
