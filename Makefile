@@ -40,7 +40,7 @@ NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
 # ACLs and random requests with Kafka, or are the only test of a client pitfall.
 WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka) - test(formatted_by_its_defaults)
 # `test-slow` runs these tests, so that `ci` stays within its time limit.
-SLOW := binary(tools) & test(10_000_partitions)
+SLOW := binary(tools) & (test(10_000_partitions) | test(streams_tool_of_kafka))
 # `test-object-storage` runs these tests, which start an S3 server or several JVMs.
 WITH_S3 := test(/^(tiered|backup)::s3::/)
 TIERED_CLIENTS := test(/^tiered::clients::/)
@@ -190,7 +190,7 @@ test-clients: kafka binaries ## real clients of six families against a broker pr
 	$(NEXTEST) --test clients --test tools --test-threads=2 -E 'not ($(SLOW))'
 
 .PHONY: test-slow
-test-slow: binaries ## `milena migrate check` with 10,000 partitions
+test-slow: kafka binaries ## `milena migrate check` with 10,000 partitions; `kafka-streams-groups` compared with Kafka's
 	$(NEXTEST) --test tools -E '$(SLOW)'
 
 .PHONY: test-console

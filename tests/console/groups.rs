@@ -97,5 +97,7 @@ async fn tasks_endpoints_and_lag_of_a_streams_group_are_shown() {
     assert!(html.contains("&lt;b&gt;.invalid:8080"), "{html}");
     fixture.console.wait_for_data("groups", |page| column(&page["groups"], "/members") == [2]);
     streams_members::leave(&bootstrap, &members);
+    // A reset skips repartition topics.
+    fixture.commit("app", "app-words-repartition", 0).await;
     assert_eq!(fixture.console.data("reset?id=app&to=latest")["offsets"], "extra:0:3");
 }

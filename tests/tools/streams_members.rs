@@ -24,7 +24,7 @@ pub(crate) const SETTINGS: [(&str, &str); 5] = [
 const REPARTITION: &str = "app-words-repartition";
 /// Kafka Streams would not generate the second name.
 const CHANGELOGS: [&str; 2] = ["app-counts-changelog", "audit"];
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates all topics of the topology. All but `extra` have two partitions.
 pub(crate) fn create_topics(bootstrap: &str, extra_partitions: i32) {

@@ -47,11 +47,15 @@ pub(crate) async fn preview(user: ConsoleUser) -> Result<Preview, Failure> {
     let (fields, described) = (&user.fields, group::describe(&user).await?);
     let committed = user.admin().any_group_offsets(fields.exact("id")).await?;
     let mut keys: Vec<TopicPartition> = match fields.text("topic") {
-        "" => committed
-            .keys()
-            .filter(|(topic, _)| user.can_describe(Kind::Topic, &topic.as_str().into()))
-            .cloned()
-            .collect(),
+        "" => {
+            let skipped = user.admin().repartition_topics(fields.exact("id")).await?;
+            committed
+                .keys()
+                .filter(|(topic, _)| !skipped.contains(topic))
+                .filter(|(topic, _)| user.can_describe(Kind::Topic, &topic.as_str().into()))
+                .cloned()
+                .collect()
+        }
         name => user
             .topic("topic", Operation::Describe)?
             .partitions()

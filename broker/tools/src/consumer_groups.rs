@@ -2,11 +2,11 @@
 //!
 //! As in Apache Kafka, if a group does not exist, the tool prints `Error:` but exits with code 0.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write as _;
 
 use milena_client::ClientError;
-use milena_client::admin::{GroupListing, TopicPartition};
+use milena_client::admin::{GroupListing, PerItem, TopicPartition};
 use milena_core::group::compile_pattern;
 use milena_protocol::{ErrorCode, PartitionIndex};
 
@@ -57,6 +57,8 @@ const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
 /// The placeholder for a missing value.
 const MISSING: &str = "-";
+/// The partition index in a result for a whole topic.
+const NO_PARTITION: PartitionIndex = PartitionIndex(-1);
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
     let options = Options::parse(arguments, ABOUT, SPECS)?;
@@ -239,13 +241,27 @@ fn print_deleted(
 /// Returns the partitions that `--topic` or `--input-topic` selects: a whole topic, or the partitions listed as `topic:0,1`.
 async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<TopicPartition>, Failure> {
     let mut partitions = BTreeSet::new();
+    for (partition, result) in resolve_topics(options, cluster).await? {
+        result.map_err(|rejection| java_failure(rejection.into()))?;
+        partitions.insert(partition);
+    }
+    Ok(partitions)
+}
+
+/// Like [`partitions`], but a topic that cannot be described gets an entry with [`NO_PARTITION`] and the error.
+async fn resolve_topics(
+    options: &Options,
+    cluster: &Cluster,
+) -> Result<PerItem<TopicPartition, ()>, Failure> {
+    let mut partitions = Vec::new();
     for argument in options.values("topic").chain(options.values("input-topic")) {
         if let Some((topic, indexes)) = argument.split_once(':') {
             for index in indexes.split(',') {
                 let invalid = |_| {
                     Failure::Usage(format!("Invalid partition '{index}' specified in topic arg '{argument}'"))
                 };
-                partitions.insert((topic.to_owned(), PartitionIndex(index.trim().parse().map_err(invalid)?)));
+                let index = PartitionIndex(index.trim().parse().map_err(invalid)?);
+                partitions.push(((topic.to_owned(), index), Ok(())));
             }
             continue;
         }
@@ -254,49 +270,58 @@ async fn partitions(options: &Options, cluster: &Cluster) -> Result<BTreeSet<Top
             .retry(async || cluster.admin.describe_topics(&names).await)
             .await
             .map_err(java_failure)?;
-        for topic in topics.into_values() {
-            let topic = topic.map_err(|rejection| java_failure(rejection.into()))?;
-            partitions.extend(topic.partitions.iter().map(|partition| (topic.name.clone(), partition.index)));
+        for (name, topic) in topics {
+            match topic {
+                Ok(topic) => {
+                    partitions.extend(topic.partitions.iter().map(|it| ((name.clone(), it.index), Ok(()))));
+                }
+                Err(rejection) => partitions.push(((name, NO_PARTITION), Err(rejection))),
+            }
         }
     }
-    Ok(partitions)
+    Ok(partitions.into_iter().collect())
 }
 
 async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
-    delete_offsets_of(cluster, options.required("group")?, partitions(options, cluster).await?, out).await
+    delete_offsets_of(cluster, options.required("group")?, resolve_topics(options, cluster).await?, out).await
 }
 
+/// Deletes the offsets of the partitions without an error. As in Kafka, the summary line ignores the other entries.
 async fn delete_offsets_of(
     cluster: &Cluster,
     group: &str,
-    partitions: BTreeSet<TopicPartition>,
+    mut results: PerItem<TopicPartition, ()>,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let partitions = Vec::from_iter(partitions);
+    let partitions: Vec<_> =
+        results.iter().filter(|(_, it)| it.is_ok()).map(|(key, _)| key.clone()).collect();
     let deleted = cluster.retry(async || cluster.admin.delete_group_offsets(group, &partitions).await).await;
-    let results = match deleted {
-        Ok(results) => results,
+    let deleted = match deleted {
+        Ok(deleted) => deleted,
         Err(ClientError::Refused(rejection)) => {
             writeln!(out, "\nError: {}", java::message(&rejection))?;
-            partitions.iter().map(|partition| (partition.clone(), Err(rejection.clone()))).collect()
+            results.extend(partitions.iter().map(|partition| (partition.clone(), Err(rejection.clone()))));
+            return print_results(&results, out);
         }
         Err(error) => return Err(java_failure(error)),
     };
-    let failure = results.values().find_map(|result| result.as_ref().err()).map(|rejection| rejection.code);
+    let failure = deleted.values().find_map(|result| result.as_ref().err()).map(|rejection| rejection.code);
     match failure {
         None => writeln!(out, "Request succeeded for deleting offsets from group {group}.")?,
-        Some(ErrorCode::GroupSubscribedToTopic | ErrorCode::UnknownTopicOrPartition) => {
+        Some(
+            ErrorCode::GroupSubscribedToTopic
+            | ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::UnknownTopicOrPartition,
+        ) => {
             writeln!(out, "\nError: Encountered some partition-level error, see the follow-up details.")?;
         }
         Some(_) => {}
     }
+    results.extend(deleted);
     print_results(&results, out)
 }
 
-fn print_results(
-    results: &BTreeMap<TopicPartition, Result<(), milena_client::Refused>>,
-    out: &mut Out,
-) -> Result<(), Failure> {
+fn print_results(results: &PerItem<TopicPartition, ()>, out: &mut Out) -> Result<(), Failure> {
     let width = results.keys().map(|(topic, _)| topic.chars().count()).max().unwrap_or(0).max(15);
     write!(out, "\n{:<width$} {:<10} {:<15}", "TOPIC", "PARTITION", "STATUS")?;
     for ((topic, index), result) in results {
@@ -304,7 +329,8 @@ fn print_results(
             Ok(()) => "Successful".to_owned(),
             Err(rejection) => format!("Error: {}", java::exception(rejection)),
         };
-        write!(out, "\n{topic:<width$} {:<10} {status:<15}", index.to_string())?;
+        let index = if *index == NO_PARTITION { MISSING.to_owned() } else { index.to_string() };
+        write!(out, "\n{topic:<width$} {index:<10} {status:<15}")?;
     }
     Ok(writeln!(out)?)
 }

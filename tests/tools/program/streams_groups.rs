@@ -1,15 +1,15 @@
 //! Tests `kafka-streams-groups`, and `milena group` with a streams group.
 
-use milena_tests::{Flavor, TestBroker};
+use milena_tests::{Flavor, TestBroker, eventually};
 use serde_json::{Value, json};
 
 use super::Shell;
 use crate::sides::{Kafka, Ours, Side as _};
-use crate::streams_members::{SETTINGS, create_topics, join, leave};
+use crate::streams_members::{SETTINGS, TIMEOUT, create_topics, join, leave};
 use crate::{calls, state};
 
 /// The calls that both tools run while the group has members, and again when it is empty.
-const CALLS: [&str; 24] = [
+const CALLS: [&str; 26] = [
     "--list",
     "--list --state",
     "--list --state stable,notready",
@@ -30,6 +30,8 @@ const CALLS: [&str; 24] = [
     "--reset-offsets --group app --input-topic extra --to-latest --dry-run",
     "--reset-offsets --group app --input-topic lines:0 --shift-by 1 --execute",
     "--reset-offsets --group app --input-topic lines --to-earliest --execute --delete-internal-topic missing",
+    "--reset-offsets --all-groups --all-input-topics --to-current --dry-run --export",
+    "--delete-offsets --group app --input-topic extra --input-topic missing",
     "--delete-offsets --group app --input-topic lines:1",
     "--delete-offsets --group app --all-input-topics",
     "--delete --group app --input-topic lines",
@@ -44,7 +46,11 @@ struct Application {
 
 impl Application {
     fn start(members: &[&str], extra_partitions: i32) -> Self {
-        let broker = TestBroker::start_with(Flavor::Milena, &SETTINGS).unwrap();
+        Self::start_with(&SETTINGS, members, extra_partitions)
+    }
+
+    fn start_with(settings: &[(&str, &str)], members: &[&str], extra_partitions: i32) -> Self {
+        let broker = TestBroker::start_with(Flavor::Milena, settings).unwrap();
         let (shell, bootstrap) = (Shell::new(), broker.bootstrap());
         create_topics(&bootstrap, extra_partitions);
         shell.check(&format!("produce lines --partition 0 -b {bootstrap} << a\nb\nc\n"), 0, "Wrote 3");
@@ -105,6 +111,8 @@ fn internal_topics_are_deleted_only_after_a_successful_change() {
     app.tool(&reset(&format!("--all-input-topics --dry-run {all}")), 1);
     app.assert_prints(&reset(&format!("--input-topic extra --execute {all}")), 0, "not part of the group");
     assert_eq!(app.tool(&reset("--all-input-topics --dry-run --export"), 0), "lines,0,3 lines,1,0");
+    let export = "--reset-offsets --all-groups --all-input-topics --to-latest --dry-run --export";
+    assert_eq!(app.tool(export, 0), "app,lines,0,3 app,lines,1,0");
     assert_eq!(state::for_broker(&app.broker), before);
 
     app.tool(&reset("--all-input-topics --execute --delete-internal-topic app-counts-changelog"), 0);
@@ -115,6 +123,65 @@ fn internal_topics_are_deleted_only_after_a_successful_change() {
     app.assert_prints(&format!("--delete --group app {all}"), 0, failure);
     assert_eq!(app.tool("--list", 0), "");
     assert_eq!(app.column("topic list", "topic"), json!(["audit", "extra", "lines"]));
+}
+
+#[test]
+fn reset_of_a_classic_group_warns_that_it_deletes_no_topics() {
+    let Application { shell, broker } = Application::start(&["a"], 2);
+    let bootstrap = broker.bootstrap();
+    shell.check(&format!("group reset old --topic lines --to 1 --yes -b {bootstrap}"), 0, "Reset");
+    let reset = "--reset-offsets --group old --input-topic lines --to-earliest --execute";
+    for option in ["--delete-all-internal-topics", "--delete-internal-topic audit"] {
+        let line = format!("kafka-streams-groups --bootstrap-server {bootstrap} {reset} {option}");
+        shell.check(&line, 0, "No internal topics were deleted");
+    }
+}
+
+#[test]
+fn repartition_topic_is_reset_only_by_name() {
+    let app = Application::start(&["a"], 2);
+    let (bootstrap, topic) = (app.broker.bootstrap(), "app-words-repartition");
+    leave(&bootstrap, &["a"]);
+    app.shell.check(&format!("produce {topic} --partition 0 -b {bootstrap} << a\nb\n"), 0, "Wrote 2");
+    app.shell.check(&format!("group reset app --topic {topic} --to end --yes -b {bootstrap}"), 0, "Reset");
+    app.shell.check(&format!("group reset app --to start --yes -b {bootstrap}"), 0, "Reset");
+    assert_eq!(app.column("group describe app", "committed"), json!([2, 0, 0, 0]));
+}
+
+#[test]
+fn disabled_feature_is_named_only_for_a_streams_group() {
+    let Application { shell, broker } = Application::start(&["a"], 2);
+    let bootstrap = broker.bootstrap();
+    let describe = |group: &str| shell.run(&format!("group describe {group} -b {bootstrap}")).err;
+    let not_found = describe("none");
+    let disable = format!("kafka-features --bootstrap-server {bootstrap} disable --feature streams.version");
+    shell.check(&disable, 0, "");
+    eventually("the remedy", TIMEOUT, || describe("app").contains("streams.version=1").then_some(()));
+    assert_eq!(describe("none"), not_found);
+}
+
+#[test]
+fn deletion_of_offsets_reports_missing_topics_and_denials() {
+    let mut settings = SETTINGS.to_vec();
+    settings.push(("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"));
+    settings.push(("allow.everyone.if.no.acl.found", "true"));
+    let app = Application::start_with(&settings, &["a"], 2);
+    let bootstrap = app.broker.bootstrap();
+    leave(&bootstrap, &["a"]);
+    let delete = |topics: &str| app.tool(&format!("--delete-offsets --group app {topics}"), 0);
+    let printed = delete("--input-topic missing --input-topic lines");
+    assert!(printed.contains("lines 1 Successful missing - Error:"), "{printed}");
+    assert_eq!(app.column("group describe app", "committed"), json!([0, 0]));
+
+    let allow = "--add --allow-principal User:ANONYMOUS --operation Describe";
+    for (resource, topics, error) in [
+        ("--topic lines", "--input-topic lines", "partition-level error"),
+        ("--group app", "--all-input-topics", "Group authorization failed"),
+    ] {
+        app.shell.check(&format!("kafka-acls --bootstrap-server {bootstrap} {allow} {resource}"), 0, "");
+        let printed = eventually(error, TIMEOUT, || Some(delete(topics)).filter(|it| it.contains(error)));
+        assert!(!printed.contains("succeeded"), "{printed}");
+    }
 }
 
 #[test]

@@ -61,6 +61,9 @@ impl Admin {
             described => return described,
         };
         match self.describe_streams_partitions(group).await {
+            Err(ClientError::Refused(disabled)) if disabled.code == ErrorCode::UnsupportedVersion => {
+                Err(if self.is_streams_group(group).await? { disabled.into() } else { not_found })
+            }
             Err(error) if is_of_other_type(&error) => Err(not_found),
             described => described,
         }

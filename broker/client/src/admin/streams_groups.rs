@@ -9,7 +9,7 @@ use milena_protocol::messages::streams_group_describe::{
     Assignment, Member, StreamsGroupDescribeRequest, Subtopology, TaskIds, TopicInfo,
 };
 
-use super::groups::sorted;
+use super::groups::{is_of_other_type, sorted};
 use super::{
     Admin, BrokerDescription, GroupDescription, GroupEpochs, MemberDescription, TopicPartition, text,
 };
@@ -130,6 +130,24 @@ impl Admin {
             members,
             coordinator,
         })
+    }
+
+    /// Returns the repartition topics of a streams group. Returns none for other groups, or if streams groups are disabled.
+    ///
+    /// A reset of the source topics should skip these topics, because the application writes their records again.
+    pub async fn repartition_topics(&self, group: &str) -> Result<BTreeSet<String>, ClientError> {
+        let subtopologies = match self.describe_streams_group(group).await {
+            Err(error) if is_of_other_type(&error) => return Ok(BTreeSet::new()),
+            described => described?.subtopologies,
+        };
+        Ok(subtopologies.into_values().flat_map(|it| it.repartition_source_topics).collect())
+    }
+
+    /// Returns whether the coordinator lists `group` as a streams group. This also works if streams groups are disabled.
+    pub(super) async fn is_streams_group(&self, group: &str) -> Result<bool, ClientError> {
+        let coordinator = self.coordinator(group).await?;
+        let listed = self.list_groups_at(coordinator.id).await?;
+        Ok(listed.iter().any(|it| it.id == group && it.kind.eq_ignore_ascii_case("streams")))
     }
 
     /// Describes a streams group with the input partitions of the active tasks instead of the tasks.

@@ -183,7 +183,9 @@ async fn reset(
             described.partitions.iter().map(|partition| (topic.clone(), partition.index)).collect()
         }
         None => {
-            cluster.retry(async || cluster.admin.any_group_offsets(group).await).await?.into_keys().collect()
+            let committed = cluster.retry(async || cluster.admin.any_group_offsets(group).await).await?;
+            let skipped = cluster.retry(async || cluster.admin.repartition_topics(group).await).await?;
+            committed.into_keys().filter(|(topic, _)| !skipped.contains(topic)).collect()
         }
     };
     if partitions.is_empty() {

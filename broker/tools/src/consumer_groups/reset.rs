@@ -54,7 +54,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
         }
         resets.insert(group.as_str(), offsets);
     }
-    if options.has("export") { export(&resets, out) } else { print(&resets, out) }
+    if options.has("export") { export(options, &resets, out) } else { print(&resets, out) }
 }
 
 /// Returns the option that selects the target of the reset.
@@ -279,9 +279,14 @@ fn quote(cell: &str) -> String {
     if cell.contains([',', '"']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell.to_owned() }
 }
 
-pub(super) fn export(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure> {
+pub(super) fn export(
+    options: &Options,
+    resets: &BTreeMap<&str, Offsets>,
+    out: &mut Out,
+) -> Result<(), Failure> {
+    let names_one_group = options.values("group").count() == 1;
     for (group, offsets) in resets {
-        let group = if resets.len() == 1 { String::new() } else { format!("{},", quote(group)) };
+        let group = if names_one_group { String::new() } else { format!("{},", quote(group)) };
         for ((topic, index), offset) in offsets {
             writeln!(out, "{group}{topic},{index},{offset}")?;
         }

@@ -104,8 +104,12 @@ async fn input_partitions(
 }
 
 async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
+    if !options.has("all-input-topics") {
+        return super::delete_offsets(options, cluster, out).await;
+    }
     let id = options.required("group")?;
-    delete_offsets_of(cluster, id, input_partitions(options, cluster, id).await?, out).await
+    let selected = input_partitions(options, cluster, id).await?.into_iter().map(|it| (it, Ok(()))).collect();
+    delete_offsets_of(cluster, id, selected, out).await
 }
 
 async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {

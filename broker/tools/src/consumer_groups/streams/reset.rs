@@ -50,11 +50,13 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             commit(cluster, id, &offsets).await?;
             if let Some(group) = &group {
                 delete_topics(options, cluster, id, group, out).await?;
+            } else if options.has("delete-all-internal-topics") || options.has("delete-internal-topic") {
+                eprintln!("WARN: No internal topics were deleted, because '{id}' is not a streams group.");
             }
         }
         resets.insert(id.as_str(), offsets);
     }
-    if options.has("export") { export(&resets, out) } else { print(&resets, out) }
+    if options.has("export") { export(options, &resets, out) } else { print(&resets, out) }
 }
 
 async fn delete_topics(
