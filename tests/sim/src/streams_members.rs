@@ -4,6 +4,8 @@
 //! | invariant | checked |
 //! |---|---|
 //! | a task has one active owner; see `ownership` | each heartbeat, and each StreamsGroupDescribe |
+//! | a member that got a new epoch keeps its tasks until it releases them or can time out | each heartbeat |
+//! | the group loses no committed epoch; see `epochs` | each heartbeat |
 //! | a process has a task at most once | each StreamsGroupDescribe |
 //! | a stable group has all active and standby tasks | each StreamsGroupDescribe |
 //! | the group becomes stable, and its members run the described active tasks | after the faults |
@@ -31,6 +33,9 @@ use crate::history::PartitionName;
 use crate::ownership::Ownership;
 
 mod described;
+mod epochs;
+
+use epochs::Epochs;
 
 const GROUP: &str = "counter";
 const REPARTITION: &str = "counter-repartition";
@@ -47,8 +52,13 @@ const STREAMS: u64 = 0x1071;
 const DESCRIBE_INTERVAL: Duration = Duration::from_millis(400);
 /// During faults, the application scales after this time even if the group is not stable.
 const SCALE_INTERVAL: Duration = Duration::from_secs(4);
-/// Time limit for the group to become stable after the faults. A wrong clock can extend a session.
+/// Time limit for the group to become stable after the faults.
 const STABLE_TIMEOUT: Duration = Duration::from_secs(80);
+/// Must not exceed the session timeout in `shape`.
+const REBALANCE_TIMEOUT_MS: i32 = 2_000;
+/// A heartbeat that writes a new member epoch restarts both timeouts, and so does a new coordinator. The member then stays in the
+/// group for at least this time. The margin covers the rounding of clocks.
+const MEMBERSHIP_MIN: Duration = Duration::from_millis(REBALANCE_TIMEOUT_MS as u64 - 10);
 
 /// A subtopology id and a partition.
 type Task = (ByteString, i32);
@@ -59,6 +69,7 @@ pub(crate) fn clients(client: &Client, source: &[PartitionName]) -> Vec<LocalBox
         client: client.clone(),
         source: source.to_vec(),
         size: Cell::new(SIZES[0]),
+        highest_epoch: Cell::new(0),
         ownership: RefCell::default(),
     });
     let mut clients: Vec<LocalBoxFuture<'static, ()>> = vec![Box::pin(application.clone().scale())];
@@ -74,6 +85,8 @@ struct Application {
     source: Vec<PartitionName>,
     /// The members with a lower number are in the group. 0 stops all members.
     size: Cell<usize>,
+    /// The highest epoch that a member has received from this cluster.
+    highest_epoch: Cell<i32>,
     ownership: RefCell<Ownership<Task>>,
 }
 
@@ -157,6 +170,7 @@ struct Member {
     number: usize,
     /// `None` while the member does not try to be in the group.
     id: Option<ByteString>,
+    epochs: Epochs,
     /// The last assignment.
     active: BTreeSet<Task>,
     standby: BTreeSet<Task>,
@@ -172,6 +186,7 @@ impl Member {
             random,
             number,
             id: None,
+            epochs: Epochs::default(),
             active: BTreeSet::new(),
             standby: BTreeSet::new(),
         }
@@ -195,25 +210,31 @@ impl Member {
     }
 
     async fn heartbeat(&mut self) {
-        let request = self.request();
+        let (request, sent_at) = (self.request(), Instant::now());
         let result = send(&self.admin, &request).await;
+        if !matches!(&result, Ok(response) if response.error_code == 0) {
+            self.epochs.record_failure();
+        }
         match result.map(|response| (ErrorCode::from(response.error_code), response)) {
-            Ok((ErrorCode::None, response)) => self.reconcile(response),
-            // A former coordinator may not know the group.
-            Ok((
-                ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound,
-                _,
-            )) => {
+            Ok((ErrorCode::None, response)) => {
+                let epoch = response.member_epoch;
+                self.reconcile(response);
+                if let Err(violation) = self.check_membership(epoch, sent_at) {
+                    self.application.client.history.violated(violation);
+                }
+            }
+            // Join with a new id. After a timeout, the heartbeat may still arrive with an outdated list of tasks. A former
+            // coordinator may not know the group; the epoch of the new id shows whether the group is lost.
+            Err(ClientError::Timeout { .. }) | Ok((ErrorCode::GroupIdNotFound, _)) => {
+                self.id = None;
+                self.release_all();
+            }
+            Ok((ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch, _)) => {
                 count("streams members fenced", 1);
                 self.release_all();
             }
             Ok((code, response)) if !code.retriable() => {
                 self.application.client.history.violated(format!("a streams heartbeat fails: {response:?}"));
-            }
-            // Join with a new id, because the heartbeat may still arrive with an outdated list of tasks.
-            Err(ClientError::Timeout { .. }) => {
-                self.id = None;
-                self.release_all();
             }
             _ => {}
         }
@@ -221,6 +242,9 @@ impl Member {
 
     fn request(&mut self) -> Heartbeat {
         let (number, process) = (self.number, format!("process-{}", self.number % PROCESSES));
+        if self.id.is_none() {
+            self.epochs = Epochs::new(self.application.highest_epoch.get());
+        }
         let id = self.id.get_or_insert_with(|| format!("{number}-{}", self.random.draw()).into());
         let views = self.application.ownership.borrow();
         let joins = views.epoch(number) == 0;
@@ -229,7 +253,7 @@ impl Member {
             group_id: GROUP.into(),
             member_id: id.clone(),
             member_epoch: views.epoch(number),
-            rebalance_timeout_ms: if joins { 2_000 } else { -1 },
+            rebalance_timeout_ms: if joins { REBALANCE_TIMEOUT_MS } else { -1 },
             topology: joins.then(|| self.application.topology()),
             process_id: joins.then(|| process.as_str().into()),
             user_endpoint: joins.then(|| RequestEndpoint { host: process.as_str().into(), port: 8080 }),
@@ -257,6 +281,18 @@ impl Member {
         if let Err(views) = views.update(self.number, response.member_epoch, &running) {
             self.application.client.history.violated(format!("a task has two active owners: {views}"));
         }
+    }
+
+    /// Checks after a successful heartbeat that the group has not lost its epoch, or removed a member too early.
+    fn check_membership(&mut self, epoch: i32, sent_at: Instant) -> Result<(), String> {
+        let highest = &self.application.highest_epoch;
+        highest.set(epoch.max(highest.get()));
+        let mut views = self.application.ownership.borrow_mut();
+        if self.epochs.record_success(epoch)? {
+            count("streams sessions confirmed", 1);
+            views.renew(self.number, sent_at + MEMBERSHIP_MIN);
+        }
+        views.check_timeouts(Instant::now())
     }
 
     fn release_all(&mut self) {

@@ -15,7 +15,7 @@ const PAIR_SEARCH: &str = "2000";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 71] = [
+const REACHED: [&str; 72] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -36,6 +36,7 @@ const REACHED: [&str; 71] = [
     "tasks revoked",
     "streams members fenced",
     "streams groups scaled",
+    "streams sessions confirmed",
     "shared records finished",
     "shared records delivered again",
     "transactions committed",
