@@ -11,6 +11,7 @@
 //! | a join without an endpoint clears the stored one | a member keeps its endpoint |
 //! | a member with an endpoint gets the status of an unusable topology, not an error | such members have no endpoint |
 //! | Describe has the partition counts of internal topics after the first join | a second write comes first |
+//! | the state filter of ListGroups also accepts `NotReady` | the filter is `not_ready` |
 //! | ties are not decided by hash order, and tasks change their role in place | `scaling` compares only stable groups |
 
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -32,6 +33,7 @@ mod classic;
 mod offsets;
 mod requests;
 mod scaling;
+mod transactional;
 
 pub(crate) use classic::convert;
 use requests::{CHANGELOG, INVALID, REPARTITION, SOURCE, UNUSABLE_TOPOLOGIES, VALID};
@@ -47,6 +49,7 @@ const GROUP_CONFIGS: [(&str, &str); 3] = [
 /// A group with the default initial delay.
 const DELAYED_GROUP: &str = "streams-delayed";
 const MEMBER: &str = "thread";
+pub(crate) const TRANSACTIONAL_ID: &str = "streams-producer";
 /// With two subtopologies, the tasks divide evenly among 1, 2 and 4 members.
 const PARTITIONS: i32 = 4;
 /// Number of random requests of a member in one step.
@@ -55,7 +58,8 @@ const REQUESTS: usize = 20;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 const ASSIGNMENT_DELAYED: i8 = 5;
 
-/// Creates the topics that the steps need. Also compares each request of the tables once.
+/// Creates the topics that the steps need. Also compares each request of the tables, transactional commits, scaling and
+/// conversion once, so that every seed covers them.
 pub(crate) fn prepare(lockstep: &mut Lockstep, random: &mut Random) {
     let mut client = Client { lockstep, random, epoch: 0 };
     client.configure();
@@ -70,12 +74,16 @@ pub(crate) fn prepare(lockstep: &mut Lockstep, random: &mut Random) {
         change(&mut join);
         client.heartbeat(join);
         client.describe();
+        client.list_in(Some("not_ready"));
         client.leave_and_delete();
     }
     for request in [requests::join(), requests::heartbeat(-1)] {
         client.heartbeat(Heartbeat { group_id: DELAYED_GROUP.into(), ..request });
     }
     client.delete(DELAYED_GROUP);
+    client.commit_in_transaction();
+    scale(lockstep, random);
+    convert(lockstep, random);
 }
 
 /// One member joins, sends random valid and invalid requests, and leaves.
@@ -194,7 +202,11 @@ impl Client<'_> {
     }
 
     fn list(&mut self) {
-        let state = self.random.choose(&[None, None, Some("stable"), Some("Empty"), Some("NotReady")]);
+        let state = self.random.choose(&[None, None, Some("stable"), Some("Empty"), Some("not_ready")]);
+        self.list_in(state);
+    }
+
+    fn list_in(&mut self, state: Option<&str>) {
         let request = ListGroupsRequest {
             states_filter: state.into_iter().map(Into::into).collect(),
             types_filter: vec![self.random.choose(&["streams", "Streams"]).into()],

@@ -23,13 +23,13 @@ use milena_tests::{Random, eventually};
 
 use crate::lockstep::{Effect, Lockstep, SENTINEL};
 use crate::side::{Reply, Side, TxnProducer};
-use crate::{START_MS, groups, records};
+use crate::{START_MS, groups, records, streams};
 
 /// The transactional ids of a run. The first uses version 2 of the transaction protocol, and the second uses version 1.
 const IDS: &[&str] = &["transfer-a", "transfer-b"];
 const ODD_IDS: &[&str] = &["", "käse", "absent"];
 /// Long enough that no transaction times out during a run.
-const TIMEOUT_MS: i32 = 800_000;
+pub(crate) const TIMEOUT_MS: i32 = 800_000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn uses_version_2(id: &str) -> bool {
@@ -262,9 +262,9 @@ pub(crate) fn describe_producers(lockstep: &mut Lockstep, random: &mut Random) {
 }
 
 /// Waits until neither broker has a transaction that is decided and not complete.
-fn await_markers(lockstep: &mut Lockstep) {
-    let request =
-        DescribeTransactionsRequest { transactional_ids: IDS.iter().map(|id| (*id).into()).collect() };
+pub(crate) fn await_markers(lockstep: &mut Lockstep) {
+    let ids = IDS.iter().copied().chain([streams::TRANSACTIONAL_ID]);
+    let request = DescribeTransactionsRequest { transactional_ids: ids.map(Into::into).collect() };
     for side in [&mut lockstep.theirs, &mut lockstep.ours] {
         eventually("every marker", WAIT_TIMEOUT, || {
             let Reply::Response(response) = side.exchange(0, &request) else { return None };

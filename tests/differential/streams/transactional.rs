@@ -1,0 +1,76 @@
+//! Transactional offset commits for a streams group. `exactly_once_v2` depends on the rejection of stale members.
+
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::txn_offset_commit::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use milena_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest};
+
+use super::offsets::ADMIN;
+use super::requests::{CHANGELOG, REPARTITION, SOURCE};
+use super::{Client, GROUP, MEMBER, TRANSACTIONAL_ID};
+use crate::lockstep::{DebugRequest, Effect};
+use crate::transactions::{TIMEOUT_MS, await_markers};
+
+/// In all three APIs, this version belongs to version 2 of the transaction protocol.
+const VERSION: i16 = 5;
+
+impl Client<'_> {
+    /// Joins a new group, sends valid and stale commits in one transaction, and compares the stored offsets.
+    pub(super) fn commit_in_transaction(&mut self) {
+        let producer = self.compare_transactional(&InitProducerIdRequest {
+            transactional_id: Some(TRANSACTIONAL_ID.into()),
+            transaction_timeout_ms: TIMEOUT_MS,
+            ..Default::default()
+        });
+        self.join();
+        // The member got its tasks in the previous epoch.
+        let cases = [
+            ("", -1, SOURCE, ErrorCode::None),
+            (MEMBER, self.epoch, SOURCE, ErrorCode::None),
+            (MEMBER, self.epoch - 1, REPARTITION, ErrorCode::None),
+            (MEMBER, self.epoch - 1, CHANGELOG, ErrorCode::IllegalGeneration),
+            (MEMBER, self.epoch - 2, SOURCE, ErrorCode::IllegalGeneration),
+            (MEMBER, self.epoch + 1, SOURCE, ErrorCode::IllegalGeneration),
+            ("stranger", self.epoch, SOURCE, ErrorCode::UnknownMemberId),
+        ];
+        for ((member, epoch, topic, expected), committed_offset) in cases.into_iter().zip(1..) {
+            let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+            let request = TxnOffsetCommitRequest {
+                transactional_id: TRANSACTIONAL_ID.into(),
+                group_id: GROUP.into(),
+                producer_id: producer.producer_id,
+                producer_epoch: producer.producer_epoch,
+                generation_id: epoch,
+                member_id: member.into(),
+                group_instance_id: None,
+                topics: vec![TxnOffsetCommitRequestTopic { name: topic.into(), partitions }],
+            };
+            let response = self.compare_transactional(&request);
+            assert_eq!(ErrorCode::from(response.topics[0].partitions[0].error_code), expected, "{request:?}");
+        }
+        self.compare_transactional(&EndTxnRequest {
+            transactional_id: TRANSACTIONAL_ID.into(),
+            producer_id: producer.producer_id,
+            producer_epoch: producer.producer_epoch,
+            committed: true,
+        });
+        await_markers(self.lockstep);
+        for topic in [SOURCE, REPARTITION, CHANGELOG] {
+            self.fetch_offsets_as(ADMIN, topic);
+        }
+        self.leave_and_delete();
+    }
+
+    /// Compares the whole responses, and returns Apache Kafka's.
+    fn compare_transactional<R: DebugRequest + Clone>(&mut self, request: &R) -> R::Response {
+        let responses = self.lockstep.compare_at(
+            VERSION,
+            Effect::Writes,
+            self.random,
+            |_, _| R::clone(request),
+            |_, _| {},
+        );
+        responses.expect("both brokers respond").0
+    }
+}
