@@ -1,4 +1,4 @@
-//! Streams groups: the time until all tasks are active after a scale change, and the cost of 1,000 groups.
+//! Streams groups: the time until all tasks are active and balanced after a scale change, and the cost of 1,000 groups.
 
 mod member;
 
@@ -25,8 +25,8 @@ const SCALED_GROUPS: u32 = 10;
 
 pub(super) fn streams(bench: &mut Bench) -> anyhow::Result<()> {
     let measures = [
-        "s until all tasks are active, from 1 to 4 members",
-        "s until all tasks are active, from 4 to 2 members",
+        "s until all tasks are active and balanced, from 1 to 4 members",
+        "s until all tasks are active and balanced, from 4 to 2 members",
     ];
     bench.compare("streams group", &measures.map(|name| (name, Goal::None)), [ABSENT; 2], |peer, data| {
         mean_scaling_seconds(&start(peer, data)?)
