@@ -6,8 +6,9 @@
 //! 2. The least loaded member that has it as a standby task, if that member is below its quota.
 //! 3. The least loaded member of the least loaded process.
 //!
-//! A process gets a task at most once, so a group with few processes has fewer standby tasks than configured. Ties go to the
-//! smallest process id and member id.
+//! A process gets a task at most once, so a group with few processes has fewer standby tasks than configured. Among equally
+//! loaded processes, a standby task goes to the one with the fewest standby tasks of the same active process. If that process fails,
+//! its tasks can then move to their standbys within the quotas. Other ties go to the smallest process id and member id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,9 @@ use bytestring::ByteString;
 use super::StreamsGroup;
 use super::configure::ConfiguredTopology;
 use super::tasks::{TaskId, Tasks};
+
+/// Maximum number of equally loaded processes that are compared for one task.
+const TIES_MAX: usize = 32;
 
 /// Returns the target assignment of each member. No task is assigned unless the topology is ready.
 pub(super) fn assign(
@@ -121,6 +125,8 @@ struct Assignor {
     processes: Vec<Process>,
     /// The load and index of each process.
     by_load: BTreeSet<(u64, usize)>,
+    /// The number of standby tasks, by the process of the active task and the process of the standby task.
+    standby_counts: BTreeMap<(usize, usize), usize>,
     active_quota: Quota,
     total_quota: Quota,
 }
@@ -149,6 +155,7 @@ impl Assignor {
         let copies = tasks.iter().map(|task| task.copies).fold(0, usize::saturating_add);
         Self {
             by_load: (0..processes.len()).map(|process| (0, process)).collect(),
+            standby_counts: BTreeMap::new(),
             active_quota: Quota::new(tasks.len(), members.len()),
             total_quota: Quota::new(copies, members.len()),
             members,
@@ -213,7 +220,13 @@ impl Assignor {
     }
 
     fn least_loaded(&self, task: &Task) -> Option<usize> {
-        let &(_, process) = self.by_load.iter().find(|(_, process)| !task.processes.contains(process))?;
+        let mut candidates =
+            self.by_load.iter().filter(|(_, process)| !task.processes.contains(process)).peekable();
+        let least = candidates.peek()?.0;
+        let ties = candidates.take_while(|(load, _)| *load == least).take(TIES_MAX);
+        let standby_count =
+            |process: usize| self.standby_counts.get(&(*task.processes.first()?, process)).copied();
+        let &(_, process) = ties.min_by_key(|(_, process)| standby_count(*process))?;
         self.processes[process].members.first().map(|&(_, member)| member)
     }
 
@@ -226,6 +239,7 @@ impl Assignor {
             self.active_quota.count_task(task_count);
         } else {
             member.tasks.standby.insert(task.id.clone());
+            *self.standby_counts.entry((task.processes[0], member.process)).or_default() += 1;
         }
         self.total_quota.count_task(task_count);
         task.processes.push(member.process);
@@ -332,6 +346,20 @@ mod tests {
             set_tasks(&mut group, index, assigned.clone());
         }
         assign(&group, configured, replicas).into_values().collect()
+    }
+
+    #[test]
+    fn tasks_of_a_failed_process_move_to_their_standbys() {
+        let configured = topology(12, 0);
+        for failed in 0..4 {
+            let mut processes = vec![0, 1, 2, 3];
+            let mut before = reassign(&configured, 1, &processes, &[]);
+            processes.remove(failed);
+            before.remove(failed);
+            for (old, new) in before.iter().zip(reassign(&configured, 1, &processes, &before)) {
+                assert!(new.active.is_subset(&(&old.active | &old.standby)), "{old:?} to {new:?}");
+            }
+        }
     }
 
     proptest! {
