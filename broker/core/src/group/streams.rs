@@ -86,6 +86,8 @@ pub(super) struct TransientState {
     /// The first member that requested the shutdown of the application.
     shutdown_by: Option<ByteString>,
     first_expiry: FirstExpiry,
+    /// Has at most one entry for each member.
+    sessions: OrdMap<ByteString, heartbeat::session::MemberSession>,
 }
 
 /// A streams group.

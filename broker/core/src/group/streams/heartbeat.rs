@@ -7,7 +7,10 @@
 //! - A member that reports an old epoch, or other tasks than the assigned ones, receives its tasks again. Kafka sends each change
 //!   once, even if that response is lost.
 //! - Members also receive the endpoints after a member with an endpoint was removed, after a change of the coordinator, and when
-//!   they rejoin.
+//!   they rejoin. A waiting member whose tasks do not change receives them once per configured heartbeat interval.
+//! - A revocation starts only after the member has reported its assigned tasks; see `heartbeat/session.rs`.
+//! - A member that has missed the promotion of a standby task is not fenced.
+//! - Only members without tasks get the status ASSIGNMENT_DELAYED, because Kafka Streams pauses all tasks while it has that status.
 
 use std::sync::Arc;
 
@@ -21,6 +24,7 @@ use milena_protocol::messages::streams_group_heartbeat::{
 use super::configure::ConfiguredTopology;
 use super::endpoints::endpoints;
 use super::pending_changes::PendingChanges;
+use super::record::Change;
 use super::request::{StreamsHeartbeat, StreamsMembership, StreamsStatus};
 use super::tasks::{TaskSet, Tasks, by_subtopology, task_ids};
 use super::topology::Topology;
@@ -30,9 +34,13 @@ use crate::controller::Rejection;
 use crate::group::StepContext;
 use crate::group::deadlines::Timer;
 use crate::group::member::owned;
-use crate::group::modern::MemberState;
+use crate::group::modern::{MemberState, put};
 use crate::group::settings::{STREAMS_MEMBERS_MAX, WAITING_INTERVAL_MS};
 use crate::group::table::Groups;
+
+pub(super) mod session;
+
+use session::{Acknowledgement, MemberSession};
 
 pub(in crate::group) fn heartbeat(
     groups: &mut Groups,
@@ -94,22 +102,19 @@ fn join_or_renew(
     let configured = pending.update_epoch(context, settings, is_member_changed)?;
     check_tasks(request, &configured)?;
 
-    // A rejection does not undo timers, so all checks come before this point.
+    // A rejection does not undo timers, but a join is not rejected after this point.
     if was_empty && settings.initial_delay_ms > 0 {
         let ends_at = context.after_ms(settings.initial_delay_ms);
         context.deadlines.start(Timer::InitialDelay(pending.group.id.clone()), ends_at);
     }
     let delay = pending.update_target(context, settings, &configured);
-    let member = pending.reconcile(id, reported.as_ref());
-    // The pointers are compared first, so that a steady heartbeat does not visit the member's tasks.
-    let has_advanced = !Arc::ptr_eq(&member.current, &before.current);
-    if has_advanced {
-        context.deadlines.cancel(&Timer::Rebalance(pending.group.id.clone(), id.clone()));
-    }
+    let stored = pending.transient.sessions.get(id).copied();
+    let mut session = stored.unwrap_or_default();
+    let has_other_tasks = reconcile(pending, context, request, reported.as_ref(), &mut session)?;
+    let member = pending.group.member(id)?.clone();
     pending.group.renew_timers(context, id, settings.timeouts.session_timeout_ms);
     store_shutdown_request(pending, request);
     let (assigned, endpoint) = (&member.current.assigned, &member.metadata.user_endpoint);
-    let has_other_tasks = has_advanced && *assigned != before.current.assigned;
     if *endpoint != before.metadata.user_endpoint || has_other_tasks && endpoint.is_some() {
         pending.bump_endpoint_epoch();
     }
@@ -120,20 +125,73 @@ fn join_or_renew(
         || reported.is_some_and(|reported| reported != *assigned);
     let is_waiting = member.current.state != MemberState::Stable || delay.is_some();
     let interval_ms = settings.timeouts.heartbeat_interval_ms;
+    let endpoint_epoch = pending.transient.endpoint_epoch;
+    let sends_endpoints = needs_endpoints(request, endpoint_epoch)
+        && session.try_send_endpoints(context.now, if is_waiting && !needs_tasks { interval_ms } else { 0 });
+    // A join stores no entry, because it would never be removed if the append fails.
+    let session = (request.member_epoch != JOIN_EPOCH).then_some(session);
+    if session != stored {
+        put(&mut pending.transient.sessions, id, session);
+    }
     let response = Response {
         member_id: id.clone(),
         member_epoch: member.current.epoch,
         heartbeat_interval_ms: next_heartbeat_ms(pending, context, &configured, is_waiting, interval_ms),
-        status: Some(statuses(pending, &member, delay, &configured)),
+        status: Some(statuses(pending, &member, delay.filter(|_| assigned.is_empty()), &configured)),
         active_tasks: needs_tasks.then(|| response_tasks(&assigned.active)),
         standby_tasks: needs_tasks.then(|| response_tasks(&assigned.standby)),
         warmup_tasks: needs_tasks.then(|| response_tasks(&assigned.warmup)),
-        endpoint_information_epoch: pending.transient.endpoint_epoch,
-        partitions_by_user_endpoint: needs_endpoints(request, pending.transient.endpoint_epoch)
+        endpoint_information_epoch: if sends_endpoints {
+            endpoint_epoch
+        } else {
+            request.endpoint_information_epoch
+        },
+        partitions_by_user_endpoint: sends_endpoints
             .then(|| endpoints(&pending.group, &configured, &context.topics.image)),
         ..Response::default()
     };
     Ok(StreamsMembership { response, missing_topics: configured.missing_topics.clone() })
+}
+
+/// Moves a member one step towards its target assignment. Returns true if its tasks change.
+fn reconcile(
+    pending: &mut PendingChanges,
+    context: &mut StepContext<'_>,
+    request: &Request,
+    reported: Option<&Tasks>,
+    session: &mut MemberSession,
+) -> Result<bool, Rejection> {
+    let (group, id) = (&pending.group, &request.member_id);
+    let member = group.member(id)?;
+    let assigned = &member.current.assigned;
+    if let Some(reported) = reported {
+        session.record_report(reported, assigned);
+    }
+    let Some(next) = group.next_assignment(member, &group.target(id), reported) else { return Ok(false) };
+    let timer = Timer::Rebalance(group.id.clone(), owned(id));
+    // A joining member has closed all its tasks.
+    if request.member_epoch != JOIN_EPOCH && !assigned.are_kept_in(&next.assigned) {
+        match session.acknowledgement {
+            Acknowledgement::Received => {}
+            Acknowledgement::Pending => {
+                let reported_by = context.after_ms(member.metadata.rebalance_timeout_ms);
+                context.deadlines.start(timer, reported_by);
+                return Ok(false);
+            }
+            // After this error, the client keeps its tasks and its coordinator, and retries with a report.
+            Acknowledgement::Unknown => {
+                let message = "The coordinator needs the member's current tasks. Retry with all task lists.";
+                return Err(Rejection::new(ErrorCode::CoordinatorLoadInProgress, message));
+            }
+        }
+    }
+    let has_other_tasks = next.assigned != *assigned;
+    if has_other_tasks {
+        session.acknowledgement = Acknowledgement::Unknown;
+    }
+    context.deadlines.cancel(&timer);
+    pending.write(Change::Current(id.clone(), Some(Arc::new(next))));
+    Ok(has_other_tasks)
 }
 
 fn leave(
@@ -186,7 +244,7 @@ fn known_member(
     let (epoch, current) = (request.member_epoch, &member.current);
     let has_missed_response = epoch < current.epoch
         && epoch == current.previous_epoch
-        && reported.is_some_and(|reported| reported.is_subset(&current.assigned));
+        && reported.is_some_and(|reported| reported.are_kept_in(&current.assigned));
     if epoch == current.epoch || has_missed_response {
         return Ok(member.clone());
     }

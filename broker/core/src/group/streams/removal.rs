@@ -3,6 +3,7 @@
 use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
+use super::heartbeat::session::Acknowledgement;
 use super::pending_changes::PendingChanges;
 use super::record::Change;
 use super::{Member, StreamsGroup, TransientState};
@@ -34,6 +35,7 @@ impl PendingChanges {
     fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a ByteString>) {
         for id in ids {
             self.remove(id);
+            self.transient.sessions.remove(id);
         }
         self.bump_epoch((*self.group.metadata).clone());
         if self.group.is_empty() {
@@ -100,7 +102,7 @@ pub(in crate::group) fn session_ended(
     }
 }
 
-/// Handles the deadline for a member to revoke tasks.
+/// Handles the deadline for a member to revoke tasks, or to send the report that a revocation waits for.
 pub(in crate::group) fn rebalance_ended(
     groups: &mut Groups,
     context: &mut StepContext<'_>,
@@ -108,7 +110,10 @@ pub(in crate::group) fn rebalance_ended(
     id: &ByteString,
 ) {
     let member = groups.streams(group).and_then(|group| group.members.get(id));
-    if member.is_some_and(|member| member.current.state == MemberState::Unrevoked) {
+    let session = groups.streams_transient.get(group).and_then(|transient| transient.sessions.get(id));
+    if member.is_some_and(|member| member.current.state == MemberState::Unrevoked)
+        || session.is_some_and(|session| session.acknowledgement == Acknowledgement::Pending)
+    {
         session_ended(groups, context, group, id);
     }
 }

@@ -31,9 +31,10 @@ impl Tasks {
         self.roles().into_iter().all(TaskSet::is_empty)
     }
 
-    /// Returns true if `other` has each of these tasks in the same role.
-    pub(super) fn is_subset(&self, other: &Self) -> bool {
-        self.roles().into_iter().zip(other.roles()).all(|(left, right)| left.is_subset(right))
+    /// Returns true if `other` has these active tasks as active tasks, and the remaining tasks in any role.
+    pub(super) fn are_kept_in(&self, other: &Self) -> bool {
+        let is_kept = |task: &TaskId| other.roles().iter().any(|role| role.contains(task));
+        self.active.is_subset(&other.active) && self.standby.iter().chain(&self.warmup).all(is_kept)
     }
 
     /// Returns true if `other` has none of these tasks in the same role.
@@ -112,12 +113,15 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn tasks_are_compared_role_by_role() {
+    fn tasks_are_compared_with_their_roles() {
         let all = tasks("a0 / a1 / a2");
-        for (text, expected) in
-            [("a0 / / a2", (true, false)), ("a1 / a2 / a0", (false, true)), ("/ a1 / a3", (false, false))]
-        {
-            assert_eq!((tasks(text).is_subset(&all), tasks(text).is_disjoint(&all)), expected, "{text}");
+        for (text, expected) in [
+            ("a0 / / a2", (true, false)),
+            ("a1 / a2 / a0", (false, true)),
+            ("/ a1 / a3", (false, false)),
+            ("/ a0 / a1", (true, true)),
+        ] {
+            assert_eq!((tasks(text).are_kept_in(&all), tasks(text).is_disjoint(&all)), expected, "{text}");
         }
     }
 }

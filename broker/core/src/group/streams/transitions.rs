@@ -6,7 +6,7 @@
 //! | topology | the first member joins a new group |
 //! | group epoch | the members, their metadata, the topics or the number of standby replicas change |
 //! | target assignment | the group epoch is ahead, and the initial delay and the assignment interval have ended |
-//! | current assignment | a member that has not reached its target sends a heartbeat |
+//! | current assignment | a member that has not reached its target sends a heartbeat; see `heartbeat.rs` |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,6 @@ use super::configure::ConfiguredTopology;
 use super::pending_changes::PendingChanges;
 use super::record::Change;
 use super::request::{StreamsHeartbeat, StreamsStatus};
-use super::tasks::Tasks;
 use super::topology::Topology;
 use super::validate::JOIN_EPOCH;
 use crate::controller::Rejection;
@@ -119,18 +118,6 @@ impl PendingChanges {
         }
         self.write(Change::TargetEpoch(Some((self.group.epoch(), context.now))));
         None
-    }
-
-    /// Moves a member one step towards its target assignment, and returns the updated member.
-    pub(super) fn reconcile(&mut self, id: &ByteString, reported: Option<&Tasks>) -> Member {
-        let mut member = self.group.members.get(id).cloned().unwrap_or_default();
-        if !member.current.has_reached(self.group.target_epoch)
-            && let Some(next) = self.group.next_assignment(&member, &self.group.target(id), reported)
-        {
-            member.current = Arc::new(next);
-            self.write(Change::Current(id.clone(), Some(member.current.clone())));
-        }
-        member
     }
 
     /// Makes the next response to each member include the endpoints. The epoch is never -1, which a new client sends.

@@ -15,6 +15,7 @@ use crate::group::settings::WAITING_INTERVAL_MS;
 
 mod faults;
 mod rejections;
+mod reports;
 
 const SOURCE: &str = "truck_gps";
 const CHANGELOG: &str = "trucks-changelog";
@@ -321,6 +322,15 @@ fn assignment_interval_delays_the_target_unless_the_group_was_empty() {
 }
 
 #[test]
+fn member_with_tasks_gets_no_status_for_a_delayed_assignment() {
+    let mut fixture = with_topics(&[("assignment.interval.ms", "1000")]);
+    let [mut member] = settled(&mut fixture, [Client::new("a")]);
+    assert_eq!(status_codes(&accepted(&mut fixture, joining("b"))), [5]);
+    let response = member.beat(&mut fixture);
+    assert_eq!((response.status, response.heartbeat_interval_ms), (Some(vec![]), WAITING_INTERVAL_MS));
+}
+
+#[test]
 fn shutdown_request_lasts_until_the_group_is_empty() {
     let staying = Client { epoch: 3, ..Client::new("b") }.request();
     for request in [staying, leaving("b"), leaving("removed")] {
@@ -341,8 +351,17 @@ fn members_receive_the_endpoints_once_after_each_change() {
     let mut fixture = with_topics(&[]);
     let [mut member, ..] = settled(&mut fixture, ["a", "b", "c"].map(Client::with_endpoint));
     // Keeps the tasks in place, so that only the endpoints change.
-    fixture.coordinator.settings = streams_settings(&[("assignment.interval.ms", "1000")]);
-    let mut counts = |fixture: &mut Fixture| [(); 2].map(|()| endpoint_count(&member.beat(fixture)));
+    fixture.coordinator.settings = streams_settings(&[
+        ("assignment.interval.ms", "1000"),
+        ("min.heartbeat.interval.ms", "50"),
+        ("heartbeat.interval.ms", "50"),
+    ]);
+    let mut counts = |fixture: &mut Fixture| {
+        [(); 2].map(|()| {
+            fixture.pass_ms(50);
+            endpoint_count(&member.beat(fixture))
+        })
+    };
     assert_eq!(counts(&mut fixture), [None, None]);
     fixture.fail_over();
     assert_eq!(counts(&mut fixture), [Some(3), None]);
@@ -357,6 +376,23 @@ fn members_receive_the_endpoints_once_after_each_change() {
     assert_eq!(counts(&mut fixture), [None, None]);
     fixture.pass_ms(1_000);
     assert_eq!(counts(&mut fixture), [Some(1), None], "the member has received more tasks");
+}
+
+#[test]
+fn waiting_member_receives_the_endpoints_once_per_interval_and_with_new_tasks() {
+    let (mut fixture, mut waiting) = (with_topics(&[]), Client::with_endpoint("b"));
+    let join = |fixture: &mut Fixture, id: &str| Client::with_endpoint(id).beat(fixture);
+    join(&mut fixture, "a");
+    waiting.beat(&mut fixture);
+    join(&mut fixture, "c");
+    assert_eq!(endpoint_count(&waiting.beat(&mut fixture)), Some(3));
+    join(&mut fixture, "d");
+    fixture.pass_ms(i64::from(INTERVAL_MS) - 1);
+    assert_eq!(endpoint_count(&waiting.beat(&mut fixture)), None);
+    fixture.pass_ms(1);
+    assert_eq!(endpoint_count(&waiting.beat(&mut fixture)), Some(4));
+    accepted(&mut fixture, leaving("a"));
+    assert_eq!(endpoint_count(&waiting.beat(&mut fixture)), Some(3));
 }
 
 #[test]

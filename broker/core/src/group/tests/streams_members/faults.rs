@@ -24,6 +24,18 @@ fn tasks_are_sent_again_after_a_lost_response() {
 }
 
 #[test]
+fn member_that_missed_a_promotion_is_not_fenced() {
+    let mut fixture = with_topics(&[("num.standby.replicas", "1")]);
+    let [mut member, _] = settled(&mut fixture, ["a", "b"].map(Client::new));
+    accepted(&mut fixture, leaving("b"));
+    assert!(accepted(&mut fixture, member.request()).member_epoch > member.epoch);
+    assert_eq!(member.standby, [1]);
+    member.has_reported = false;
+    member.beat(&mut fixture);
+    assert_eq!(member.active, [0, 1]);
+}
+
+#[test]
 fn member_that_does_not_revoke_is_removed_despite_its_heartbeats() {
     for fails_over in [false, true] {
         let mut fixture = with_topics(&[]);
@@ -103,8 +115,10 @@ fn try_beat(fixture: &mut Fixture, client: &mut Client, loses_response: bool) {
         Some(Err(Rejection { code: ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId, .. })) => {
             *client = Client::new(&client.id);
         }
+        Some(Err(Rejection { code: ErrorCode::CoordinatorLoadInProgress, .. })) | None => {
+            client.has_reported = false
+        }
         Some(Err(rejection)) => panic!("a fatal error: {rejection:?}"),
-        None => client.has_reported = false,
     }
 }
 

@@ -116,7 +116,7 @@ fn previous_epoch_is_accepted_only_with_assigned_tasks() {
         (Client { epoch: 4, ..previous.clone() }, ErrorCode::FencedMemberEpoch),
         (Client { has_reported: true, ..previous.clone() }, ErrorCode::FencedMemberEpoch),
         (Client { active: vec![0, 1], ..previous.clone() }, ErrorCode::FencedMemberEpoch),
-        (Client { standby: vec![0], ..previous.clone() }, ErrorCode::FencedMemberEpoch),
+        (Client { standby: vec![1], ..previous.clone() }, ErrorCode::FencedMemberEpoch),
         (Client { epoch: 3, ..Client::new("c") }, ErrorCode::UnknownMemberId),
         (Client { epoch: -1, ..Client::new("c") }, ErrorCode::UnknownMemberId),
     ] {

@@ -1,0 +1,49 @@
+//! The in-memory state of a member between its heartbeats. It is reset when the member joins and when the group is loaded.
+//!
+//! Kafka's client applies an assignment while it continues to send heartbeats. It reports its tasks only if they differ from its
+//! last report, or after an error. A task that is missing from a report may therefore be about to start. And if a task is assigned
+//! and revoked between two reports, the client never confirms the revocation. To exclude both cases, a revocation starts only after
+//! the member has reported its assigned tasks. New tasks and promotions do not wait.
+
+use milena_protocol::Timestamp;
+
+use crate::group::streams::tasks::Tasks;
+
+/// Whether a member has reported its assigned tasks since they last changed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::group::streams) enum Acknowledgement {
+    /// The member may never report them by itself, because it may have reported the same tasks before a load or a rejoin.
+    #[default]
+    Unknown,
+    /// The member has reported other tasks, so it reports again when it has applied its assignment.
+    Pending,
+    Received,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::group::streams) struct MemberSession {
+    pub(in crate::group::streams) acknowledgement: Acknowledgement,
+    endpoints_sent_at: Option<Timestamp>,
+}
+
+impl MemberSession {
+    /// Ignores warm-up tasks, because a valid request has none.
+    pub(super) fn record_report(&mut self, reported: &Tasks, assigned: &Tasks) {
+        let is_assigned = reported.active == assigned.active && reported.standby == assigned.standby;
+        self.acknowledgement = match self.acknowledgement {
+            _ if is_assigned => Acknowledgement::Received,
+            // The request may be an old one that arrives after its retry.
+            Acknowledgement::Received => Acknowledgement::Unknown,
+            _ => Acknowledgement::Pending,
+        };
+    }
+
+    /// Returns false if the endpoints were sent in the last `interval_ms`. Otherwise records that they are sent now.
+    pub(super) fn try_send_endpoints(&mut self, now: Timestamp, interval_ms: i32) -> bool {
+        if self.endpoints_sent_at.is_some_and(|at| (0..i64::from(interval_ms)).contains(&now.ms_since(at))) {
+            return false;
+        }
+        self.endpoints_sent_at = Some(now);
+        true
+    }
+}
