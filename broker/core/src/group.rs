@@ -52,6 +52,9 @@ pub use settings::GroupSettings;
 pub use streams::record::StreamsRecord;
 pub use streams::request::*;
 
+pub(crate) use settings::MEMBERS_MAX;
+pub(crate) use streams::limits::exceeded_streams_limits;
+
 use classic::ClassicGroup;
 use deadlines::{Deadlines, Timer};
 use modern::topics::Topics;
@@ -251,7 +254,10 @@ impl Machine for Coordinator {
             }
             GroupRecord::Streams(record) => {
                 if self.groups.replay_streams(record) {
-                    self.deadlines.cancel(&Timer::InitialDelay(record.group.clone()));
+                    // With transient state, the timer belongs to a new group that the same step has created with this id.
+                    if !self.groups.streams_transient.contains_key(&record.group) {
+                        self.deadlines.cancel(&Timer::InitialDelay(record.group.clone()));
+                    }
                     self.keep_offsets(&record.group);
                 }
             }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+mod groups;
 mod keys;
 mod levels;
 mod replicas;
@@ -37,6 +38,8 @@ pub enum Code {
     Feature,
     /// Milena rejects a setting, or would work incorrectly without it.
     ConfigKey,
+    /// A group exceeds a limit that Apache Kafka does not have.
+    GroupLimit,
     /// A log has records in format v0 or v1.
     OldRecordFormat,
     /// A partition has no leader, or a replica outside the ISR.
@@ -63,6 +66,7 @@ impl Code {
             Self::MetadataVersion => "metadata-version",
             Self::Feature => "feature",
             Self::ConfigKey => "config-key",
+            Self::GroupLimit => "group-limit",
             Self::OldRecordFormat => "old-record-format",
             Self::UnderReplicated => "under-replicated",
             Self::QuorumLag => "quorum-lag",

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use milena_protocol::messages::streams_group_heartbeat::{Subtopology, Topology};
-use milena_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, StreamsGroupHeartbeatRequest};
+use milena_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, CreateTopicsRequest, FindCoordinatorRequest, StreamsGroupHeartbeatRequest,
+};
 use milena_storage::LogDirLock;
 use milena_tests::{Flavor, Role, TestBroker, TestCluster, eventually, frame, legacy};
 use serde::Deserialize;
@@ -155,7 +157,7 @@ fn return_to_apache_kafka_needs_the_levels_that_it_finalized() {
 }
 
 #[test]
-fn settings_of_apache_kafka_are_found_and_streams_groups_do_not_block() {
+fn settings_of_apache_kafka_are_found_and_groups_block_only_above_a_limit() {
     let (shell, kafka) =
         (Shell::new(), TestBroker::start_kafka_by_default(&[("plugin.password", "hunter2")]).unwrap());
     let bootstrap = kafka.bootstrap();
@@ -185,6 +187,30 @@ fn settings_of_apache_kafka_are_found_and_streams_groups_do_not_block() {
     found.assert_has("ignored-key", "broker 1: plugin.password");
     assert!(!found.has("ignored-key", "topic t: local.retention.ms"), "{found:#?}");
     shell.check(&format!("migrate wait -b {bootstrap} --node 1"), 0, "Node 1 is ready.");
+
+    let subtopologies = (0..1_001).map(|id| Subtopology {
+        subtopology_id: format!("{id}").into(),
+        source_topics: vec![format!("t{id}").into()],
+        ..Default::default()
+    });
+    let topology = Some(Topology { epoch: 0, subtopologies: subtopologies.collect() });
+    let large = StreamsGroupHeartbeatRequest { group_id: "large".into(), topology, ..join };
+    let consumer = ConsumerGroupHeartbeatRequest {
+        group_id: "pattern".into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_regex: Some(r"\W".repeat(257).into()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    eventually("two groups above a limit", TIMEOUT, || {
+        let streams = frame::exchange(&mut stream, 0, &large).unwrap().error_code;
+        (streams == 0 && frame::exchange(&mut stream, 1, &consumer).unwrap().error_code == 0).then_some(())
+    });
+    let found = Findings::of(&shell, &bootstrap);
+    found.assert_has("group-limit", "group large");
+    found.assert_has("group-limit", "group pattern");
+    assert!(!found.has("not-checked", "limits of"), "{found:#?}");
 }
 
 #[test]

@@ -10,6 +10,9 @@
 //! The last record stores the generation, protocol, leader, and members with their assignments. Members that are joining exist
 //! only in memory until the leader's assignment is written. As in Apache Kafka, a new coordinator does not know the joining
 //! members and makes them join again.
+//!
+//! Kafka cannot load a partition in which a record of another group type, even a tombstone, follows the record of a classic group
+//! with the same id. The tombstones of a replaced group therefore come before the first classic record, or after its tombstone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,6 +85,8 @@ pub(super) struct ClassicGroup {
     pub(super) arriving: Option<Member>,
     /// The non-classic group that had the same id before. That old group is kept here until its records are removed from the log.
     pub(super) replaces: Option<Box<Group>>,
+    /// True if the log has a group record of this classic group.
+    has_record: bool,
 }
 
 impl ClassicGroup {
@@ -102,6 +107,7 @@ impl ClassicGroup {
             subscribed: None,
             arriving: None,
             replaces: None,
+            has_record: false,
         }
     }
 
@@ -301,12 +307,26 @@ impl ClassicGroup {
         GroupRecord::Group { key: self.key(), value: Some(value) }
     }
 
+    /// Returns the tombstones of the replaced group if they can still precede this group's first record. They are missing from the
+    /// log if the append of the first join failed.
+    pub(super) fn conversion_tombstones(&self) -> Vec<GroupRecord> {
+        self.replaces.as_deref().filter(|_| !self.has_record).map(Group::tombstones).unwrap_or_default()
+    }
+
+    /// Returns the tombstone of this group, followed by those of the replaced group.
+    pub(super) fn tombstones(&self) -> Vec<GroupRecord> {
+        let mut records = vec![GroupRecord::group_tombstone(&self.id)];
+        records.extend(self.replaces.as_deref().map(Group::tombstones).unwrap_or_default());
+        records
+    }
+
     fn key(&self) -> GroupMetadataKey {
         GroupMetadataKey { group: self.id.clone() }
     }
 
     /// Applies a group record from the log.
     pub(super) fn apply_record(&mut self, value: &GroupMetadataValue) {
+        self.has_record = true;
         if self.is(State::PreparingRebalance) && !self.members.is_empty() {
             // This record was written when the first member created the group. The state in memory is already newer.
             return;

@@ -8,7 +8,6 @@ use super::classic::{ClassicGroup, State};
 use super::modern::ModernGroup;
 use super::modern::topics::Topics;
 use super::offsets::{Offsets, matches_topic};
-use super::record::GroupRecord;
 use super::request::{DescribeResult, Description, GroupListing, ListFilter, Progress};
 use super::streams::{NOT_READY, StreamsGroup};
 use super::table::Groups;
@@ -107,16 +106,9 @@ pub(super) fn delete(
     ids: Vec<ByteString>,
 ) -> Vec<(ByteString, ErrorCode)> {
     let delete = |id: ByteString| {
-        let classic = groups.classic(&id);
-        let removed = match classic {
-            None if !groups.contains(&id) => Err(ErrorCode::GroupIdNotFound),
-            Some(group) if !group.is(State::Empty) => Err(ErrorCode::NonEmptyGroup),
-            _ => groups.remove_other(&id),
-        };
-        let error = match removed {
+        let error = match groups.tombstones_if_unused(&id) {
             Ok(group) => {
                 context.out.records.extend(offsets.all_tombstones(&id).into_iter().chain(group));
-                context.out.records.extend(classic.map(|_| GroupRecord::group_tombstone(&id)));
                 ErrorCode::None
             }
             Err(error) => error,

@@ -112,8 +112,7 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut St
             && group.is(State::Empty)
             && !pending_groups.contains(&group.id)
         {
-            context.out.records.extend(groups.make_room(&group.id).unwrap_or_default());
-            context.out.records.push(GroupRecord::group_tombstone(&group.id));
+            context.out.records.extend(group.tombstones());
         }
     }
     for group in groups.moderns().filter(|group| group.kind == ModernType::Consumer) {

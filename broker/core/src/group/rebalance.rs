@@ -126,6 +126,7 @@ impl ClassicGroup {
     /// Writes the record of a generation without members. The group becomes empty when the record is replayed. If the append
     /// fails, the join timer retries it.
     fn write_empty_generation(&mut self, context: &mut StepContext<'_>) {
+        context.out.records.extend(self.conversion_tombstones());
         context.out.records.push(self.empty_record(self.generation.saturating_add(1), context.now));
         context.deadlines.set(Timer::Join(self.id.clone()), context.now.plus_ms(EMPTY_GENERATION_RETRY_MS));
     }

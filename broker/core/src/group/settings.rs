@@ -22,7 +22,7 @@ pub(super) const INITIAL_DELAY_MS_MIN: i32 = 5;
 /// The maximum number of groups per `__consumer_offsets` partition. Further groups are rejected with GROUP_MAX_SIZE_REACHED.
 pub(super) const GROUPS_MAX: usize = 200_000;
 /// The maximum number of members of a consumer group, regardless of `group.consumer.max.size`.
-pub(super) const MEMBERS_MAX: usize = 100_000;
+pub(crate) const MEMBERS_MAX: usize = 100_000;
 /// The heartbeat interval of a member that is waiting for partitions or tasks, or revoking them.
 pub(super) const WAITING_INTERVAL_MS: i32 = 250;
 /// The maximum number of issued but unused member ids per group (KIP-394). Each expires after its session timeout.

@@ -36,6 +36,7 @@ mod configure;
 pub(super) mod describe;
 mod endpoints;
 pub(super) mod heartbeat;
+pub(super) mod limits;
 mod pending_changes;
 mod reconcile;
 pub(super) mod record;
@@ -163,7 +164,8 @@ impl StreamsGroup {
         changes.extend(self.targets.keys().map(|id| Change::Target(id.clone(), None)));
         changes.push(Change::TargetEpoch(None));
         changes.extend(members().map(|id| Change::Member(id, None)));
-        changes.extend([Change::Epoch(None), Change::Topology(None)]);
+        // The epoch's tombstone removes the group, so it is last. If only some batches are appended, retention removes the rest.
+        changes.extend([Change::Topology(None), Change::Epoch(None)]);
         changes.into_iter().map(|change| self.record(change)).collect()
     }
 

@@ -75,6 +75,7 @@ fn write_generation(
 ) {
     let assignments: BTreeMap<_, _> = assignments.into_iter().collect();
     let assigned = |id: &ByteString| assignments.get(id).cloned().unwrap_or_default();
+    context.out.records.extend(group.conversion_tombstones());
     context
         .out
         .records

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
 
-use super::classic::ClassicGroup;
+use super::classic::{ClassicGroup, State};
 use super::modern::{ModernGroup, ModernRecord, ModernType, TransientState};
 use super::record::GroupRecord;
 use super::streams::record::StreamsRecord;
@@ -18,6 +18,17 @@ pub(super) enum Group {
     Classic(ClassicGroup),
     Modern(ModernGroup),
     Streams(Box<StreamsGroup>),
+}
+
+impl Group {
+    /// Returns tombstones for all records with the group's id, except offsets.
+    pub(super) fn tombstones(&self) -> Vec<GroupRecord> {
+        match self {
+            Self::Classic(group) => group.tombstones(),
+            Self::Modern(group) => group.tombstones(),
+            Self::Streams(group) => group.tombstones(),
+        }
+    }
 }
 
 /// All groups of a coordinator.
@@ -69,13 +80,6 @@ impl Groups {
 
     /// Returns the non-classic group with this id. If a classic group has replaced it, the old group is still returned until its
     /// records are removed.
-    fn other(&self, id: &str) -> Option<&Group> {
-        match self.by_id.get(id)? {
-            Group::Classic(group) => group.replaces.as_deref(),
-            other => Some(other),
-        }
-    }
-
     fn other_mut(&mut self, id: &str) -> Option<&mut Group> {
         match self.by_id.get_mut(id)? {
             Group::Classic(group) => group.replaces.as_deref_mut(),
@@ -87,27 +91,30 @@ impl Groups {
         self.by_id.get(id).and_then(as_streams)
     }
 
-    /// Returns the tombstones that remove a non-classic group. Fails if the group has members, or if share coordinators may still
-    /// have state for it.
-    pub(super) fn remove_other(&self, id: &ByteString) -> Result<Vec<GroupRecord>, ErrorCode> {
-        match self.other(id) {
-            None => Ok(Vec::new()),
-            Some(Group::Modern(group)) if group.is_empty() && !group.has_share_state() => {
-                Ok(group.tombstones())
-            }
-            // The members of a replaced group have no sessions, so they would never expire.
-            Some(Group::Streams(group)) if group.is_empty() || self.classic(id).is_some() => {
-                Ok(group.tombstones())
-            }
-            Some(_) => Err(ErrorCode::NonEmptyGroup),
-        }
+    /// Returns the tombstones that remove a group. Fails if the group has members, or if share coordinators may still have state
+    /// for it.
+    pub(super) fn tombstones_if_unused(&self, id: &ByteString) -> Result<Vec<GroupRecord>, ErrorCode> {
+        let group = self.by_id.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        let is_unused = match group {
+            // The members of a replaced group do not count. They have no sessions, so they would never expire.
+            Group::Classic(group) => group.is(State::Empty),
+            Group::Modern(group) => group.is_empty() && !group.has_share_state(),
+            Group::Streams(group) => group.is_empty(),
+        };
+        if is_unused { Ok(group.tombstones()) } else { Err(ErrorCode::NonEmptyGroup) }
     }
 
     /// Checks that a classic group may use `id`. If a non-classic group has that id, returns the tombstones that remove the
     /// non-classic group.
     pub(super) fn make_room(&self, id: &ByteString) -> Result<Vec<GroupRecord>, ErrorCode> {
-        let is_share = self.modern(id).is_some_and(|group| group.kind == ModernType::Share);
-        self.remove_other(id).ok().filter(|_| !is_share).ok_or(ErrorCode::InconsistentGroupProtocol)
+        match self.by_id.get(id) {
+            None => Ok(Vec::new()),
+            Some(Group::Classic(group)) => Ok(group.conversion_tombstones()),
+            Some(Group::Modern(group)) if group.kind == ModernType::Share => {
+                Err(ErrorCode::InconsistentGroupProtocol)
+            }
+            Some(_) => self.tombstones_if_unused(id).map_err(|_| ErrorCode::InconsistentGroupProtocol),
+        }
     }
 
     /// Removes the transient entries that have no group. Such an entry remains if the first records of a new group could not be

@@ -1,6 +1,6 @@
 //! A test fixture that drives the coordinator like the server does: handle, append, replay. The clock and the log are in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -12,6 +12,7 @@ use milena_protocol::{
 use super::*;
 
 mod assignment;
+mod conversions;
 mod expiry;
 mod joining;
 mod mirrored;
@@ -35,6 +36,8 @@ struct Fixture {
     log: Vec<(Bytes, Option<Bytes>)>,
     /// Transactional records by their position in the log. In a real log, the batch header identifies the producer.
     transactions: BTreeMap<usize, GroupRecord>,
+    /// The groups that have a classic record without a later tombstone.
+    classic_ids: BTreeSet<String>,
     image: Arc<MetadataImage>,
     now: Timestamp,
     last_call_id: u64,
@@ -52,6 +55,7 @@ impl Fixture {
             coordinator: Coordinator::new(settings),
             log: Vec::new(),
             transactions: BTreeMap::new(),
+            classic_ids: BTreeSet::new(),
             now: Timestamp(1_000_000),
             image: Arc::default(),
             last_call_id: 0,
@@ -72,6 +76,14 @@ impl Fixture {
             if matches!(record, GroupRecord::Pending { .. } | GroupRecord::Ended(_)) {
                 self.transactions.insert(self.log.len(), record.clone());
             }
+            if matches!(record, GroupRecord::Modern(_) | GroupRecord::Streams(_)) {
+                let id: &str = record.changed_group().unwrap();
+                assert!(
+                    !self.classic_ids.contains(id),
+                    "Kafka cannot load {record:?} after a classic record"
+                );
+            }
+            track_classic(&mut self.classic_ids, record);
             self.log.push(record.encode());
             self.coordinator.replay(record);
         }
@@ -112,14 +124,17 @@ impl Fixture {
     /// Replaces the coordinator with a new one that loads the same log.
     fn fail_over(&mut self) {
         let mut coordinator = Coordinator::new(self.coordinator.settings.clone());
+        self.classic_ids.clear();
         for (position, (key, value)) in self.log.iter().enumerate() {
             let read =
                 || GroupRecord::decode(key.clone(), value.clone()).unwrap().expect("a known record type");
-            coordinator.replay(&match self.transactions.get(&position) {
+            let record = match self.transactions.get(&position) {
                 Some(GroupRecord::Pending { producer, epoch, .. }) => read().pending(*producer, *epoch),
                 Some(ended) => ended.clone(),
                 None => read(),
-            });
+            };
+            track_classic(&mut self.classic_ids, &record);
+            coordinator.replay(&record);
         }
         coordinator.set_image(self.image.clone());
         self.coordinator = coordinator;
@@ -221,6 +236,16 @@ impl Fixture {
             assert_eq!(self.synced(call_id), assignment_for(member));
         }
         assert_eq!(self.state(), "Stable");
+    }
+}
+
+fn track_classic(ids: &mut BTreeSet<String>, record: &GroupRecord) {
+    let GroupRecord::Group { key, value } = record else { return };
+    let id = key.group.to_string();
+    if value.is_some() {
+        ids.insert(id);
+    } else {
+        ids.remove(&id);
     }
 }
 

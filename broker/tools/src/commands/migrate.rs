@@ -17,6 +17,7 @@ use crate::failure::Failure;
 
 mod check;
 mod first_batches;
+mod group_limits;
 mod local_starts;
 mod requests;
 mod wait;

@@ -42,8 +42,7 @@ pub(super) fn open_or_create(
     let mut pending = PendingChanges::new(ModernGroup::new(id, kind));
     match groups.classic(id) {
         Some(classic) if kind == ModernType::Consumer => {
-            pending.records = groups.make_room(id)?;
-            pending.records.push(GroupRecord::group_tombstone(id));
+            pending.records = classic.tombstones();
             pending.upgrade(context, classic).map_err(|reason| {
                 let message =
                     format!("Cannot upgrade classic group {id} to consumer group because {reason}.");

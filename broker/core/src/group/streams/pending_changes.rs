@@ -47,9 +47,7 @@ impl PendingChanges {
     pub(super) fn open_or_create(groups: &Groups, id: &ByteString) -> Result<Self, Rejection> {
         match groups.classic(id) {
             Some(classic) if classic.is(State::Empty) => {
-                let mut records = groups.make_room(id)?;
-                records.push(GroupRecord::group_tombstone(id));
-                Ok(Self { records, ..Self::new(StreamsGroup::new(id)) })
+                Ok(Self { records: classic.tombstones(), ..Self::new(StreamsGroup::new(id)) })
             }
             _ if groups.contains(id) => Self::open(groups, id),
             _ if groups.len() >= GROUPS_MAX => Err(ErrorCode::GroupMaxSizeReached.into()),

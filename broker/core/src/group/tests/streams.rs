@@ -10,11 +10,11 @@ use super::*;
 
 const STREAMS_SESSION_MS: i64 = 45_000;
 /// The key types of the tombstones that remove an empty group.
-const REMOVAL: [u8; 3] = [20, 17, 23];
+const REMOVAL: [u8; 3] = [20, 23, 17];
 const TRANSACTION: TransactionPart =
     TransactionPart { producer: ProducerId(1), epoch: ProducerEpoch(0), guard: 0 };
 
-fn join_error(fixture: &mut Fixture) -> ErrorCode {
+pub(super) fn join_error(fixture: &mut Fixture) -> ErrorCode {
     match fixture.call(Request::Join(join("a"))) {
         Reply::Join(Err(rejection)) => rejection.error,
         other => panic!("admitted: {other:?}"),
@@ -22,7 +22,7 @@ fn join_error(fixture: &mut Fixture) -> ErrorCode {
 }
 
 /// Joins with the streams protocol. Returns `None` if the append was rejected.
-fn join_streams(fixture: &mut Fixture) -> Option<Result<(), ErrorCode>> {
+pub(super) fn join_streams(fixture: &mut Fixture) -> Option<Result<(), ErrorCode>> {
     let subtopology = Subtopology {
         subtopology_id: "0".into(),
         source_topics: vec!["truck_gps".into()],
@@ -45,6 +45,19 @@ fn join_streams(fixture: &mut Fixture) -> Option<Result<(), ErrorCode>> {
     Some(result.map(drop).map_err(|rejection| rejection.code))
 }
 
+pub(super) fn modern_join(kind: ModernType) -> Request {
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: "a".into(),
+        rebalance_timeout_ms: REBALANCE_MS,
+        subscribed_topic_names: Some(vec!["truck_gps".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let beat = MemberHeartbeat { kind, request, client_id: "client".into(), client_host: "/host".into() };
+    Request::Member(Box::new(beat))
+}
+
 /// Returns a commit of offset 6.
 fn commit_of(member: &str, epoch: i32, topic: &str, indexes: &[i32]) -> CommitOffsets {
     let Request::Commit(mut request) = commit(caller(&member.into(), epoch), 6) else { panic!("no commit") };
@@ -62,7 +75,7 @@ fn committed(fixture: &mut Fixture, request: CommitOffsets) -> Result<(), ErrorC
     }
 }
 
-fn deleted(fixture: &mut Fixture) -> ErrorCode {
+pub(super) fn deleted(fixture: &mut Fixture) -> ErrorCode {
     match fixture.call(Request::Delete(vec![GROUP.into()])) {
         Reply::Delete(mut results) => results.remove(0).1,
         other => panic!("not deleted: {other:?}"),
@@ -74,7 +87,7 @@ fn classic_record() -> LogRecord {
 }
 
 /// Checks the group type and the offset, also after a failover, and after a compaction.
-fn assert_converted(fixture: &mut Fixture, group_type: &str) {
+pub(super) fn assert_converted(fixture: &mut Fixture, group_type: &str) {
     let check =
         |fixture: &mut Fixture| assert_eq!((listed(fixture)[0].0, offset(fixture)), (group_type, Some(5)));
     check(fixture);
@@ -86,7 +99,7 @@ fn assert_converted(fixture: &mut Fixture, group_type: &str) {
 }
 
 /// Runs the retention check after the retention time. The members' sessions start again, so they do not expire.
-fn check_retention(fixture: &mut Fixture) {
+pub(super) fn check_retention(fixture: &mut Fixture) {
     fixture.now = fixture.now.plus_ms(fixture.coordinator.settings.offsets_retention_ms);
     fixture.coordinator.settings.offsets_retention_check_interval_ms = 1;
     fixture.fail_over();
@@ -207,16 +220,7 @@ fn loaded_members_keep_classic_members_out_until_their_sessions_expire() {
 #[test]
 fn consumer_and_share_groups_are_not_converted_from_or_to_streams_groups() {
     for kind in [ModernType::Consumer, ModernType::Share] {
-        let request = ConsumerGroupHeartbeatRequest {
-            group_id: GROUP.into(),
-            member_id: "a".into(),
-            rebalance_timeout_ms: REBALANCE_MS,
-            subscribed_topic_names: Some(vec!["truck_gps".into()]),
-            topic_partitions: Some(Vec::new()),
-            ..Default::default()
-        };
-        let beat = MemberHeartbeat { kind, request, client_id: "client".into(), client_host: "/host".into() };
-        let request = Request::Member(Box::new(beat));
+        let request = modern_join(kind);
         let reply = loaded(empty_group()).call(request.clone());
         assert!(matches!(reply, Reply::Member(Err(it)) if it.code == ErrorCode::GroupIdNotFound));
         let mut fixture = Fixture::new();
@@ -245,12 +249,14 @@ fn next_join_writes_the_tombstones_of_a_rejected_conversion() {
         fixture.rejects_appends = true;
         fixture.send(Request::Join(join("rejected")));
         fixture.rejects_appends = false;
+        let mut expected = REMOVAL.map(tombstone).to_vec();
         if group_type == "classic" {
             assert_eq!(join_error(&mut fixture), ErrorCode::MemberIdRequired);
         } else {
             assert_eq!(join_streams(&mut fixture), Some(Ok(())));
+            expected.insert(0, tombstone(2));
         }
-        assert!(fixture.log[before..].starts_with(&REMOVAL.map(tombstone)));
+        assert!(fixture.log[before..].starts_with(&expected));
         assert_converted(&mut fixture, group_type);
     }
 }
@@ -260,12 +266,13 @@ fn members_of_a_replaced_group_block_neither_joins_nor_retention() {
     let log = || stable_group().into_iter().chain([classic_record()]);
     let mut fixture = loaded(log());
     assert_eq!(join_error(&mut fixture), ErrorCode::MemberIdRequired);
-    assert!(fixture.log.ends_with(&[22, 21, 20, 19, 17, 23].map(tombstone)));
+    assert_eq!(fixture.log.last(), Some(&classic_record()));
     assert_converted(&mut fixture, "classic");
 
     let mut fixture = loaded(log());
     check_retention(&mut fixture);
     assert!(listed(&mut fixture).is_empty());
+    assert!(fixture.log.ends_with(&[2, 22, 21, 20, 19, 23, 17].map(tombstone)));
 }
 
 #[test]

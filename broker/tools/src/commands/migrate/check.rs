@@ -16,7 +16,7 @@ use milena_protocol::messages::describe_configs::DescribeConfigsResult;
 use milena_protocol::messages::metadata::{MetadataResponse, MetadataResponseBroker, MetadataResponseTopic};
 use tokio::time::{Instant, sleep};
 
-use super::{first_batches, local_starts, requests};
+use super::{first_batches, group_limits, local_starts, requests};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 
@@ -110,9 +110,12 @@ impl Check<'_> {
         }
         if self.target == Target::Milena {
             let groups = self.cluster.retry(|| requests::groups(&connection)).await;
-            for group in report.observed(format!("groups of broker {id}"), groups).unwrap_or_default() {
+            let groups = report.observed(format!("groups of broker {id}"), groups).unwrap_or_default();
+            for group in &groups {
                 report.check_group(&group.group_id, &group.group_type, &self.levels);
             }
+            let result = group_limits::check(&connection, &groups, &self.metadata, &mut report).await;
+            report.observed(format!("limits of the groups of broker {id}"), result);
             let result = first_batches::check(&connection, id, &self.metadata, &mut report).await;
             report.observed(format!("records of broker {id}"), result);
         } else {
