@@ -245,6 +245,10 @@ impl Machine for Coordinator {
             GroupRecord::Group { key, value: None } => {
                 if let Some(group) = self.groups.remove(&key.group) {
                     expiry::cancel_timers(&group, &mut self.deadlines);
+                    // A replaced group has returned. If its tombstones are not appended, its members need session timers.
+                    if self.groups.contains(&group.id) {
+                        self.deadlines.start(Timer::Converted(group.id), Timestamp(0));
+                    }
                 }
             }
             GroupRecord::Modern(record) => {

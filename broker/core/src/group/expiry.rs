@@ -28,6 +28,8 @@ pub(super) fn start_loaded_timers(groups: &mut Groups, context: &mut StepContext
 pub(super) fn start_converted_timers(groups: &mut Groups, context: &mut StepContext<'_>, id: &str) {
     if let Some(group) = groups.modern(id) {
         group.start_timers(context);
+    } else if groups.streams(id).is_some() {
+        streams::removal::resume(groups, context, id);
     } else if let Some(group) = groups.classic_mut(id).filter(|group| group.is(State::Stable)) {
         start_timers(group, context);
     }

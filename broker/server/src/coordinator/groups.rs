@@ -68,7 +68,7 @@ impl Kind for Coordinator {
     }
 
     /// Offset tombstones are independent of each other, so they may go into different batches. Records that change the state of
-    /// one group must stay in one batch. An offset commit is never split: if it is too large, it is rejected, as in Kafka.
+    /// one group stay in their batch. So do the offsets of a commit: if their batch is too large, it is rejected, as in Kafka.
     fn may_split(first: &GroupRecord, second: &GroupRecord) -> bool {
         match (first, second) {
             (GroupRecord::Pending { .. } | GroupRecord::Offset { value: Some(_), .. }, _) => false,

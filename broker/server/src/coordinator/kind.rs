@@ -80,7 +80,8 @@ pub(super) fn push(batch: &mut BatchBuilder, now: Timestamp, key: &[u8], value: 
     batch.push(NewRecord { timestamp: now, key: Some(key), value, headers: &[] });
 }
 
-/// Puts records into as few batches as their size allows.
+/// Puts records into as few batches as their size allows. It ignores [`Kind::may_split`], so that a large group can still change.
+/// The state machine must therefore tolerate a step of which only the first batches are appended.
 pub(super) fn in_batches(
     records: impl Iterator<Item = (Bytes, Option<Bytes>)>,
     now: Timestamp,

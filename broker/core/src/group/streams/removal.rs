@@ -46,6 +46,13 @@ impl PendingChanges {
 }
 
 impl StreamsGroup {
+    fn start_timers(&self, context: &mut StepContext<'_>) {
+        let session_timeout_ms = self.settings(context).timeouts.session_timeout_ms;
+        for id in self.members.keys() {
+            self.renew_timers(context, id, session_timeout_ms);
+        }
+    }
+
     /// Restarts a member's session timer. Starts its rebalance timer if it has tasks to revoke and that timer is not running.
     pub(super) fn renew_timers(
         &self,
@@ -70,13 +77,21 @@ pub(in crate::group) fn start_timers(groups: &mut Groups, context: &mut StepCont
         i32::try_from(context.now.0.rem_euclid(LOADED_ENDPOINT_EPOCH_MAX)).unwrap_or_default();
     let mut states = Vec::new();
     for group in groups.streams_groups().filter(|group| !group.is_empty()) {
-        let session_timeout_ms = group.settings(context).timeouts.session_timeout_ms;
-        for id in group.members.keys() {
-            group.renew_timers(context, id, session_timeout_ms);
-        }
+        group.start_timers(context);
         states.push((group.id.clone(), TransientState { endpoint_epoch, ..TransientState::default() }));
     }
     groups.streams_transient.extend(states);
+}
+
+/// Starts the timers of a group after the removal of the classic group that had replaced it.
+pub(in crate::group) fn resume(groups: &mut Groups, context: &mut StepContext<'_>, id: &str) {
+    if let Some(group) = groups.streams(id) {
+        group.start_timers(context);
+    }
+    // The cache can hold the topology of a join whose records were not appended.
+    if let Some(transient) = groups.streams_transient.get_mut(id) {
+        transient.configured = None;
+    }
 }
 
 /// Removes the members of all streams groups.

@@ -98,6 +98,27 @@ fn retention_completes_a_deletion_that_stopped_after_any_record() {
 }
 
 #[test]
+fn members_of_a_replaced_group_expire_if_its_deletion_stops_after_any_record() {
+    for log in [stable_group(), consumer_group(0)].map(replaced) {
+        let delete = |fixture: &mut Fixture| {
+            fixture.coordinator.handle(fixture.now, CallId(0), Request::Delete(vec![GROUP.into()]))
+        };
+        let total = delete(&mut loaded(log.clone())).records.len();
+        assert!(total >= log.len());
+        for appended in 0..total {
+            let mut fixture = loaded(log.clone());
+            let mut outcome = delete(&mut fixture);
+            outcome.records.truncate(appended);
+            fixture.apply(outcome);
+            fixture.pass_ms(60_000);
+            assert_eq!(deleted(&mut fixture), ErrorCode::None, "after {appended} tombstones");
+            fixture.compact();
+            assert!(fixture.log.is_empty(), "after {appended} tombstones: {:?}", fixture.log);
+        }
+    }
+}
+
+#[test]
 fn initial_delay_ends_with_its_own_group_and_not_with_a_replaced_one() {
     let timer = Timer::InitialDelay(GROUP.into());
     for log in empty_groups().map(replaced) {
