@@ -5,7 +5,10 @@ use std::process::Command;
 use std::sync::Arc;
 
 use milena_client::security::{Login, Mechanism};
-use milena_client::{Admin, Connection, Options, Producer, ProducerOptions, ProducerRecord, Security};
+use milena_client::{
+    Admin, ClientError, Connection, Options, Producer, ProducerOptions, ProducerRecord, Refused, Security,
+    patiently,
+};
 use milena_protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
 use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::create_topics::CreatableTopic;
@@ -16,6 +19,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
+use crate::modern_groups::streams::{changelog, join};
 
 const PASSWORD: &str = "a-secret";
 
@@ -34,6 +38,8 @@ impl Fixture {
         let settings = [
             "process.roles=broker,controller".to_owned(),
             "node.id=1".to_owned(),
+            "offsets.topic.num.partitions=1".to_owned(),
+            "offsets.topic.replication.factor=1".to_owned(),
             format!("listeners=PLAINTEXT://{open},LOGIN://{guarded},CONTROLLER://{controller}"),
             "controller.listener.names=CONTROLLER".to_owned(),
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT"
@@ -159,4 +165,32 @@ async fn audit_log_names_each_login_denial_change_and_use() {
     assert!(Connection::dial(&fixture.sasl_address, Fixture::options("wrong")).await.is_err());
     fixture.expect("client_id=shop event=login failed listener=LOGIN principal=User:alice");
     assert!(!fixture.text().contains(PASSWORD) && !fixture.text().contains("wrong"), "{}", fixture.text());
+}
+
+/// Joins a streams group with two changelog topics, one of which needs more brokers than the cluster has.
+async fn join_streams_group(connection: &Connection) -> Result<(), ClientError> {
+    let find = FindCoordinatorRequest { coordinator_keys: vec!["app".into()], ..Default::default() };
+    connection.send(&find).await?;
+    let mut invalid = changelog("sums");
+    invalid.replication_factor = 3;
+    let joined = connection.send(&join("orders", vec![changelog("counts"), invalid])).await?;
+    Ok(Refused::check(joined.error_code, None)?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn audit_log_names_the_topics_that_the_broker_creates_for_a_client() {
+    let fixture = Fixture::start();
+    let admin = Connection::dial(&fixture.plaintext_address, Options::default()).await.unwrap();
+    let change = "event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateTopics";
+    let topics =
+        Some(vec![metadata::MetadataRequestTopic { name: Some("orders".into()), ..Default::default() }]);
+    let lookup = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+    admin.send(&lookup).await.unwrap();
+    fixture.expect(&format!("client_id=milena errors=[] {change} resources=[Topic:orders]"));
+
+    patiently(TIMEOUT, || join_streams_group(&admin)).await.unwrap();
+    fixture.expect(&format!(
+        "client_id=milena errors=[INVALID_REPLICATION_FACTOR] {change} resources=[Topic:counts,Topic:sums]"
+    ));
+    assert!(!fixture.text().contains("__consumer_offsets"), "{}", fixture.text());
 }

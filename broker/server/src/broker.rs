@@ -122,16 +122,15 @@ impl Broker {
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local = LocalChannel::controller(broker.clone(), &config);
             let controller = ControllerChannel::new(local, quorum.leader(), &config);
-            let (images, local_partitions) = (quorum.clone(), partitions.clone());
+            let images = quorum.clone();
             let context = coordinator::CoordinatorContext {
                 node_id: config.node_id,
                 image: Arc::new(move || images.image()),
                 applied: quorum.applied_ends(),
-                partitions: local_partitions,
+                partitions: partitions.clone(),
             };
             let connect =
                 || BrokerChannel::new(LocalChannel::broker(broker.clone(), &config), quorum.clone(), &config);
-            let (channel, marker_channel) = (connect(), connect());
             Self {
                 forwarding: controller.with_separate_connection(),
                 controller,
@@ -151,8 +150,8 @@ impl Broker {
                     &config.properties,
                     effect_executor(broker.clone()),
                 ),
-                channel,
-                marker_channel,
+                channel: connect(),
+                marker_channel: connect(),
                 lifecycle: Arc::new(Lifecycle::new(config.node_id)),
                 failure_detector: FailureDetector::new(),
                 leader_liveness: Arc::default(),

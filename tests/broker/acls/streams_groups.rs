@@ -51,12 +51,21 @@ async fn internal_topics_need_the_permissions_of_create_topics() {
         fixture.allow(&[read, describe, create_any]).await;
         await_status(&fixture, &request, None);
 
-        // A mirrored topic also needs ALTER_CONFIGS on the cluster.
+        // No member creates a mirrored topic, not even a super user that joins with an older topology.
         let mut copy = changelog("copy");
         copy.topic_configs.push(KeyValue { key: "mirror.name".into(), value: "m".into() });
-        let mirrored =
+        let mut mirrored =
             StreamsGroupHeartbeatRequest { group_id: "copier".into(), ..join("there", vec![copy]) };
-        await_status(&fixture, &mirrored, Some("; Unauthorized to CREATE on topics copy."));
+        mirrored.topology.as_mut().unwrap().epoch = 1;
+        let rejected = "; Internal topics cannot have mirror.* keys: copy.";
+        await_status(&fixture, &mirrored, Some(rejected));
+        let older = StreamsGroupHeartbeatRequest {
+            group_id: "copier".into(),
+            member_id: "admin".into(),
+            ..join("there", Vec::new())
+        };
+        let response = fixture.admin.send(&older).await.unwrap();
+        assert!(missing_topics(&response).unwrap().ends_with(rejected), "{response:?}");
 
         let needs = [read, (TOPIC, DESCRIBE, "there"), (TOPIC, DESCRIBE, "copy")];
         let described =

@@ -92,6 +92,15 @@ fn internal_topic_is_created_without_auto_creation_and_again_after_its_deletion(
     assert!(missing_topics(&joined).unwrap().contains(CHANGELOG));
     assert_eq!(await_tasks(&fixture), [0, 1, 2, 3]);
     assert_eq!(describe(&fixture, GROUP).group_state, "Stable");
+    let tasks =
+        streams_group_heartbeat::RequestTaskIds { subtopology_id: "0".into(), partitions: vec![0, 1, 2, 3] };
+    let report = StreamsGroupHeartbeatRequest {
+        active_tasks: Some(vec![tasks]),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..beat(describe(&fixture, GROUP).members[0].member_epoch)
+    };
+    assert_eq!(fixture.call(&report).error_code, 0);
 
     let resource = describe_configs::DescribeConfigsResource {
         resource_type: 2,
@@ -138,6 +147,19 @@ fn failed_creation_is_reported_with_the_heartbeat_interval_of_the_group() {
     eventually("the state in the metrics", TIMEOUT, || {
         fixture.broker.metrics().unwrap().contains("milena_groups{state=\"NotReady\"} 1").then_some(())
     });
+}
+
+#[test]
+fn corrected_topic_settings_are_accepted_after_the_group_is_deleted() {
+    let fixture = Fixture::start(Flavor::Milena);
+    let invalid = join("two", vec![TopicInfo { replication_factor: 3, ..changelog(CHANGELOG) }]);
+    assert!(missing_topics(&fixture.call(&invalid)).is_some());
+    assert_eq!(fixture.call(&beat(-1)).error_code, 0);
+    let corrected = join("two", vec![changelog(CHANGELOG)]);
+    assert_eq!(ErrorCode::from(fixture.call(&corrected).error_code), ErrorCode::InvalidRequest);
+    fixture.delete(GROUP);
+    assert_eq!(fixture.call(&corrected).error_code, 0);
+    assert_eq!(await_tasks(&fixture), [0, 1]);
 }
 
 #[test]

@@ -16,6 +16,8 @@ const CREATIONS_MAX: usize = 10_000;
 const CREATION_RETRY: Duration = Duration::from_secs(5);
 /// Time after which a creation without a result can start again.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time after `Attempt::retry_at` from which an error is too old to report.
+const ERROR_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum length of a stored error, which can quote the client's topic configuration.
 const ERROR_CHARS_MAX: usize = 500;
 
@@ -26,16 +28,16 @@ pub(crate) struct TopicCreations(Mutex<BTreeMap<String, Attempt>>);
 #[derive(Debug)]
 struct Attempt {
     retry_at: Instant,
-    /// `None` while the creation is running.
+    /// The last error. It stays during a retry, so that the members keep their normal heartbeat interval.
     error: Option<String>,
 }
 
-/// The result of [`TopicCreations::start`]. It omits the topics whose creation was already running.
+/// The result of [`TopicCreations::start`]. It omits the topics whose first attempt was already running.
 #[derive(Debug, Default)]
 pub(crate) struct StartedCreations {
     /// The topics that the caller must create.
     pub(crate) topics: Vec<CreatableTopic>,
-    /// The topics that cannot be created now, each as `name (reason)`.
+    /// The topics whose last attempt failed or cannot start, each as `name (reason)`.
     pub(crate) failures: Vec<String>,
 }
 
@@ -48,10 +50,14 @@ impl TopicCreations {
         }
         for topic in topics {
             let name: &str = &topic.name;
-            if let Some(attempt) = table.get(name).filter(|attempt| now < attempt.retry_at) {
-                started.failures.extend(attempt.error.iter().map(|error| format!("{name} ({error})")));
-            } else if table.len() < CREATIONS_MAX {
-                table.insert(name.to_owned(), Attempt { retry_at: now + CREATION_TIMEOUT, error: None });
+            let last = table.get(name).filter(|attempt| now < attempt.retry_at + ERROR_RETENTION);
+            let error = last.and_then(|attempt| attempt.error.clone());
+            started.failures.extend(error.iter().map(|error| format!("{name} ({error})")));
+            if last.is_some_and(|attempt| now < attempt.retry_at) {
+                continue;
+            }
+            if table.len() < CREATIONS_MAX {
+                table.insert(name.to_owned(), Attempt { retry_at: now + CREATION_TIMEOUT, error });
                 started.topics.push(topic);
             } else {
                 started.failures.push(format!("{name} (The broker has too many pending topic creations.)"));
@@ -100,12 +106,24 @@ mod tests {
     }
 
     #[test]
-    fn failure_is_reported_until_the_retry() {
+    fn failure_is_reported_until_a_retry_succeeds() {
         let (creations, now) = (TopicCreations::default(), Instant::now());
         start(&creations, "a", now);
         creations.fail("a", &"ä".repeat(ERROR_CHARS_MAX + 1), now);
-        assert_eq!(start(&creations, "a", now), (false, format!("a ({})", "ä".repeat(ERROR_CHARS_MAX))));
-        assert_eq!(start(&creations, "a", now + CREATION_RETRY), (true, String::new()));
+        let (failure, later) = (format!("a ({})", "ä".repeat(ERROR_CHARS_MAX)), now + CREATION_RETRY);
+        assert_eq!(start(&creations, "a", now), (false, failure.clone()));
+        assert_eq!(start(&creations, "a", later), (true, failure.clone()));
+        assert_eq!(start(&creations, "a", later + CREATION_RETRY), (false, failure));
+        creations.complete("a");
+        assert_eq!(start(&creations, "a", later + CREATION_RETRY), (true, String::new()));
+    }
+
+    #[test]
+    fn old_failure_is_not_reported() {
+        let (creations, now) = (TopicCreations::default(), Instant::now());
+        start(&creations, "a", now);
+        creations.fail("a", "failed", now);
+        assert_eq!(start(&creations, "a", now + CREATION_RETRY + ERROR_RETENTION), (true, String::new()));
     }
 
     #[test]

@@ -190,7 +190,8 @@ impl Access {
         self.is_allowed(operation, Kind::Cluster, &CLUSTER) || self.authorize_topic(operation, name)
     }
 
-    /// Checks the permissions that the creation of `topic` needs.
+    /// Checks the permissions that the creation of `topic` needs. The handler of StreamsGroupHeartbeat must reject each topic that
+    /// needs more than CREATE here, because another user may have defined it.
     pub(crate) fn check_creation(&self, topic: &create_topics::CreatableTopic) -> Result<(), ErrorCode> {
         if !self.authorize_cluster_or_topic(Operation::Create, &topic.name) {
             return Err(ErrorCode::TopicAuthorizationFailed);

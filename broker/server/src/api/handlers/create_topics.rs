@@ -10,7 +10,7 @@
 //! - Version 5 adds the partition count, the replication factor and all effective configs to the response. Version 7 adds the
 //!   topic id.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -112,6 +112,10 @@ pub(crate) async fn create_on_controller(
     let timeout_ms = broker.config.properties.int(&server::REQUEST_TIMEOUT_MS);
     let request = CreateTopicsRequest { topics, timeout_ms, validate_only: false };
     let context = RequestContext { version: dispatch::newest(CreateTopicsRequest::KEY), ..context.clone() };
+    let pending_audit = match creator {
+        Creator::Client => broker.config.audit.begin_change(&context, "CreateTopics", &request),
+        Creator::Node => None,
+    };
     let forwarded = match creator {
         Creator::Client => forward(broker, &context, &request).await,
         Creator::Node => send_as_node(broker, &request).await,
@@ -120,6 +124,10 @@ pub(crate) async fn create_on_controller(
         Some(response) => response,
         None => handle(broker, &context, request).await,
     };
+    if let Some(pending_audit) = pending_audit {
+        let codes: BTreeSet<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
+        pending_audit.complete(codes.into_iter().filter(|code| *code != 0));
+    }
     response.topics
 }
 

@@ -3,6 +3,8 @@
 //! - A null field means "unchanged", in the request and in the response.
 //! - Missing repartition and changelog topics are created with the client's principal, regardless of `auto.create.topics.enable`.
 //!   The response does not wait for them. If the client may not create one of them, none is created.
+//! - The topics come from the stored topology, which another user may have sent. As in Kafka, that user needs no CREATE permission.
+//!   A topic that needs more than CREATE is therefore never created.
 //! - The status MISSING_INTERNAL_TOPICS reports denials and the errors of earlier attempts.
 //! - Topics that do not fit in one request to the controller are left for later heartbeats. Apache Kafka sends all at once, and
 //!   the controller rejects them.
@@ -14,6 +16,7 @@ use milena_core::clamp;
 use milena_core::config::group::{GroupConfig, STREAMS_HEARTBEAT_INTERVAL_MS};
 use milena_core::controller::{RECORDS_PER_REQUEST_MAX, Rejection};
 use milena_core::group::{StreamsHeartbeat, StreamsMembership, StreamsStatus};
+use milena_core::mirror::is_mirror_key;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::{
@@ -70,6 +73,10 @@ fn start_creation(
     context: &RequestContext,
     mut missing: Vec<CreatableTopic>,
 ) -> Result<(), String> {
+    let mirrored = missing.iter().filter(|topic| topic.configs.iter().any(|it| is_mirror_key(&it.name)));
+    if let Some(names) = topology_topics::list(mirrored.map(|topic| &topic.name), ", ") {
+        return Err(format!("Internal topics cannot have mirror.* keys: {names}."));
+    }
     if let Some(access) = Access::for_request(broker, context, "StreamsGroupHeartbeat") {
         let denied = missing.iter().filter(|topic| access.check_creation(topic).is_err());
         if let Some(names) = topology_topics::list(denied.map(|topic| &topic.name), ", ") {
