@@ -83,19 +83,44 @@ pub(crate) fn message(rejection: &Refused) -> String {
 
 /// Returns the class name and message of the corresponding Java exception.
 pub(crate) fn exception(rejection: &Refused) -> String {
-    let class = match rejection.code {
-        ErrorCode::InvalidTopicException => "InvalidTopic".to_owned(),
-        ErrorCode::TopicAlreadyExists => "TopicExists".to_owned(),
-        ErrorCode::NonEmptyGroup => "GroupNotEmpty".to_owned(),
-        ErrorCode::InvalidConfig => "InvalidConfiguration".to_owned(),
-        ErrorCode::RequestTimedOut => "Timeout".to_owned(),
-        ErrorCode::SaslAuthenticationFailed => "SaslAuthentication".to_owned(),
-        ErrorCode::DelegationTokenAuthDisabled => "DelegationTokenDisabled".to_owned(),
-        ErrorCode::DelegationTokenAuthorizationFailed => "DelegationTokenAuthorization".to_owned(),
-        ErrorCode::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication".to_owned(),
-        code => code.name().split('_').map(capitalized).collect(),
+    let package = if rejection.code == ErrorCode::InvalidRecord { "common" } else { "common.errors" };
+    format!("org.apache.kafka.{package}.{}: {}", class_name(rejection.code), message(rejection))
+}
+
+/// Most classes are named after their error code. Source: `Errors` of Apache Kafka.
+fn class_name(code: ErrorCode) -> String {
+    let irregular = match code {
+        ErrorCode::UnknownServerError => "UnknownServerException",
+        ErrorCode::CorruptMessage => "CorruptRecordException",
+        ErrorCode::RequestTimedOut => "TimeoutException",
+        ErrorCode::MessageTooLarge => "RecordTooLargeException",
+        ErrorCode::StaleControllerEpoch => "ControllerMovedException",
+        ErrorCode::OffsetMetadataTooLarge => "OffsetMetadataTooLarge",
+        ErrorCode::NetworkException => "NetworkException",
+        ErrorCode::InvalidTopicException => "InvalidTopicException",
+        ErrorCode::RecordListTooLarge => "RecordBatchTooLargeException",
+        ErrorCode::TopicAuthorizationFailed => "TopicAuthorizationException",
+        ErrorCode::GroupAuthorizationFailed => "GroupAuthorizationException",
+        ErrorCode::ClusterAuthorizationFailed => "ClusterAuthorizationException",
+        ErrorCode::TopicAlreadyExists => "TopicExistsException",
+        ErrorCode::InvalidConfig => "InvalidConfigurationException",
+        ErrorCode::OutOfOrderSequenceNumber => "OutOfOrderSequenceException",
+        ErrorCode::DuplicateSequenceNumber => "DuplicateSequenceException",
+        ErrorCode::InvalidProducerIdMapping => "InvalidPidMappingException",
+        ErrorCode::InvalidTransactionTimeout => "InvalidTxnTimeoutException",
+        ErrorCode::TransactionalIdAuthorizationFailed => "TransactionalIdAuthorizationException",
+        ErrorCode::KafkaStorageError => "KafkaStorageException",
+        ErrorCode::SaslAuthenticationFailed => "SaslAuthenticationException",
+        ErrorCode::DelegationTokenAuthDisabled => "DelegationTokenDisabledException",
+        ErrorCode::DelegationTokenRequestNotAllowed => "UnsupportedByAuthenticationException",
+        ErrorCode::DelegationTokenAuthorizationFailed => "DelegationTokenAuthorizationException",
+        ErrorCode::NonEmptyGroup => "GroupNotEmptyException",
+        ErrorCode::PrincipalDeserializationFailure => "PrincipalDeserializationException",
+        ErrorCode::FetchSessionTopicIdError => "FetchSessionTopicIdException",
+        ErrorCode::InvalidRegularExpression => "InvalidRegularExpression",
+        _ => return code.name().split('_').chain(["Exception"]).map(capitalized).collect(),
     };
-    format!("org.apache.kafka.common.errors.{class}Exception: {}", message(rejection))
+    irregular.to_owned()
 }
 
 /// Formats the cause of a failed call as Java prints it.
@@ -172,10 +197,17 @@ mod tests {
             ),
             (rejection(ErrorCode::NonEmptyGroup, Some("no")), "GroupNotEmptyException: no"),
             (rejection(ErrorCode::TopicAlreadyExists, Some("no")), "TopicExistsException: no"),
+            (rejection(ErrorCode::TopicAuthorizationFailed, Some("no")), "TopicAuthorizationException: no"),
+            (rejection(ErrorCode::FeatureUpdateFailed, Some("no")), "FeatureUpdateFailedException: no"),
+            (rejection(ErrorCode::KafkaStorageError, Some("no")), "KafkaStorageException: no"),
+            (rejection(ErrorCode::NetworkException, Some("no")), "NetworkException: no"),
+            (rejection(ErrorCode::OffsetMetadataTooLarge, Some("no")), "OffsetMetadataTooLarge: no"),
         ];
         for (rejection, printed) in table {
             assert_eq!(exception(&rejection), format!("org.apache.kafka.common.errors.{printed}"));
         }
+        let invalid = rejection(ErrorCode::InvalidRecord, Some("no"));
+        assert_eq!(exception(&invalid), "org.apache.kafka.common.InvalidRecordException: no");
     }
 
     #[test]
