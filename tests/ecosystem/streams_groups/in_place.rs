@@ -68,14 +68,16 @@ fn roll(fixture: &mut Fixture, flavor: Flavor) {
     }
 }
 
-/// Repeats the check while it has blockers, because a replica can lag for a moment.
+/// Repeats the check while it has blockers or cannot describe a group, because a replica can lag and a coordinator can be loading.
 fn migrate_check(fixture: &mut Fixture, id: i32, flavor: Flavor) {
     let target = if flavor == Flavor::Kafka { "kafka" } else { "milena" };
     let findings = fixture.feed_until_ok("`migrate check` without blockers", |it| {
         let mut command = Command::new(paths::binary("milena"));
         command.args(["migrate", "check", "--to", target, "--bootstrap-server"]).arg(it.cluster.bootstrap());
         command.arg("--config").arg(it.cluster.node(id).dir().join("server.properties"));
-        java::run(command, "")
+        let findings = java::run(command, "")?;
+        anyhow::ensure!(!findings.contains("not-checked: limits of group"), "{findings}");
+        Ok(findings)
     });
     assert!(findings.contains("point-of-no-return"), "{findings}");
     assert!(
