@@ -8,8 +8,8 @@
 //!   once, even if that response is lost.
 //! - Members also receive the endpoints after a member with an endpoint was removed, after a change of the coordinator, and when
 //!   they rejoin. A waiting member whose tasks do not change receives them once per configured heartbeat interval.
-//! - A revocation starts only after the member has reported its assigned tasks; see `heartbeat/session.rs`.
-//! - A member that has missed the promotion of a standby task is not fenced.
+//! - A revocation starts and ends only after the member has reported its assigned tasks; see `heartbeat/session.rs`.
+//! - A member that has missed the promotion of a standby task, or the start of a second revocation, is not fenced.
 //! - Only members without tasks get the status ASSIGNMENT_DELAYED, because Kafka Streams pauses all tasks while it has that status.
 
 use std::sync::Arc;
@@ -97,7 +97,7 @@ fn join_or_renew(
     };
     let is_member_changed = pending.update_member(&before, heartbeat);
     if let Some(topology) = topology {
-        pending.initialize_topology(topology)?;
+        pending.initialize_topology(topology, was_empty)?;
     }
     let configured = pending.update_epoch(context, settings, is_member_changed)?;
     check_tasks(request, &configured)?;
@@ -110,7 +110,8 @@ fn join_or_renew(
     let delay = pending.update_target(context, settings, &configured);
     let stored = pending.transient.sessions.get(id).copied();
     let mut session = stored.unwrap_or_default();
-    let has_other_tasks = reconcile(pending, context, request, reported.as_ref(), &mut session)?;
+    let interval_ms = settings.timeouts.heartbeat_interval_ms;
+    let has_other_tasks = reconcile(pending, context, request, reported.as_ref(), &mut session, interval_ms)?;
     let member = pending.group.member(id)?.clone();
     pending.group.renew_timers(context, id, settings.timeouts.session_timeout_ms);
     store_shutdown_request(pending, request);
@@ -124,7 +125,6 @@ fn join_or_renew(
         || request.member_epoch != before.current.epoch
         || reported.is_some_and(|reported| reported != *assigned);
     let is_waiting = member.current.state != MemberState::Stable || delay.is_some();
-    let interval_ms = settings.timeouts.heartbeat_interval_ms;
     let endpoint_epoch = pending.transient.endpoint_epoch;
     let sends_endpoints = needs_endpoints(request, endpoint_epoch)
         && session.try_send_endpoints(context.now, if is_waiting && !needs_tasks { interval_ms } else { 0 });
@@ -160,30 +160,29 @@ fn reconcile(
     request: &Request,
     reported: Option<&Tasks>,
     session: &mut MemberSession,
+    interval_ms: i32,
 ) -> Result<bool, Rejection> {
     let (group, id) = (&pending.group, &request.member_id);
     let member = group.member(id)?;
     let assigned = &member.current.assigned;
     if let Some(reported) = reported {
-        session.record_report(reported, assigned);
+        session.record_report(reported, assigned, context.now);
     }
-    let Some(next) = group.next_assignment(member, &group.target(id), reported) else { return Ok(false) };
-    let timer = Timer::Rebalance(group.id.clone(), owned(id));
     // A joining member has closed all its tasks.
-    if request.member_epoch != JOIN_EPOCH && !assigned.are_kept_in(&next.assigned) {
-        match session.acknowledgement {
-            Acknowledgement::Received => {}
-            Acknowledgement::Pending => {
-                let reported_by = context.after_ms(member.metadata.rebalance_timeout_ms);
-                context.deadlines.start(timer, reported_by);
-                return Ok(false);
-            }
+    let is_up_to_date =
+        request.member_epoch == JOIN_EPOCH || session.acknowledgement == Acknowledgement::Received;
+    let running = reported.filter(|_| is_up_to_date);
+    let Some(next) = group.next_assignment(member, &group.target(id), running) else { return Ok(false) };
+    let timer = Timer::Rebalance(group.id.clone(), owned(id));
+    if !is_up_to_date && !assigned.are_kept_in(&next.assigned) {
+        if reported.is_none() && !session.expects_report(context.now, interval_ms) {
             // After this error, the client keeps its tasks and its coordinator, and retries with a report.
-            Acknowledgement::Unknown => {
-                let message = "The coordinator needs the member's current tasks. Retry with all task lists.";
-                return Err(Rejection::new(ErrorCode::CoordinatorLoadInProgress, message));
-            }
+            let message = "The coordinator needs the member's current tasks. Retry with all task lists.";
+            return Err(Rejection::new(ErrorCode::CoordinatorLoadInProgress, message));
         }
+        let reported_by = context.after_ms(member.metadata.rebalance_timeout_ms);
+        context.deadlines.start(timer, reported_by);
+        return Ok(false);
     }
     let has_other_tasks = next.assigned != *assigned;
     if has_other_tasks {
@@ -244,7 +243,7 @@ fn known_member(
     let (epoch, current) = (request.member_epoch, &member.current);
     let has_missed_response = epoch < current.epoch
         && epoch == current.previous_epoch
-        && reported.is_some_and(|reported| reported.are_kept_in(&current.assigned));
+        && reported.is_some_and(|reported| reported.are_kept_in(&current.assigned.union(&current.revoking)));
     if epoch == current.epoch || has_missed_response {
         return Ok(member.clone());
     }

@@ -127,7 +127,7 @@ pub(in crate::group) fn rebalance_ended(
     let member = groups.streams(group).and_then(|group| group.members.get(id));
     let session = groups.streams_transient.get(group).and_then(|transient| transient.sessions.get(id));
     if member.is_some_and(|member| member.current.state == MemberState::Unrevoked)
-        || session.is_some_and(|session| session.acknowledgement == Acknowledgement::Pending)
+        || session.is_some_and(|session| matches!(session.acknowledgement, Acknowledgement::Pending(_)))
     {
         session_ended(groups, context, group, id);
     }

@@ -31,6 +31,14 @@ impl Tasks {
         self.roles().into_iter().all(TaskSet::is_empty)
     }
 
+    pub(super) fn union(&self, other: &Self) -> Self {
+        Self {
+            active: &self.active | &other.active,
+            standby: &self.standby | &other.standby,
+            warmup: &self.warmup | &other.warmup,
+        }
+    }
+
     /// Returns true if `other` has these active tasks as active tasks, and the remaining tasks in any role.
     pub(super) fn are_kept_in(&self, other: &Self) -> bool {
         let is_kept = |task: &TaskId| other.roles().iter().any(|role| role.contains(task));

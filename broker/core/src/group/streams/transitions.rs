@@ -3,7 +3,7 @@
 //! | change | trigger |
 //! |---|---|
 //! | member metadata | a member joins, or sends other metadata |
-//! | topology | the first member joins a new group |
+//! | topology | a member joins a new or empty group |
 //! | group epoch | the members, their metadata, the topics or the number of standby replicas change |
 //! | target assignment | the group epoch is ahead, and the initial delay and the assignment interval have ended |
 //! | current assignment | a member that has not reached its target sends a heartbeat; see `heartbeat.rs` |
@@ -48,12 +48,20 @@ impl PendingChanges {
     }
 
     /// Stores the group's first topology. Later members must have the same topology, or one with an older epoch.
-    pub(super) fn initialize_topology(&mut self, topology: Topology) -> Result<(), Rejection> {
-        let Some(stored) = &self.group.topology else {
+    pub(super) fn initialize_topology(
+        &mut self,
+        topology: Topology,
+        was_empty: bool,
+    ) -> Result<(), Rejection> {
+        let Some(stored) = self.group.topology.clone() else {
             self.write(Change::Topology(Some(Arc::new(topology))));
             return Ok(());
         };
         if topology.epoch() < stored.epoch() || stored.is_same(&topology) {
+            // If a classic group has replaced this group and was then removed, Kafka's replay has dropped the topology.
+            if was_empty {
+                self.write(Change::Topology(Some(stored)));
+            }
             return Ok(());
         }
         Err(Rejection::new(ErrorCode::InvalidRequest, "Topology updates are not supported yet."))

@@ -119,6 +119,18 @@ fn members_of_a_replaced_group_expire_if_its_deletion_stops_after_any_record() {
 }
 
 #[test]
+fn first_member_of_a_group_that_was_replaced_writes_the_stored_topology_again() {
+    let topology = empty_group().remove(0);
+    let tombstone = GroupRecord::group_tombstone(&GROUP.into()).encode();
+    let mut fixture = loaded(replaced(empty_group()).into_iter().chain([tombstone]));
+    for is_first in [true, false] {
+        let before = fixture.log.len();
+        assert_eq!(join_streams(&mut fixture), Some(Ok(())));
+        assert_eq!(fixture.log[before..].contains(&topology), is_first);
+    }
+}
+
+#[test]
 fn initial_delay_ends_with_its_own_group_and_not_with_a_replaced_one() {
     let timer = Timer::InitialDelay(GROUP.into());
     for log in empty_groups().map(replaced) {

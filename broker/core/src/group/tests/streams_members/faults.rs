@@ -36,6 +36,36 @@ fn member_that_missed_a_promotion_is_not_fenced() {
 }
 
 #[test]
+fn member_that_missed_a_second_revocation_is_not_fenced_and_still_holds_the_task() {
+    let (mut fixture, [mut second, mut third]) = (with_topics(&[]), ["b", "c"].map(Client::new));
+    add_partitions(&mut fixture, &[SOURCE, CHANGELOG], 4);
+    let [mut first] = settled(&mut fixture, [Client::new("a")]);
+    second.beat(&mut fixture);
+    first.beat(&mut fixture);
+    third.beat(&mut fixture);
+    assert!(accepted(&mut fixture, first.request()).member_epoch > first.epoch);
+    fixture.fail_over();
+    let mut clients = [first, second, third];
+    // The retry still reports the revoked task, so it moves only in the second round.
+    for task_count in [5, 6] {
+        for client in &mut clients {
+            client.beat(&mut fixture);
+        }
+        assert_eq!((clients[0].active.len(), active_tasks(&mut fixture, &clients).len()), (2, task_count));
+    }
+}
+
+#[test]
+fn late_report_without_the_remaining_tasks_does_not_end_a_revocation() {
+    let mut fixture = with_topics(&[]);
+    let member = unrevoked_member(&mut fixture);
+    accepted(&mut fixture, Client { active: Vec::new(), ..member.clone() }.request());
+    assert_eq!(accepted(&mut fixture, joining("b")).active_tasks, Some(vec![]));
+    let clients = settled(&mut fixture, [member, Client::new("b")]);
+    assert_eq!(clients.map(|client| client.active), [[0], [1]]);
+}
+
+#[test]
 fn member_that_does_not_revoke_is_removed_despite_its_heartbeats() {
     for fails_over in [false, true] {
         let mut fixture = with_topics(&[]);

@@ -15,6 +15,8 @@ struct SlowClient {
     applying: Option<Assignment>,
     running: Assignment,
     last_report: Option<Assignment>,
+    /// The tasks from before a rejoin. They are reported until an assignment is applied.
+    former: Option<Assignment>,
 }
 
 impl SlowClient {
@@ -25,15 +27,44 @@ impl SlowClient {
         client
     }
 
+    /// Closes all tasks, leaves and joins, as a stream thread does after `TaskMigratedException`.
+    fn rejoin(&mut self, fixture: &mut Fixture) {
+        accepted(fixture, leaving(&self.received.id));
+        let joined = Self::join(fixture, &self.received.id);
+        *self = Self { former: Some(self.report()), last_report: self.last_report.take(), ..joined };
+        // The first assignment is applied even if it is empty.
+        self.applying.get_or_insert_default();
+    }
+
+    fn report(&self) -> Assignment {
+        self.former.as_ref().unwrap_or(&self.running).clone()
+    }
+
+    fn request(&self) -> HeartbeatRequest {
+        let has_reported = self.last_report == Some(self.report());
+        let (active, standby) = self.report();
+        Client { active, standby, has_reported, ..self.received.clone() }.request()
+    }
+
+    /// Skips two cases. A second loss in a row can fence the member. After a loss with a report of former tasks, the coordinator
+    /// can take the next report for a confirmation; see `heartbeat/session.rs`.
+    fn lose_response(&mut self, fixture: &mut Fixture) {
+        if self.last_report.is_some() && self.former.is_none() {
+            send(fixture, self.request());
+            self.last_report = None;
+        }
+    }
+
     fn beat(&mut self, fixture: &mut Fixture) {
-        let has_reported = self.last_report.as_ref() == Some(&self.running);
-        let (active, standby) = self.running.clone();
-        let request = Client { active, standby, has_reported, ..self.received.clone() }.request();
+        let request = self.request();
+        let has_report = request.active_tasks.is_some();
         let result = send(fixture, request).unwrap();
-        self.last_report = result.is_ok().then(|| self.running.clone());
+        self.last_report = result.is_ok().then(|| self.report());
         match result {
             Ok(membership) => self.received.receive(&membership.response),
-            Err(rejection) => assert_eq!(rejection.code, ErrorCode::CoordinatorLoadInProgress),
+            Err(rejection) => {
+                assert_eq!((rejection.code, has_report), (ErrorCode::CoordinatorLoadInProgress, false))
+            }
         }
         self.start_applying();
     }
@@ -47,7 +78,7 @@ impl SlowClient {
 
     fn finish_applying(&mut self) {
         if let Some(assignment) = self.applying.take() {
-            self.running = assignment;
+            (self.running, self.former) = (assignment, None);
         }
         self.start_applying();
     }
@@ -118,11 +149,43 @@ fn member_is_asked_for_its_tasks_after_a_load_a_rejoin_or_a_late_request() {
 }
 
 #[test]
+fn report_of_other_tasks_gets_the_assigned_tasks_while_a_revocation_is_due() {
+    let mut fixture = with_topics(&[]);
+    let [member] = settled(&mut fixture, [Client::new("a")]);
+    accepted(&mut fixture, joining("b"));
+    let mut member = Client { active: vec![0], has_reported: false, ..member };
+    member.beat(&mut fixture);
+    assert_eq!(member.active, [0, 1]);
+    assert_eq!(accepted(&mut fixture, joining("b")).active_tasks, Some(vec![]));
+    member.beat(&mut fixture);
+    assert_eq!(member.active, [0]);
+}
+
+#[test]
+fn member_is_asked_for_its_tasks_one_interval_after_two_late_requests() {
+    let mut fixture = with_topics(&[]);
+    let [mut member] = settled(&mut fixture, [Client::new("a")]);
+    for _ in 0..2 {
+        accepted(&mut fixture, Client { epoch: 2, ..Client::new("a") }.request());
+    }
+    accepted(&mut fixture, joining("b"));
+    fixture.pass_ms(i64::from(INTERVAL_MS) - 1);
+    assert_eq!(member.beat(&mut fixture).active_tasks, None);
+    fixture.pass_ms(1);
+    assert_eq!(rejected(&mut fixture, member.request()).code, ErrorCode::CoordinatorLoadInProgress);
+    member.has_reported = false;
+    member.beat(&mut fixture);
+    assert_eq!(member.active, [0]);
+}
+
+#[test]
 fn member_that_delays_a_revocation_is_removed_after_its_rebalance_timeout() {
     let mut fixture = with_topics(&[]);
     let [mut member, _] = ["a", "b"].map(|id| SlowClient::join(&mut fixture, id));
     member.beat(&mut fixture);
     fixture.pass_ms(i64::from(REVOKE_MS) - 1);
+    // The first heartbeat is rejected, and the second repeats the report.
+    member.beat(&mut fixture);
     member.beat(&mut fixture);
     fixture.pass_ms(1);
     assert_eq!(rejected(&mut fixture, member.received.request()).code, ErrorCode::UnknownMemberId);
@@ -140,7 +203,7 @@ fn new_tasks_do_not_wait_for_a_report() {
 proptest! {
     #[test]
     fn slow_members_never_share_an_active_task_and_converge(
-        steps in prop::collection::vec((0..4_usize, 0..12_u8), 1..120),
+        steps in prop::collection::vec((0..4_usize, 0..15_u8), 1..150),
     ) {
         let mut fixture = with_topics(&[("num.standby.replicas", "1")]);
         add_partitions(&mut fixture, &[SOURCE, CHANGELOG], 4);
@@ -155,6 +218,8 @@ proptest! {
                     accepted(&mut fixture, leaving(id));
                 }
                 (Some(index), 3..=6) => clients[index].finish_applying(),
+                (Some(index), 7) => clients[index].rejoin(&mut fixture),
+                (Some(index), 8 | 9) => clients[index].lose_response(&mut fixture),
                 (Some(index), _) => clients[index].beat(&mut fixture),
             }
             for task in 0..6 {
