@@ -281,6 +281,8 @@ fn status_follows_the_topics() {
     assert_eq!(after_adding(&[SOURCE]), (vec![3], WAITING_INTERVAL_MS, 1, 0));
     assert_eq!(after_adding(&[CHANGELOG]), (vec![], INTERVAL_MS, 0, 2));
     assert_eq!(after_adding(&[SOURCE]), (vec![2], INTERVAL_MS, 0, 0));
+    // This heartbeat confirms the revocation.
+    assert_eq!(after_adding(&[]), (vec![2], INTERVAL_MS, 0, 0));
     assert_eq!(after_adding(&[CHANGELOG]), (vec![], INTERVAL_MS, 0, 4));
 }
 
