@@ -201,6 +201,21 @@ const DIFFERENCES: &[Difference] = &[
                 && exchange.ours().contains("error_code: 25,")
         },
     ),
+    (
+        "a fetch session continues below version 12: Apache Kafka cannot encode a diverging epoch",
+        |exchange| {
+            let has_code = |response: &str, code: i16| {
+                response.starts_with(&format!(
+                    "FetchResponse {{ throttle_time_ms: 0, error_code: {code}, session_id: 1,"
+                ))
+            };
+            exchange.api == "Fetch"
+                && exchange.version < 12
+                && number_after(&exchange.request, "session_epoch: ") > 0
+                && has_code(exchange.theirs(), 35)
+                && has_code(exchange.ours(), 0)
+        },
+    ),
     ("recompressed batches may differ in size", |exchange| {
         let size = |part: &str| number_after(part, "partition_size: ");
         let is_near = |theirs: &str, ours: &str| size(theirs).abs_diff(size(ours)) <= size(theirs) / 10;
