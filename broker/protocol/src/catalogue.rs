@@ -70,7 +70,7 @@ fn default_bytes<M: Message>(version: i16) -> Bytes {
 }
 
 macro_rules! catalogue {
-    (requests { $($request:ident $response:ident,)* } extensions { $($extension:ident,)* } others { $($other:path,)* }) => {
+    (requests { $($request:path,)* } extensions { $($extension:ident,)* } others { $($other:path,)* }) => {
         /// Every message of Kafka: requests and responses by key, then headers and records.
         pub static CATALOGUE: &[crate::catalogue::Entry] = &[
             $(

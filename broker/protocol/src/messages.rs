@@ -1,7 +1,7 @@
-//! Every message of Kafka 4.3, one file per API, and the records of its logs, one directory per log.
+//! Every message of Kafka 4.4, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
-//! Only the files of the messages in [`EXTENSIONS`] are written by hand.
+//! Only the files of the messages in [`EXTENSIONS`] are written by hand. [`kafka_4_4`] has the newest versions of some messages.
 
 #![allow(missing_docs, reason = "the fields have the names and the meaning that Kafka's schemas give them")]
 
@@ -66,6 +66,7 @@ pub mod incremental_alter_configs;
 pub mod init_producer_id;
 pub mod initialize_share_group_state;
 pub mod join_group;
+pub mod kafka_4_4;
 pub mod leave_group;
 pub mod list_config_resources;
 pub mod list_groups;
@@ -93,10 +94,12 @@ pub mod share_group_heartbeat;
 pub mod share_records;
 pub mod streams_group_describe;
 pub mod streams_group_heartbeat;
+pub mod streams_group_topology_description_update;
 pub mod sync_group;
 pub mod transaction_records;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
+pub mod unregister_controller;
 pub mod update_features;
 pub mod update_raft_voter;
 pub mod vote;
@@ -194,9 +197,13 @@ pub use share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResp
 pub use share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 pub use streams_group_describe::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 pub use streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+pub use streams_group_topology_description_update::{
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
 pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+pub use unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
 pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 pub use update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 pub use vote::{VoteRequest, VoteResponse};
@@ -205,95 +212,97 @@ pub use write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 crate::catalogue::catalogue! {
     requests {
-        ProduceRequest ProduceResponse,
-        FetchRequest FetchResponse,
-        ListOffsetsRequest ListOffsetsResponse,
-        MetadataRequest MetadataResponse,
-        OffsetCommitRequest OffsetCommitResponse,
-        OffsetFetchRequest OffsetFetchResponse,
-        FindCoordinatorRequest FindCoordinatorResponse,
-        JoinGroupRequest JoinGroupResponse,
-        HeartbeatRequest HeartbeatResponse,
-        LeaveGroupRequest LeaveGroupResponse,
-        SyncGroupRequest SyncGroupResponse,
-        DescribeGroupsRequest DescribeGroupsResponse,
-        ListGroupsRequest ListGroupsResponse,
-        SaslHandshakeRequest SaslHandshakeResponse,
-        ApiVersionsRequest ApiVersionsResponse,
-        CreateTopicsRequest CreateTopicsResponse,
-        DeleteTopicsRequest DeleteTopicsResponse,
-        DeleteRecordsRequest DeleteRecordsResponse,
-        InitProducerIdRequest InitProducerIdResponse,
-        OffsetForLeaderEpochRequest OffsetForLeaderEpochResponse,
-        AddPartitionsToTxnRequest AddPartitionsToTxnResponse,
-        AddOffsetsToTxnRequest AddOffsetsToTxnResponse,
-        EndTxnRequest EndTxnResponse,
-        WriteTxnMarkersRequest WriteTxnMarkersResponse,
-        TxnOffsetCommitRequest TxnOffsetCommitResponse,
-        DescribeAclsRequest DescribeAclsResponse,
-        CreateAclsRequest CreateAclsResponse,
-        DeleteAclsRequest DeleteAclsResponse,
-        DescribeConfigsRequest DescribeConfigsResponse,
-        AlterConfigsRequest AlterConfigsResponse,
-        AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse,
-        DescribeLogDirsRequest DescribeLogDirsResponse,
-        SaslAuthenticateRequest SaslAuthenticateResponse,
-        CreatePartitionsRequest CreatePartitionsResponse,
-        CreateDelegationTokenRequest CreateDelegationTokenResponse,
-        RenewDelegationTokenRequest RenewDelegationTokenResponse,
-        ExpireDelegationTokenRequest ExpireDelegationTokenResponse,
-        DescribeDelegationTokenRequest DescribeDelegationTokenResponse,
-        DeleteGroupsRequest DeleteGroupsResponse,
-        ElectLeadersRequest ElectLeadersResponse,
-        IncrementalAlterConfigsRequest IncrementalAlterConfigsResponse,
-        AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse,
-        ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse,
-        OffsetDeleteRequest OffsetDeleteResponse,
-        DescribeClientQuotasRequest DescribeClientQuotasResponse,
-        AlterClientQuotasRequest AlterClientQuotasResponse,
-        DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse,
-        AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse,
-        VoteRequest VoteResponse,
-        BeginQuorumEpochRequest BeginQuorumEpochResponse,
-        EndQuorumEpochRequest EndQuorumEpochResponse,
-        DescribeQuorumRequest DescribeQuorumResponse,
-        AlterPartitionRequest AlterPartitionResponse,
-        UpdateFeaturesRequest UpdateFeaturesResponse,
-        EnvelopeRequest EnvelopeResponse,
-        FetchSnapshotRequest FetchSnapshotResponse,
-        DescribeClusterRequest DescribeClusterResponse,
-        DescribeProducersRequest DescribeProducersResponse,
-        BrokerRegistrationRequest BrokerRegistrationResponse,
-        BrokerHeartbeatRequest BrokerHeartbeatResponse,
-        UnregisterBrokerRequest UnregisterBrokerResponse,
-        DescribeTransactionsRequest DescribeTransactionsResponse,
-        ListTransactionsRequest ListTransactionsResponse,
-        AllocateProducerIdsRequest AllocateProducerIdsResponse,
-        ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse,
-        ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse,
-        ControllerRegistrationRequest ControllerRegistrationResponse,
-        GetTelemetrySubscriptionsRequest GetTelemetrySubscriptionsResponse,
-        PushTelemetryRequest PushTelemetryResponse,
-        AssignReplicasToDirsRequest AssignReplicasToDirsResponse,
-        ListConfigResourcesRequest ListConfigResourcesResponse,
-        DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
-        ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse,
-        ShareGroupDescribeRequest ShareGroupDescribeResponse,
-        ShareFetchRequest ShareFetchResponse,
-        ShareAcknowledgeRequest ShareAcknowledgeResponse,
-        AddRaftVoterRequest AddRaftVoterResponse,
-        RemoveRaftVoterRequest RemoveRaftVoterResponse,
-        UpdateRaftVoterRequest UpdateRaftVoterResponse,
-        InitializeShareGroupStateRequest InitializeShareGroupStateResponse,
-        ReadShareGroupStateRequest ReadShareGroupStateResponse,
-        WriteShareGroupStateRequest WriteShareGroupStateResponse,
-        DeleteShareGroupStateRequest DeleteShareGroupStateResponse,
-        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse,
-        StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse,
-        StreamsGroupDescribeRequest StreamsGroupDescribeResponse,
-        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse,
-        AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse,
-        DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
+        ProduceRequest,
+        FetchRequest,
+        ListOffsetsRequest,
+        MetadataRequest,
+        OffsetCommitRequest,
+        OffsetFetchRequest,
+        FindCoordinatorRequest,
+        JoinGroupRequest,
+        HeartbeatRequest,
+        LeaveGroupRequest,
+        SyncGroupRequest,
+        DescribeGroupsRequest,
+        ListGroupsRequest,
+        SaslHandshakeRequest,
+        kafka_4_4::ApiVersionsRequest,
+        CreateTopicsRequest,
+        DeleteTopicsRequest,
+        DeleteRecordsRequest,
+        InitProducerIdRequest,
+        OffsetForLeaderEpochRequest,
+        AddPartitionsToTxnRequest,
+        AddOffsetsToTxnRequest,
+        EndTxnRequest,
+        WriteTxnMarkersRequest,
+        kafka_4_4::TxnOffsetCommitRequest,
+        DescribeAclsRequest,
+        CreateAclsRequest,
+        DeleteAclsRequest,
+        DescribeConfigsRequest,
+        AlterConfigsRequest,
+        AlterReplicaLogDirsRequest,
+        DescribeLogDirsRequest,
+        SaslAuthenticateRequest,
+        CreatePartitionsRequest,
+        CreateDelegationTokenRequest,
+        RenewDelegationTokenRequest,
+        ExpireDelegationTokenRequest,
+        DescribeDelegationTokenRequest,
+        kafka_4_4::DeleteGroupsRequest,
+        ElectLeadersRequest,
+        IncrementalAlterConfigsRequest,
+        AlterPartitionReassignmentsRequest,
+        ListPartitionReassignmentsRequest,
+        OffsetDeleteRequest,
+        DescribeClientQuotasRequest,
+        AlterClientQuotasRequest,
+        DescribeUserScramCredentialsRequest,
+        AlterUserScramCredentialsRequest,
+        VoteRequest,
+        BeginQuorumEpochRequest,
+        EndQuorumEpochRequest,
+        DescribeQuorumRequest,
+        AlterPartitionRequest,
+        UpdateFeaturesRequest,
+        EnvelopeRequest,
+        FetchSnapshotRequest,
+        DescribeClusterRequest,
+        DescribeProducersRequest,
+        BrokerRegistrationRequest,
+        BrokerHeartbeatRequest,
+        UnregisterBrokerRequest,
+        DescribeTransactionsRequest,
+        ListTransactionsRequest,
+        AllocateProducerIdsRequest,
+        ConsumerGroupHeartbeatRequest,
+        ConsumerGroupDescribeRequest,
+        ControllerRegistrationRequest,
+        GetTelemetrySubscriptionsRequest,
+        PushTelemetryRequest,
+        AssignReplicasToDirsRequest,
+        ListConfigResourcesRequest,
+        DescribeTopicPartitionsRequest,
+        ShareGroupHeartbeatRequest,
+        ShareGroupDescribeRequest,
+        ShareFetchRequest,
+        ShareAcknowledgeRequest,
+        AddRaftVoterRequest,
+        RemoveRaftVoterRequest,
+        UpdateRaftVoterRequest,
+        InitializeShareGroupStateRequest,
+        ReadShareGroupStateRequest,
+        WriteShareGroupStateRequest,
+        DeleteShareGroupStateRequest,
+        ReadShareGroupStateSummaryRequest,
+        kafka_4_4::StreamsGroupHeartbeatRequest,
+        kafka_4_4::StreamsGroupDescribeRequest,
+        DescribeShareGroupOffsetsRequest,
+        AlterShareGroupOffsetsRequest,
+        DeleteShareGroupOffsetsRequest,
+        StreamsGroupTopologyDescriptionUpdateRequest,
+        UnregisterControllerRequest,
     }
     extensions {
         DescribeMirrorsRequest,
@@ -335,6 +344,7 @@ crate::catalogue::catalogue! {
         metadata_records::TopicRecord,
         metadata_records::UnfenceBrokerRecord,
         metadata_records::UnregisterBrokerRecord,
+        metadata_records::UnregisterControllerRecord,
         metadata_records::UserScramCredentialRecord,
         metadata_records::ZkMigrationStateRecord,
         group_records::ConsumerGroupCurrentMemberAssignmentKey,
@@ -373,8 +383,8 @@ crate::catalogue::catalogue! {
         group_records::StreamsGroupCurrentMemberAssignmentValue,
         group_records::StreamsGroupMemberMetadataKey,
         group_records::StreamsGroupMemberMetadataValue,
-        group_records::StreamsGroupMetadataKey,
-        group_records::StreamsGroupMetadataValue,
+        kafka_4_4::StreamsGroupMetadataKey,
+        kafka_4_4::StreamsGroupMetadataValue,
         group_records::StreamsGroupTargetAssignmentMemberKey,
         group_records::StreamsGroupTargetAssignmentMemberValue,
         group_records::StreamsGroupTargetAssignmentMetadataKey,

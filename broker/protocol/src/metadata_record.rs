@@ -16,7 +16,7 @@ use crate::messages::metadata_records::*;
 use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder};
 use crate::wire::{Message, Record};
 
-/// A record of a type that this version of Milena does not support. Its bytes are preserved unchanged.
+/// A record of a type that has no variant in [`MetadataRecord`]. Its bytes are preserved unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownRecord {
     /// The number of its type.
@@ -43,7 +43,8 @@ macro_rules! metadata_records {
                 #[doc = concat!("See [`", stringify!($name), "`].")]
                 $name($name),
             )*
-            /// A record of a type that this version of Milena does not support.
+            /// A record of another type. A new variant would break exhaustive matches, so types that Kafka added after 4.3 are
+            /// also here: see [`MetadataRecord::as_unregister_controller`].
             Unknown(UnknownRecord),
         }
 
@@ -59,7 +60,10 @@ macro_rules! metadata_records {
             fn to_value(&self, version: i16) -> Value {
                 match self {
                     $(Self::$name(record) => record.to_value(version),)*
-                    Self::Unknown(record) => record.body.to_value(version),
+                    Self::Unknown(unknown) => match self.as_unregister_controller() {
+                        Some(record) => record.to_value(version),
+                        None => unknown.body.to_value(version),
+                    },
                 }
             }
         }
@@ -77,6 +81,7 @@ macro_rules! metadata_records {
             pub const fn name(&self) -> &'static str {
                 match self {
                     $(Self::$name(_) => $name::NAME,)*
+                    Self::Unknown(UnknownRecord { key: UnregisterControllerRecord::KEY, .. }) => UnregisterControllerRecord::NAME,
                     Self::Unknown(_) => "record of an unknown type",
                 }
             }
@@ -119,7 +124,28 @@ metadata_records! {
     ZkMigrationStateRecord,
 }
 
+impl From<UnregisterControllerRecord> for MetadataRecord {
+    fn from(record: UnregisterControllerRecord) -> Self {
+        let version = *UnregisterControllerRecord::VERSIONS.end();
+        Self::Unknown(UnknownRecord {
+            key: UnregisterControllerRecord::KEY,
+            version,
+            body: record.to_bytes(version),
+        })
+    }
+}
+
 impl MetadataRecord {
+    /// Returns the record if it is a valid [`UnregisterControllerRecord`].
+    pub fn as_unregister_controller(&self) -> Option<UnregisterControllerRecord> {
+        let Self::Unknown(UnknownRecord { key: UnregisterControllerRecord::KEY, version, body }) = self
+        else {
+            return None;
+        };
+        let mut decoder = Decoder::new(body.clone());
+        UnregisterControllerRecord::decode(&mut decoder, *version).ok().filter(|_| decoder.finish().is_ok())
+    }
+
     /// Encodes the record as a log record value, at [`MetadataRecord::version`].
     pub fn to_bytes(&self) -> Bytes {
         self.to_bytes_at_level(i16::MAX)
@@ -175,6 +201,23 @@ mod tests {
         let record = MetadataRecord::from_bytes(bytes.clone()).unwrap();
         assert_eq!((record.key(), record.version()), (99, 3));
         assert_eq!(record.to_bytes(), bytes);
+    }
+
+    #[test]
+    fn only_a_valid_record_unregisters_a_controller() {
+        let decode = |bytes: &[u8]| {
+            MetadataRecord::from_bytes(bytes.to_vec().into()).unwrap().as_unregister_controller()
+        };
+        let record = UnregisterControllerRecord { controller_id: 7 };
+        assert_eq!(decode(&MetadataRecord::from(record.clone()).to_bytes()), Some(record));
+        for bytes in [
+            &[1, 29, 0, 0, 0][..],
+            &[1, 29, 1, 0, 0, 0, 7, 0],
+            &[1, 29, 0, 0, 0, 0, 7, 0, 0],
+            &[1, 30, 0, 0, 0, 0, 7, 0],
+        ] {
+            assert_eq!(decode(bytes), None);
+        }
     }
 
     #[test]
