@@ -48,4 +48,4 @@ fi
 once python "$here/python/requirements.txt"
 once node "$here/node/package-lock.json"
 once go "$here"/go/*
-once java "$here"/java/*
+once java "$here"/java/* "$here/../kafka/pom.xml"

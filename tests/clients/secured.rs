@@ -86,7 +86,7 @@ impl Fixture {
         for password in passwords {
             let password = password.replace(", ", "+");
             let extra = ["--entity-name", "alice", "--add-config", &password];
-            java::tool("kafka.admin.ConfigCommand", &[&arguments[..], &extra].concat()).unwrap();
+            java::tool("org.apache.kafka.tools.ConfigCommand", &[&arguments[..], &extra].concat()).unwrap();
         }
         let create = ["--bootstrap-server", &bootstrap, "--create", "--topic", TOPIC, "--partitions", "1"];
         java::tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();

@@ -53,10 +53,10 @@ fn moves_apache_kafka_4_1_with_dynamic_voters_and_sigkill() {
 }
 
 #[test]
-fn moves_apache_kafka_4_3_after_a_turn_half_way() {
+fn moves_apache_kafka_4_4_after_a_turn_half_way() {
     run(&Scenario {
-        release: Release::V4_3,
-        level: 30,
+        release: Release::V4_4,
+        level: 33,
         quorum: Quorum::Dynamic,
         stop: Stop::Terminate,
         turns_half_way: true,

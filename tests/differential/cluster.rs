@@ -1,12 +1,13 @@
 //! Random requests that concern the whole cluster.
 
 use milena_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
+use milena_protocol::messages::kafka_4_4::ApiVersionsRequest;
 use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::messages::{
-    ApiVersionsRequest, DescribeClusterRequest, DescribeLogDirsRequest, FindCoordinatorRequest,
-    UpdateFeaturesRequest,
+    DescribeClusterRequest, DescribeLogDirsRequest, FindCoordinatorRequest, UpdateFeaturesRequest,
 };
 use milena_tests::Random;
+use milena_tests::broker::CLUSTER_ID;
 
 use crate::lockstep::{Effect, Lockstep};
 use crate::side::Side;
@@ -27,6 +28,8 @@ pub(crate) fn api_versions(lockstep: &mut Lockstep, random: &mut Random) {
     let make = |random: &mut Random, _: &Side| ApiVersionsRequest {
         client_software_name: random.mostly(&["harness", "a.b-c"], &["", "no name", "-x"]).into(),
         client_software_version: random.mostly(&["1", "4.3.1"], &["", "1 2", "."]).into(),
+        cluster_id: random.mostly(&[Some(CLUSTER_ID)], &[None, Some(""), Some("other")]).map(Into::into),
+        node_id: random.mostly(&[1], &[-1, -2, 0, 2]),
     };
     lockstep.compare(random, Effect::Reads, make, |_, response| {
         response.finalized_features_epoch = response.finalized_features_epoch.min(0);
@@ -43,7 +46,7 @@ pub(crate) fn update_features(lockstep: &mut Lockstep, random: &mut Random) {
         timeout_ms: 30_000,
         feature_updates: random.several(2, |random| FeatureUpdateKey {
             feature: random.mostly(FEATURES, &["", "no.such.feature", "käse"]).into(),
-            max_version_level: random.mostly(&[0, 1, 29, 30], &[-1, 2, 31, i16::MAX, i16::MIN]),
+            max_version_level: random.mostly(&[0, 1, 2, 30, 31, 32, 33], &[-1, 3, 34, i16::MAX, i16::MIN]),
             allow_downgrade: false,
             upgrade_type: random.mostly(&[1, 2, 3], &[0, 4, -1]),
         }),

@@ -116,7 +116,7 @@ fn closing(text: &str) -> usize {
 type Difference = (&'static str, fn(&Exchange) -> bool);
 
 const UNSUPPORTED_FEATURES: &[&str] = &[
-    // Milena supports only the levels of Kafka 3.9 to 4.3.
+    // Milena supports only the levels of Kafka 3.9 to 4.4.
     "metadata.version",
 ];
 
@@ -127,8 +127,6 @@ const UNKNOWN_SERVER_ERROR_CASES: &[(&str, &str, &[&str])] = &[
     ("Fetch", "PartitionData", &["isolation_level: 2,", "isolation_level: -1,", "max_bytes: -"]),
     ("ListOffsets", "ListOffsetsPartitionResponse", &["isolation_level: 2,", "isolation_level: -1,"]),
     ("DescribeTopicPartitions", "DescribeTopicPartitionsResponseTopic", &["name: \"\""]),
-    // More partitions than one request may add.
-    ("CreatePartitions", "CreatePartitionsTopicResult", &["count: 20000,", "count: 2147483647,"]),
     // Unknown operations, and empty resource names.
     (
         "IncrementalAlterConfigs",
@@ -158,7 +156,7 @@ const DIFFERENCES: &[Difference] = &[
         let built = |text: &str| {
             let apis = Parts::split(text, "ApiVersion").without(is_unbuilt);
             let features = Parts::split(&apis, "SupportedFeatureKey");
-            let compared = ["\"kraft.version\"", "\"streams.version\""];
+            let compared = ["\"kraft.version\"", "\"share.version\"", "\"streams.version\""];
             features.without(|feature| !compared.iter().any(|name| feature.contains(name)))
         };
         exchange.api == "ApiVersions" && built(exchange.theirs()) == built(exchange.ours())

@@ -52,7 +52,7 @@ fn start_source(fixture: &Fixture, ca: &TestCa) -> Result<(TestBroker, String)> 
         "--add-config",
         "SCRAM-SHA-512=[password=hush]",
     ];
-    java::tool("kafka.admin.ConfigCommand", &user)?;
+    java::tool("org.apache.kafka.tools.ConfigCommand", &user)?;
     Ok((source, address))
 }
 

@@ -62,6 +62,8 @@ fn counts_are_exact_while_the_group_scales_and_instances_and_coordinators_are_ki
 #[test]
 fn stopped_application_changes_to_the_streams_protocol_and_back() {
     let mut fixture = start_milena();
+    // Kafka Streams 4.3 sends version 0 of StreamsGroupHeartbeat.
+    fixture.java = crate::java;
     fixture.start_instance(1, CLASSIC_PROTOCOL);
     await_commits(&mut fixture);
     for (from, to, settings) in

@@ -22,7 +22,7 @@ use crate::{Process, frame, http, java, paths};
 /// Time limit for a startup or a clean shutdown on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 /// The cluster id of every test.
-const CLUSTER_ID: &str = "bWlsZW5hLXRlc3RzLTAwMA";
+pub const CLUSTER_ID: &str = "bWlsZW5hLXRlc3RzLTAwMA";
 /// The Java system property that lists the identity provider URLs that Kafka's programs may contact.
 pub const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 /// Settings of every test's broker.
@@ -39,6 +39,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.min.isr", "1"),
     ("share.coordinator.state.topic.num.partitions", "3"),
     ("group.initial.rebalance.delay.ms", "0"),
+    // Kafka logs a slower controller event as an error. Checks of its log must not depend on the machine's load.
+    ("controller.performance.always.log.threshold.ms", "86400000"),
 ];
 
 /// The broker implementation.

@@ -16,9 +16,9 @@ pub enum Release {
     V3_9,
     /// Kafka 4.1.
     V4_1,
-    /// Kafka 4.3, the reference of all tests.
+    /// Kafka 4.4, the reference of all tests.
     #[default]
-    V4_3,
+    V4_4,
 }
 
 impl Release {
@@ -27,7 +27,7 @@ impl Release {
         match self {
             Self::V3_9 => "kafka-3.9",
             Self::V4_1 => "kafka-4.1",
-            Self::V4_3 => "kafka",
+            Self::V4_4 => "kafka",
         }
     }
 

@@ -10,7 +10,7 @@ use super::assignment::await_assignment;
 use super::{COORDINATOR_SETTINGS, await_commits, await_running_tasks, configure_group};
 use crate::word_count::{BROKER_SETTINGS, BROKERS, Fixture, GROUP, is_healthy};
 
-const RELEASE: Release = Release::V4_3;
+const RELEASE: Release = Release::V4_4;
 /// These only make Kafka cheaper to start.
 const KAFKA_SETTINGS: &[(&str, &str)] =
     &[("log.cleaner.dedupe.buffer.size", "2097152"), ("num.network.threads", "1"), ("num.io.threads", "4")];
