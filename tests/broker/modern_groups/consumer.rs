@@ -324,6 +324,8 @@ fn added_partition(fixture: &Fixture) {
     fixture.call(&CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false });
     fixture.await_epoch(beat("growth", "a", 2), 3);
     fixture.describe("growth");
+    fixture.beat(&Heartbeat { server_assignor: Some("range".into()), ..beat("growth", "a", 3) });
+    fixture.describe("growth");
 }
 
 /// Runs one part of a rebalance in each phase, while other groups are deleted or change their type.

@@ -231,16 +231,12 @@ fn sessions(fixture: &Fixture) {
     code(ShareFetchRequest { share_session_epoch: 77, ..member.request(1) });
     fixture.reconnect();
     fixture.member(member.group, "b").fetch(4);
-    // Kafka fails the whole request with UNKNOWN_SERVER_ERROR.
-    if fixture.broker.flavor() == Flavor::Milena {
-        let unknown = fixture.call(
-            &Member { topic_id: fixture.id("missing"), ..fixture.member(member.group, "c") }.request(1),
-        );
-        assert_eq!(
-            unknown.responses[0].partitions[0].error_code,
-            milena_protocol::ErrorCode::UnknownTopicId.code()
-        );
-    }
+    let unknown = fixture
+        .call(&Member { topic_id: fixture.id("missing"), ..fixture.member(member.group, "c") }.request(1));
+    assert_eq!(
+        unknown.responses[0].partitions[0].error_code,
+        milena_protocol::ErrorCode::UnknownTopicId.code()
+    );
 }
 
 /// Records that are released repeatedly are delivered in smaller batches, and are finally archived.
@@ -354,7 +350,7 @@ fn states(fixture: &Fixture) {
         show!(write_share_group_state::{WriteShareGroupStateRequest, WriteStateData},
             state_epoch, leader_epoch, start_offset: 3, delivery_complete_count: 6, state_batches: vec![batch]);
     }
-    read(-1);
+    read(3);
     for _ in 0..2 {
         show!(read_share_group_state_summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, leader_epoch: 0);
         show!(delete_share_group_state::{DeleteShareGroupStateRequest, DeleteStateData},);

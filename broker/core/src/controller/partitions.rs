@@ -14,15 +14,12 @@ use crate::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use crate::placement::{self, Candidate};
 
 impl Controller {
-    /// Places new partitions on the registered brokers.
+    /// Places new partitions on the registered brokers. The caller limits their number.
     pub(super) fn place(
         &mut self,
         partitions: usize,
         replicas: usize,
     ) -> Result<Vec<Vec<NodeId>>, Rejection> {
-        if partitions > RECORDS_PER_REQUEST_MAX {
-            return Err(too_many_partitions());
-        }
         let candidate = |broker: &BrokerImage| Candidate {
             id: broker.id,
             rack: broker.rack.clone(),
@@ -42,6 +39,12 @@ impl Controller {
         let mut records = Vec::new();
         let mut results: Vec<(ByteString, Result<(), Rejection>)> = Vec::with_capacity(topics.len());
         let twice = repeated(topics.iter().map(|topic| &topic.name));
+        let once = topics.iter().filter(|topic| !twice.contains(&topic.name));
+        let added = once.filter_map(|topic| additional(self.image.topic(&topic.name)?, topic.count).ok());
+        if added.sum::<usize>() > RECORDS_PER_REQUEST_MAX {
+            let rejected = topics.iter().map(|topic| (topic.name.clone(), Err(too_many_partitions())));
+            return (Vec::new(), ControllerReply::PartitionsCreated(rejected.collect()));
+        }
         let mut named = BTreeSet::new();
         // A topic that appears twice gets a single error.
         for topic in topics.iter().filter(|topic| named.insert(&topic.name)) {
@@ -51,13 +54,6 @@ impl Controller {
                 self.add_partitions(topic)
             };
             results.push((topic.name.clone(), result.map(|new| records.extend(new))));
-            if records.len() > RECORDS_PER_REQUEST_MAX {
-                break;
-            }
-        }
-        if records.len() > RECORDS_PER_REQUEST_MAX {
-            results = topics.iter().map(|topic| (topic.name.clone(), Err(too_many_partitions()))).collect();
-            records.clear();
         }
         if validate_only {
             records.clear();
@@ -107,7 +103,10 @@ impl Controller {
 }
 
 fn too_many_partitions() -> Rejection {
-    Rejection::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.")
+    Rejection::new(
+        ErrorCode::PolicyViolation,
+        "Excessively large number of additional partitions per request.",
+    )
 }
 
 /// Returns the number of partitions to add so that `topic` has the requested total. The partition count can only increase.

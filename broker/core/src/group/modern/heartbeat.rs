@@ -105,7 +105,10 @@ fn join_or_renew(
     let before = pending.group.members.get(id).cloned().unwrap_or_default();
     let subscription = updated_subscription(&before.subscription, heartbeat);
     let revoked_by = context.after_ms(subscription.rebalance_timeout_ms);
+    let old_assignor = (subscription.server_assignor != before.subscription.server_assignor)
+        .then(|| pending.group.assignor(context.settings));
     let has_other_topics = pending.subscribe(id, subscription);
+    pending.is_changed |= old_assignor.is_some_and(|old| old != pending.group.assignor(context.settings));
     let (timeouts, initialization) =
         (pending.group.timeouts(context), pending.initialize_subscribed(context));
     pending.update_epoch(context);

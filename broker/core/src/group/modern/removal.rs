@@ -1,9 +1,9 @@
 //! Removes members that leave, are removed by an administrator, or time out.
 
 use bytestring::ByteString;
-use milena_protocol::ErrorCode;
+use milena_protocol::{ErrorCode, Timestamp};
 
-use super::{MemberState, ModernGroup, ModernType, PendingChanges};
+use super::{Change, MemberState, ModernGroup, ModernType, PendingChanges};
 use crate::group::StepContext;
 use crate::group::deadlines::Timer;
 use crate::group::member::owned;
@@ -26,6 +26,10 @@ impl PendingChanges {
         self.is_changed = true;
         if !self.downgrade(context) {
             self.update_epoch(context);
+            if self.group.is_empty() {
+                // Without an assignment time, the next member does not wait for the assignment interval.
+                self.write(Change::TargetEpoch(Some((self.group.epoch, Timestamp(0)))));
+            }
         }
     }
 

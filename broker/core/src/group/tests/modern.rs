@@ -15,6 +15,7 @@ struct Client {
     id: ByteString,
     epoch: i32,
     owned: Partitions,
+    assignor: Option<ByteString>,
 }
 
 fn client(id: &str) -> Client {
@@ -54,6 +55,7 @@ impl Fixture {
             rebalance_timeout_ms: if kind == ModernType::Share { -1 } else { REBALANCE_MS },
             subscribed_topic_names: Some(vec!["truck_gps".into()]),
             topic_partitions: Some(owned.collect()),
+            server_assignor: client.assignor.clone(),
             ..Default::default()
         };
         let beat = MemberHeartbeat { kind, request, client_id: "client".into(), client_host: "/host".into() };
@@ -244,4 +246,24 @@ fn offsets_of_a_consumer_group_are_retained_from_the_restore_on() {
     fixture.consume(&mut member).unwrap();
     fixture.call(commit(caller(&member.id, member.epoch), 50));
     fixture.assert_retention_starts_at_restore();
+}
+
+#[test]
+fn group_epoch_rises_only_if_the_assignor_of_the_group_changes() {
+    let (mut fixture, mut member) = (Fixture::with_partitions(2), client("a"));
+    let epochs = [None, Some("uniform"), Some("range"), None, Some("uniform")].map(|assignor| {
+        member.assignor = assignor.map(Into::into);
+        fixture.consume(&mut member).unwrap().epoch
+    });
+    assert_eq!(epochs, [2, 2, 3, 3, 4]);
+}
+
+#[test]
+fn first_member_of_an_empty_group_does_not_wait_for_the_assignment_interval() {
+    let (mut fixture, mut first, mut next) = (Fixture::with_partitions(2), client("a"), client("b"));
+    fixture.consume(&mut first).unwrap();
+    first.epoch = -1;
+    fixture.member_heartbeat(ModernType::Consumer, &mut first).unwrap().unwrap();
+    fixture.member_heartbeat(ModernType::Consumer, &mut next).unwrap().unwrap();
+    assert_eq!((next.epoch, next.owned.len()), (4, 2));
 }
