@@ -17,9 +17,11 @@ use milena_tests::{Flavor, Process, TestBroker, paths};
 use tempfile::TempDir;
 
 mod backup;
+mod controllers;
 mod dump_log;
 mod migrate;
 mod mirror;
+mod perf;
 mod streams_groups;
 
 /// Shorter than the time after which a tool stops retrying.

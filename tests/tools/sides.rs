@@ -15,7 +15,7 @@ const CLASSES: [(&str, &str); 25] = [
     ("kafka-acls", "org.apache.kafka.tools.AclCommand"),
     ("kafka-broker-api-versions", "org.apache.kafka.tools.BrokerApiVersionsCommand"),
     ("kafka-cluster", "org.apache.kafka.tools.ClusterTool"),
-    ("kafka-configs", "kafka.admin.ConfigCommand"),
+    ("kafka-configs", "org.apache.kafka.tools.ConfigCommand"),
     ("kafka-console-consumer", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
     ("kafka-console-producer", "org.apache.kafka.tools.ConsoleProducer"),
     ("kafka-console-share-consumer", "org.apache.kafka.tools.consumer.ConsoleShareConsumer"),
@@ -39,7 +39,7 @@ const CLASSES: [(&str, &str); 25] = [
     ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];
 /// Input files that the calls refer to.
-const FILES: [(&str, &str); 13] = [
+const FILES: [(&str, &str); 15] = [
     ("delete.json", r#"{"partitions": [{"topic": "lines", "partition": 0, "offset": 1}], "version": 1}"#),
     (
         "twice.json",
@@ -50,6 +50,8 @@ const FILES: [(&str, &str); 13] = [
     ("client.properties", "client.id=example\nrequest.timeout.ms=20000\n"),
     ("topic.properties", "retention.ms=5000\nmax.message.bytes=2000\n"),
     ("offsets.csv", "plain,0,1\n"),
+    ("jobs.csv", "jobs,0,2\n"),
+    ("other-group.csv", "other,jobs,0,2\n"),
     ("move.json", r#"{"version": 1, "partitions": [{"topic": "plain", "partition": 0, "replicas": [1]}]}"#),
     ("no-broker.json", r#"{"partitions": [{"topic": "plain", "partition": 0, "replicas": [7]}]}"#),
     ("no-topic.json", r#"{"partitions": [{"topic": "missing", "partition": 0, "replicas": [1]}]}"#),

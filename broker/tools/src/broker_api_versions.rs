@@ -4,9 +4,9 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use milena_client::admin::BrokerDescription;
 use milena_protocol::catalogue::Kind;
 use milena_protocol::messages::api_versions::ApiVersion;
+use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
 use milena_protocol::messages::{CATALOGUE, EXTENSIONS};
 
 use crate::Out;
@@ -22,11 +22,17 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         Options::parse(arguments, "Show the API versions that each broker supports.", &options::CLUSTER)?;
     let cluster =
         Cluster::from_options(&options, "kafka-broker-api-versions")?.with_retry_timeout(Duration::ZERO);
-    let brokers = cluster.admin.describe_cluster().await?.brokers;
-    for broker in brokers.iter().filter(|broker| !broker.fenced) {
-        let rack = broker.rack.as_ref().map_or("null".to_owned(), ToString::to_string);
-        write!(out, "{}:{} (id: {} rack: {rack} isFenced: false) -> ", broker.host, broker.port, broker.id)?;
-        match versions(&cluster, broker).await {
+    print(&cluster, out).await
+}
+
+/// Prints the API versions of each unfenced broker, or of each controller if the client connects to controllers.
+pub(crate) async fn print(cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
+    let mut nodes = cluster.describe(false).await?.brokers;
+    nodes.sort_by_key(|node| node.broker_id);
+    for node in &nodes {
+        let rack = node.rack.as_ref().map_or("null".to_owned(), ToString::to_string);
+        write!(out, "{}:{} (id: {} rack: {rack} isFenced: false) -> ", node.host, node.port, node.broker_id)?;
+        match versions(cluster, node).await {
             Ok(lines) => writeln!(out, "(\n\t{}\n)", lines.join(",\n\t"))?,
             Err(failure) => writeln!(out, "ERROR: {}", failure.message())?,
         }
@@ -34,8 +40,8 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     Ok(())
 }
 
-async fn versions(cluster: &Cluster, broker: &BrokerDescription) -> Result<Vec<String>, Failure> {
-    let connection = cluster.admin.broker(broker.id).await?;
+async fn versions(cluster: &Cluster, node: &DescribeClusterBroker) -> Result<Vec<String>, Failure> {
+    let connection = cluster.connect(node).await?;
     let mut apis = connection.send(&connect::api_versions()).await?.api_keys;
     // Brokers do not advertise their extensions to Kafka's tool, and the output must be the same.
     apis.retain(|api| EXTENSIONS.iter().all(|entry| entry.kind != Kind::Request(api.api_key)));

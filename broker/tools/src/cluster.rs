@@ -1,22 +1,24 @@
-//! `kafka-cluster`: shows the cluster id, lists endpoints and unregisters brokers.
+//! `kafka-cluster`: shows the cluster id, lists endpoints and API versions, and unregisters nodes.
 
 use std::io::Write as _;
 
-use milena_protocol::NodeId;
+use milena_client::{ClientError, Refused};
+use milena_protocol::messages::UnregisterControllerRequest;
 use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
+use milena_protocol::{ErrorCode, NodeId};
 
-use crate::Out;
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
+use crate::{Out, broker_api_versions};
 
-const ABOUT: &str =
-    "Show the cluster, or unregister a broker.\nCommands: cluster-id, unregister, list-endpoints.";
+const ABOUT: &str = "Show the cluster, or unregister a node.\n\
+                     Commands: cluster-id, unregister, unregister-controller, list-endpoints, api-versions.";
 const SPECS: &[Spec] = &[
     options::CLUSTER[0],
     ("bootstrap-controller", Takes::Value, "connect to these controllers instead of brokers"),
     options::CLUSTER[1],
-    ("id", Takes::Value, "unregister: the broker id"),
+    ("id", Takes::Value, "unregister, unregister-controller: the node id"),
     ("include-fenced-brokers", Takes::Nothing, "list-endpoints: also list fenced brokers"),
 ];
 
@@ -38,6 +40,20 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             cluster.admin.unregister_broker(NodeId(id)).await?;
             Ok(writeln!(out, "Broker {id} is no longer registered.")?)
         }
+        Some("unregister-controller") => {
+            options.required("id")?;
+            let id = options.number("id")?.unwrap_or_default();
+            match unregister_controller(&cluster, id).await {
+                Ok(()) => writeln!(out, "Controller {id} is no longer registered.")?,
+                Err(error) if is_unsupported(&error) => {
+                    eprintln!("{error}");
+                    writeln!(out, "The target cluster does not support the controller unregistration API.")?;
+                }
+                Err(error) => return Err(error.into()),
+            }
+            Ok(())
+        }
+        Some("api-versions") => broker_api_versions::print(&cluster, out).await,
         Some("list-endpoints") => {
             let is_controllers = options.has("bootstrap-controller");
             let include_fenced = options.has("include-fenced-brokers");
@@ -48,7 +64,24 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             }
             print(cluster.describe(include_fenced).await?.brokers, is_controllers, out)
         }
-        _ => Err(Failure::Usage("choose a command: cluster-id, unregister, list-endpoints".to_owned())),
+        _ => Err(Failure::Usage(ABOUT.to_owned())),
+    }
+}
+
+pub(crate) async fn unregister_controller(cluster: &Cluster, controller_id: i32) -> Result<(), ClientError> {
+    let request = UnregisterControllerRequest { controller_id };
+    let done = cluster.retry(async || {
+        let response = cluster.active_controller().await?.send(&request).await?;
+        Refused::check(response.error_code, response.error_message.as_ref()).map_err(ClientError::from)
+    });
+    done.await
+}
+
+/// Returns whether the node lacks the API, or the cluster's feature levels do not allow the request.
+pub(crate) fn is_unsupported(error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused(rejection) => rejection.code == ErrorCode::UnsupportedVersion,
+        other => matches!(other, ClientError::Version { .. }),
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 
 use bytestring::ByteString;
-use milena_client::admin::BrokerDescription;
 use milena_client::{Connection, Refused};
 use milena_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -297,11 +296,8 @@ async fn connection_for(cluster: &Cluster, entity: &Entity, name: &str) -> Resul
     let broker = name.parse().ok().filter(|_| entity.kind.starts_with("broker")).map(NodeId);
     if let Some(id) = broker.filter(|_| entity.is_controller) {
         let node = cluster.describe(false).await?.brokers.into_iter().find(|node| node.broker_id == id.0);
-        let address = node.and_then(|node| Some((node.host, u16::try_from(node.port).ok()?)));
-        let (host, port) =
-            address.ok_or_else(|| Failure::Failed(format!("Controller {id} is not registered.")))?;
-        let controller = BrokerDescription { id, host, port, rack: None, fenced: false };
-        return Ok(cluster.retry(async || cluster.admin.dial(&controller).await).await?);
+        let node = node.ok_or_else(|| Failure::Failed(format!("Controller {id} is not registered.")))?;
+        return Ok(cluster.retry(async || cluster.connect(&node).await).await?);
     }
     let connection = cluster.retry(async || match broker {
         Some(broker) => cluster.admin.broker(broker).await,

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_broker::ConfigProviders;
-use milena_client::{Admin, ClientError, Refused, Security, patiently};
+use milena_client::admin::BrokerDescription;
+use milena_client::{Admin, ClientError, Connection, Refused, Security, patiently};
 use milena_core::config::file;
-use milena_protocol::ErrorCode;
+use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
 use milena_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, DescribeClusterResponse};
+use milena_protocol::{ErrorCode, NodeId};
 
 use crate::failure::Failure;
 use crate::options::Options;
@@ -157,22 +159,42 @@ impl Cluster {
         &self,
         include_fenced_brokers: bool,
     ) -> Result<DescribeClusterResponse, Failure> {
+        Ok(self.retry(async || self.describe_once(include_fenced_brokers).await).await?)
+    }
+
+    async fn describe_once(
+        &self,
+        include_fenced_brokers: bool,
+    ) -> Result<DescribeClusterResponse, ClientError> {
         let endpoint_type = if self.uses_controllers { 2 } else { 1 };
         let request = DescribeClusterRequest {
             endpoint_type,
             include_fenced_brokers,
             ..DescribeClusterRequest::default()
         };
-        let response = self.retry(async || {
-            let response = self.admin.connection().await?.send(&request).await?;
-            match ErrorCode::from(response.error_code) {
-                ErrorCode::None => Ok(response),
-                code => {
-                    Err(Refused { code, message: response.error_message.map(|text| text.to_string()) }.into())
-                }
-            }
-        });
-        Ok(response.await?)
+        let response = self.admin.connection().await?.send(&request).await?;
+        Refused::check(response.error_code, response.error_message.as_ref())?;
+        Ok(response)
+    }
+
+    /// Opens a connection to a broker or controller that [`Cluster::describe`] returned.
+    pub(crate) async fn connect(&self, node: &DescribeClusterBroker) -> Result<Connection, ClientError> {
+        let port = u16::try_from(node.port).map_err(|_| ClientError::Dial {
+            address: format!("{}:{}", node.host, node.port),
+            reason: "the port is invalid".to_owned(),
+        })?;
+        let (id, host) = (NodeId(node.broker_id), node.host.clone());
+        self.admin.dial(&BrokerDescription { id, host, port, rack: None, fenced: false }).await
+    }
+
+    /// Returns a connection for requests to the active controller. Brokers forward them, but other controllers do not.
+    pub(crate) async fn active_controller(&self) -> Result<Connection, ClientError> {
+        if !self.uses_controllers {
+            return self.admin.connection().await;
+        }
+        let described = self.describe_once(false).await?;
+        let active = described.brokers.iter().find(|node| node.broker_id == described.controller_id);
+        self.connect(active.ok_or(Refused { code: ErrorCode::NotController, message: None })?).await
     }
 
     /// Runs a call and retries it after retriable errors, because brokers may still be starting.

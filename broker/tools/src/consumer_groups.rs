@@ -192,7 +192,7 @@ fn java_failure(error: ClientError) -> Failure {
 enum DeleteError {
     #[error("{}", java::cause(.0))]
     Client(ClientError),
-    #[error("java.lang.IllegalArgumentException: Group '{0}' is not a share group.")]
+    #[error("org.apache.kafka.common.errors.GroupIdNotFoundException: Group '{0}' is not a share group.")]
     NotShareGroup(String),
     #[error("org.apache.kafka.common.errors.GroupNotEmptyException: Share group '{0}' is not EMPTY.")]
     ShareGroupNotEmpty(String),

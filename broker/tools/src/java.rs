@@ -10,7 +10,7 @@ use milena_protocol::{ErrorCode, Timestamp};
 use crate::failure::Failure;
 
 /// The default message of each exception, used if the broker sent none. Source: `Errors` of Apache Kafka.
-const MESSAGES: [(ErrorCode, &str); 36] = [
+const MESSAGES: [(ErrorCode, &str); 38] = [
     (
         ErrorCode::UnknownServerError,
         "The server experienced an unexpected error when processing the request.",
@@ -66,6 +66,8 @@ const MESSAGES: [(ErrorCode, &str); 36] = [
         "Deleting offsets of a topic is forbidden while the consumer group is actively subscribed to it.",
     ),
     (ErrorCode::BrokerIdNotRegistered, "The given broker ID was not registered."),
+    (ErrorCode::VoterNotFound, "The voter is not part of the set of voters."),
+    (ErrorCode::ControllerIdNotRegistered, "The given controller ID was not registered."),
 ];
 
 /// Returns the current wall-clock time.

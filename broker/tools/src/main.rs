@@ -127,7 +127,7 @@ fn main() -> ExitCode {
 
 /// Prints the Apache Kafka version that these tools match, and Milena's version.
 fn print_version() -> ExitCode {
-    match writeln!(io::stdout(), "4.3.1 (Milena {})", env!("MILENA_VERSION")) {
+    match writeln!(io::stdout(), "4.4.0 (Milena {})", env!("MILENA_VERSION")) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use milena_client::Refused;
 use milena_client::admin::NewVoter;
+use milena_client::{ClientError, Refused};
 use milena_protocol::ids::{base64, from_base64};
 use milena_protocol::messages::DescribeQuorumRequest;
 use milena_protocol::messages::describe_quorum::{
@@ -12,6 +12,7 @@ use milena_protocol::messages::describe_quorum::{
 };
 use milena_protocol::{ErrorCode, NodeId, Uuid};
 
+use crate::cluster::{is_unsupported, unregister_controller};
 use crate::connect::{self, Cluster, Properties};
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
@@ -28,6 +29,7 @@ const SPECS: &[Spec] = &[
     ("human-readable", Takes::Nothing, "describe --replication: print times relative to now"),
     ("controller-id", Takes::Value, "remove-controller: node id of the controller"),
     ("controller-directory-id", Takes::Value, "remove-controller: directory id of the controller"),
+    ("unregister", Takes::Nothing, "remove-controller: also unregister the controller"),
     ("dry-run", Takes::Nothing, "print the change without making it"),
 ];
 
@@ -227,12 +229,34 @@ async fn remove_controller(cluster: &Cluster, options: &Options, out: &mut Out) 
     let text = options.required("controller-directory-id")?;
     let unreadable = || Failure::Failed(format!("Failed to parse --controller-directory-id: {text}"));
     let directory = from_base64(text).ok_or_else(unreadable)?;
-    let is_dry = options.has("dry-run");
+    let (is_dry, unregisters) = (options.has("dry-run"), options.has("unregister"));
+    let with_remedy = |step: &str, error: ClientError| {
+        let remedy = format!("run `kafka-cluster.sh unregister-controller --id {id}`");
+        Failure::Failed(format!(
+            "Failed to {step} {id}: {}. To unregister the controller from the cluster, {remedy}.",
+            Failure::from(error).message()
+        ))
+    };
     if !is_dry {
         let cluster_id = cluster.describe(false).await?.cluster_id;
-        cluster.admin.remove_raft_voter(&cluster_id, (NodeId(id), directory)).await?;
+        if let Err(error) = cluster.admin.remove_raft_voter(&cluster_id, (NodeId(id), directory)).await {
+            let is_missing =
+                matches!(&error, ClientError::Refused(it) if it.code == ErrorCode::VoterNotFound);
+            let has_remedy = unregisters && (is_missing || is_unsupported(&error));
+            return Err(if has_remedy { with_remedy("remove KRaft voter", error) } else { error.into() });
+        }
     }
-    // The trailing space is intended: Kafka's tool also prints two spaces before "KRaft".
-    let done = if is_dry { "DRY RUN of removing " } else { "Removed " };
-    Ok(writeln!(out, "{done} KRaft controller {id} with directory id {text}")?)
+    let done = if is_dry { "DRY RUN of removing" } else { "Removed" };
+    // A closed output must not skip the second change.
+    let printed = writeln!(out, "{done} KRaft controller {id} with directory id {text}");
+    if unregisters {
+        if !is_dry {
+            unregister_controller(cluster, id)
+                .await
+                .map_err(|error| with_remedy("unregister controller", error))?;
+        }
+        let done = if is_dry { "DRY RUN of unregistering" } else { "Unregistered" };
+        writeln!(out, "{done} KRaft controller {id}")?;
+    }
+    Ok(printed?)
 }

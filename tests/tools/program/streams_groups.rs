@@ -1,6 +1,10 @@
 //! Tests `kafka-streams-groups`, and `milena group` with a streams group.
 
-use milena_tests::{Flavor, TestBroker, eventually};
+use milena_protocol::messages::streams_group_topology_description_update::{
+    StreamsGroupTopologyDescriptionUpdateRequest, TopologyDescription, TopologyDescriptionGlobalStore,
+    TopologyDescriptionNode, TopologyDescriptionSubtopology,
+};
+use milena_tests::{Flavor, TestBroker, eventually, frame};
 use serde_json::{Value, json};
 
 use super::Shell;
@@ -9,7 +13,7 @@ use crate::streams_members::{SETTINGS, TIMEOUT, create_topics, join, leave};
 use crate::{calls, state};
 
 /// The calls that both tools run while the group has members, and again when it is empty.
-const CALLS: [&str; 26] = [
+const CALLS: [&str; 28] = [
     "--list",
     "--list --state",
     "--list --state stable,notready",
@@ -23,6 +27,8 @@ const CALLS: [&str; 26] = [
     "--describe --group app --state",
     "--describe --group app --state --verbose",
     "--describe --group app --state stable",
+    "--describe --group app --topology",
+    "--describe --group app --topology --members",
     "--reset-offsets --group app --all-input-topics --to-latest",
     "--reset-offsets --group app --all-input-topics --to-latest --dry-run",
     "--reset-offsets --group app --all-input-topics --to-current --dry-run --export",
@@ -85,13 +91,14 @@ fn tasks_and_the_lag_of_existing_partitions_are_described() {
     let app = Application::start(&["a"], 1);
     assert_eq!(app.tool("--list --state stable", 0), "GROUP STATE app Stable");
     assert_eq!(app.tool("--list --state notready", 0), "GROUP STATE");
-    app.assert_prints("--describe --group app --state", 0, "(1) Stable 1");
+    app.assert_prints("--describe --group app --state", 0, "(1) sticky Stable 1");
     app.assert_prints("--describe --group app --members", 0, "ACTIVE: 0:[0,1]; 1:[0,1];");
     app.assert_prints(
         "--describe --group app",
         0,
         "repartition 1 0 app extra 0 0 app lines 0 2 app lines 1 0",
     );
+    app.assert_prints("--describe --group app --topology", 1, "No topology description is stored");
     app.assert_prints("--describe --group none", 1, "GroupIdNotFoundException");
     assert_eq!(app.column("group list", "type"), json!(["streams"]));
     assert_eq!(app.column("group describe app", "lag"), json!([0, 0, null, 2, 0]));
@@ -184,10 +191,50 @@ fn deletion_of_offsets_reports_missing_topics_and_denials() {
     }
 }
 
+/// Returns a broker whose group has a topology description with every type of node.
+fn broker_with_description(members: &[&str]) -> TestBroker {
+    let mut settings = SETTINGS.to_vec();
+    settings.push((
+        "group.streams.topology.description.plugin.class",
+        "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+    ));
+    let app = Application::start_with(&settings, members, 2);
+    let node = |name: &str, node_type: i8, successors: &[&str]| TopologyDescriptionNode {
+        name: name.into(),
+        node_type,
+        successors: successors.iter().map(|&name| name.into()).collect(),
+        ..Default::default()
+    };
+    let mut nodes = vec![
+        node("read", 1, &["write", "count"]),
+        node("count", 2, &["write", "route"]),
+        node("write", 3, &[]),
+        node("route", 3, &[]),
+    ];
+    nodes[0].source_topics = vec!["lines".into(), "extra".into()];
+    nodes[1].stores = vec!["counts".into()];
+    nodes[2].sink_topic = Some("words".into());
+    let store =
+        TopologyDescriptionGlobalStore { source: node("all", 1, &["keep"]), processor: node("keep", 2, &[]) };
+    let request = StreamsGroupTopologyDescriptionUpdateRequest {
+        group_id: "app".into(),
+        member_id: members[0].into(),
+        topology_epoch: 0,
+        topology_description: TopologyDescription {
+            subtopologies: vec![TopologyDescriptionSubtopology { subtopology_id: "0".into(), nodes }],
+            global_stores: vec![store],
+        },
+    };
+    let mut stream = frame::connect(&app.broker.bootstrap()).unwrap();
+    assert_eq!(frame::exchange(&mut stream, 0, &request).unwrap().error_code, 0);
+    app.assert_prints("--describe --group app --topology", 0, "Sink: write (topic: words) <-- count, read");
+    app.broker
+}
+
 #[test]
 fn output_and_effects_match_the_streams_tool_of_kafka() {
     let members = ["a", "b"];
-    let [theirs, ours] = [(); 2].map(|()| Application::start(&members, 2).broker);
+    let [theirs, ours] = [(); 2].map(|()| broker_with_description(&members));
     let (mut kafka, mut milena) = (Kafka::start(&theirs), Ours::new(&ours, &theirs.data()));
     let mut compare = || {
         for arguments in CALLS {

@@ -6,9 +6,9 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::client_data::ConsumerProtocolAssignment;
 use milena_protocol::messages::consumer_group_describe::Assignment;
 use milena_protocol::messages::describe_groups::DescribedGroupMember;
+use milena_protocol::messages::kafka_4_4::DeleteGroupsRequest;
 use milena_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
-    ListGroupsRequest,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
 };
 use milena_protocol::{ErrorCode, Message as _, PartitionIndex};
 
@@ -189,7 +189,7 @@ impl Admin {
         let request = DeleteGroupsRequest { groups_names: vec![text(group)] };
         let response = self.coordinator_of(group).await?.send(&request).await?;
         let result = response.results.into_iter().next().unwrap_or_default();
-        Ok(Refused::check(result.error_code, None)?)
+        Ok(Refused::check(result.error_code, result.error_message.as_ref())?)
     }
 }
 

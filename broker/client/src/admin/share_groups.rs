@@ -108,6 +108,15 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
+        let results = self.describe_share_group_offsets(group).await?;
+        Ok(results.into_iter().filter_map(|(partition, start)| Some((partition, start.ok()?))).collect())
+    }
+
+    /// Like [`Admin::share_group_offsets`], but returns the error of each partition whose start offset cannot be read.
+    pub async fn describe_share_group_offsets(
+        &self,
+        group: &str,
+    ) -> Result<PerItem<TopicPartition, CommittedOffset>, ClientError> {
         let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: text(group), topics: None }];
         let mut response =
             self.coordinator_of(group).await?.send(&DescribeShareGroupOffsetsRequest { groups }).await?;
@@ -115,7 +124,7 @@ impl Admin {
         Refused::check(described.error_code, described.error_message.as_ref())?;
         let mut offsets = BTreeMap::new();
         for topic in described.topics {
-            for found in topic.partitions.iter().filter(|found| found.error_code == ErrorCode::None.code()) {
+            for found in &topic.partitions {
                 let start = CommittedOffset {
                     offset: Offset(found.start_offset),
                     leader_epoch: (found.leader_epoch >= 0 && found.start_offset >= 0)
@@ -123,6 +132,7 @@ impl Admin {
                     metadata: String::new(),
                     unfinished: (found.lag >= 0).then_some(found.lag),
                 };
+                let start = Refused::check(found.error_code, found.error_message.as_ref()).map(|()| start);
                 offsets.insert((topic.topic_name.to_string(), PartitionIndex(found.partition_index)), start);
             }
         }

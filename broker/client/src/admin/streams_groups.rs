@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use milena_protocol::PartitionIndex;
-use milena_protocol::messages::streams_group_describe::{
+use milena_protocol::messages::kafka_4_4::streams_group_describe::{
     Assignment, Member, StreamsGroupDescribeRequest, Subtopology, TaskIds, TopicInfo,
 };
 
@@ -21,6 +21,8 @@ use crate::{ClientError, Refused, address};
 pub struct StreamsGroupDescription {
     /// Its state, such as `Stable` or `NotReady`.
     pub state: String,
+    /// The name of its task assignor. It is empty if the broker does not report one.
+    pub assignor: String,
     /// The epochs of the group and of its target assignment.
     pub epochs: GroupEpochs,
     /// The epoch of its topology.
@@ -112,10 +114,7 @@ impl Admin {
     /// Describes a streams group. An unknown group, or a group of another type, gets the error `GROUP_ID_NOT_FOUND`.
     pub async fn describe_streams_group(&self, group: &str) -> Result<StreamsGroupDescription, ClientError> {
         let coordinator = self.coordinator(group).await?;
-        let request = StreamsGroupDescribeRequest {
-            group_ids: vec![text(group)],
-            include_authorized_operations: false,
-        };
+        let request = StreamsGroupDescribeRequest { group_ids: vec![text(group)], ..Default::default() };
         let described =
             self.broker(coordinator.id).await?.send(&request).await?.groups.pop().unwrap_or_default();
         Refused::check(described.error_code, described.error_message.as_ref())?;
@@ -124,6 +123,7 @@ impl Admin {
         members.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(StreamsGroupDescription {
             state: described.group_state.to_string(),
+            assignor: described.assignor_name.unwrap_or_default().to_string(),
             epochs: GroupEpochs { group: described.group_epoch, target: described.assignment_epoch },
             topology_epoch: topology.epoch,
             subtopologies: topology.subtopologies.iter().flatten().map(subtopology).collect(),
@@ -181,7 +181,7 @@ impl Admin {
         Ok(GroupDescription {
             state: group.state,
             protocol_type: "streams".to_owned(),
-            protocol: String::new(),
+            protocol: group.assignor,
             epochs: Some(group.epochs),
             members: members.collect(),
             coordinator: group.coordinator,

@@ -46,7 +46,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             continue;
         }
         let offsets = match &plan {
-            Some(plan) => clamp_to_logs(cluster, plan.get(group).cloned().unwrap_or_default()).await?,
+            Some(plan) => planned_offsets(cluster, plan, group, out).await?,
             None => offsets(options, cluster, group, target, out).await?,
         };
         if options.has("execute") {
@@ -179,7 +179,7 @@ pub(super) async fn offsets_at(
 }
 
 /// Returns the first offset at or after `time` in each partition, or the end offset if there is none.
-pub(super) async fn at_time(
+async fn at_time(
     cluster: &Cluster,
     partitions: &BTreeSet<TopicPartition>,
     time: Timestamp,
@@ -201,7 +201,7 @@ pub(super) async fn at_time(
 }
 
 /// Clamps each offset to the range between the log start offset and the log end offset.
-pub(super) async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets, Failure> {
+async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets, Failure> {
     let partitions = requested.keys().cloned().collect();
     let starts = offsets_at(cluster, &partitions, OffsetSpec::Earliest).await?;
     let ends = offsets_at(cluster, &partitions, OffsetSpec::Latest).await?;
@@ -221,7 +221,7 @@ pub(super) async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Resu
 }
 
 /// Returns the time from `--by-duration` or `--to-datetime`. A time without a zone is in UTC.
-pub(super) fn time(options: &Options, target: &str) -> Result<Timestamp, Failure> {
+fn time(options: &Options, target: &str) -> Result<Timestamp, Failure> {
     let text = options.required(target)?;
     let time = if target == "by-duration" {
         let ago: Result<SignedDuration, _> = text.parse();
@@ -256,6 +256,20 @@ pub(super) fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMa
         plan.entry(group).or_default().insert(partition, offset);
     }
     Ok(plan)
+}
+
+/// Returns the offsets that a CSV file gives to `group`. Prints an error if there are none.
+pub(super) async fn planned_offsets(
+    cluster: &Cluster,
+    plan: &BTreeMap<String, Offsets>,
+    group: &str,
+    out: &mut Out,
+) -> Result<Offsets, Failure> {
+    let Some(planned) = plan.get(group) else {
+        writeln!(out, "\nError: No reset plan for group {group} found.")?;
+        return Ok(Offsets::new());
+    };
+    clamp_to_logs(cluster, planned.clone()).await
 }
 
 /// Parses a line from its end, because only the group can contain a comma.

@@ -1,13 +1,15 @@
 //! `kafka-share-groups`: lists, describes and deletes share groups, and sets their start offsets.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
 use milena_client::ClientError;
-use milena_client::admin::{GroupDescription, OffsetSpec};
+use milena_client::admin::GroupDescription;
 use milena_protocol::ErrorCode;
 
 use super::describe::{assignment, format_optional};
 use super::listing::{GroupType, table};
+use super::reset::Offsets;
 use super::{
     ACTIONS, DeleteError, check, cluster, java_failure, partitions, print_deleted, report_failure, reset,
 };
@@ -18,8 +20,9 @@ use crate::{Out, java};
 
 const ABOUT: &str = "List, describe and delete share groups, or reset their offsets.";
 /// The options of `kafka-consumer-groups` that this tool lacks.
-const EXCLUDED_OPTIONS: [&str; 8] =
-    ["validate-regex", "type", "export", "to-current", "to-offset", "shift-by", "by-duration", "from-file"];
+const EXCLUDED_OPTIONS: [&str; 4] = ["validate-regex", "type", "shift-by", "by-duration"];
+const TARGETS: [&str; 6] =
+    ["to-offset", "to-earliest", "to-latest", "to-datetime", "to-current", "from-file"];
 const SHARE: GroupType = GroupType { name: "share", states: &["Stable", "Empty", "Dead"] };
 
 pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Failure> {
@@ -149,28 +152,15 @@ async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
 async fn reset_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let (group, admin) = (options.required("group")?, &cluster.admin);
     let mode = options.one_of(&["execute", "dry-run"])?;
-    let scope = options.one_of(&["topic", "all-topics"])?;
-    let target = options.one_of(&["to-earliest", "to-latest", "to-datetime"])?;
+    options.one_of(&["topic", "all-topics", "from-file"])?;
+    let target = options.one_of(&TARGETS)?;
     match cluster.retry(async || admin.describe_share_group(group).await).await {
         Ok(found) if found.members.is_empty() => {}
         Ok(_) => return Err(Failure::Usage(format!("Share group '{group}' is not empty."))),
         Err(ClientError::Refused(rejection)) if rejection.code == ErrorCode::GroupIdNotFound => {}
         Err(error) => return Err(java_failure(error)),
     }
-    let partitions = match scope {
-        "topic" => partitions(options, cluster).await?,
-        _ => cluster
-            .retry(async || admin.share_group_offsets(group).await)
-            .await
-            .map_err(java_failure)?
-            .into_keys()
-            .collect(),
-    };
-    let offsets = match target {
-        "to-earliest" => reset::offsets_at(cluster, &partitions, OffsetSpec::Earliest).await?,
-        "to-latest" => reset::offsets_at(cluster, &partitions, OffsetSpec::Latest).await?,
-        _ => reset::at_time(cluster, &partitions, reset::time(options, target)?, out).await?,
-    };
+    let offsets = new_offsets(options, cluster, group, target, out).await?;
     if mode == "execute" {
         cluster
             .retry(async || admin.alter_share_group_offsets(group, &offsets).await)
@@ -178,7 +168,40 @@ async fn reset_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> R
             .into_values()
             .try_for_each(|it| it)?;
     }
-    reset::print(&[(group, offsets)].into(), out)
+    let resets = BTreeMap::from_iter((!offsets.is_empty()).then_some((group, offsets)));
+    if options.has("export") { reset::export(options, &resets, out) } else { reset::print(&resets, out) }
+}
+
+async fn new_offsets(
+    options: &Options,
+    cluster: &Cluster,
+    group: &str,
+    target: &str,
+    out: &mut Out,
+) -> Result<Offsets, Failure> {
+    if let Some(path) = options.value("from-file") {
+        let plan = reset::read_plan(path, &BTreeSet::from([group.to_owned()]))?;
+        return reset::planned_offsets(cluster, &plan, group, out).await;
+    }
+    let admin = &cluster.admin;
+    let selected = if options.has("topic") {
+        partitions(options, cluster).await?
+    } else {
+        let starts = cluster.retry(async || admin.share_group_offsets(group).await).await;
+        starts.map_err(java_failure)?.into_keys().collect()
+    };
+    let mut current = Offsets::new();
+    if target == "to-current" {
+        let starts = cluster.retry(async || admin.describe_share_group_offsets(group).await).await?;
+        // An unreadable start offset must not count as missing, because the reset would then skip to the end of the log.
+        for (partition, start) in starts.into_iter().filter(|(it, _)| selected.contains(it)) {
+            current.insert(partition, start?.offset.0);
+        }
+    }
+    let mut offsets = reset::target_offsets(options, cluster, target, selected, current, out).await?;
+    // A partition that no member has fetched has no current offset, and stays unchanged.
+    offsets.retain(|_, offset| *offset >= 0);
+    Ok(offsets)
 }
 
 async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {

@@ -20,11 +20,13 @@ use crate::options::{Options, Spec, Takes};
 mod describe;
 mod internal_topics;
 mod reset;
+mod topology;
 
 const ABOUT: &str = "List, describe and delete streams groups, or reset their offsets.";
 /// The options of `kafka-consumer-groups` that this tool lacks.
 const EXCLUDED_OPTIONS: [&str; 4] = ["validate-regex", "type", "topic", "all-topics"];
-const ADDED_OPTIONS: [Spec; 4] = [
+const ADDED_OPTIONS: [Spec; 5] = [
+    ("topology", Takes::Nothing, "describe: show the processors of the topology"),
     ("input-topic", Takes::Values, "a source topic, or some of its partitions: topic:0,1"),
     ("all-input-topics", Takes::Nothing, "every source topic with a committed offset"),
     ("delete-internal-topic", Takes::Values, "reset-offsets: also delete this topic"),
@@ -44,6 +46,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     check(&options, action)?;
     let done = match action {
         "list" => STREAMS.list(&options, &cluster, out).await,
+        "describe" if options.has("topology") => topology::run(&options, &cluster, out).await,
         "describe" => describe::run(&options, &cluster, out).await,
         "delete" => delete(&options, &cluster, out).await,
         "reset-offsets" => reset::run(&options, &cluster, out).await,
@@ -78,6 +81,8 @@ fn check(options: &Options, action: &str) -> Result<(), Failure> {
     options.exclude("input-topic", &["list", "describe", "delete"])?;
     options.exclude("all-input-topics", &["delete"])?;
     options.exclude("state", &["delete", "reset-offsets", "delete-offsets"])?;
+    options.exclude("topology", &["list", "delete", "reset-offsets", "delete-offsets"])?;
+    options.exclude("topology", &["members", "offsets", "state"])?;
     super::check(options, action)
 }
 

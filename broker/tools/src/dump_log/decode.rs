@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use milena_protocol::inspect::{Inspect, Value};
 use milena_protocol::messages::client_data::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use milena_protocol::messages::{control_records, group_records, share_records, transaction_records};
+use milena_protocol::messages::transaction_records::{TransactionLogKey, TransactionLogValue};
+use milena_protocol::messages::{control_records, group_records, kafka_4_4, share_records};
 use milena_protocol::records::{ControlRecordType, Record};
 use milena_protocol::{DecodeError, Decoder, Message, MetadataRecord, ids};
 
@@ -27,6 +28,18 @@ pub(super) const DECODERS: [(&str, Contents); 4] = [
     ("share-group-state-decoder", Contents::Coordinator(SHARES)),
 ];
 
+/// The names of the transaction states, indexed by their number in the log.
+const TRANSACTION_STATES: [&str; 8] = [
+    "Empty",
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "CompleteCommit",
+    "CompleteAbort",
+    "Dead",
+    "PrepareEpochFence",
+];
+
 type Decode = fn(&mut Decoder, i16) -> Result<Value, DecodeError>;
 
 /// A type of record in a coordinator's topic.
@@ -38,12 +51,12 @@ pub(crate) struct RecordType {
 }
 
 macro_rules! record_types {
-    ($module:ident: $($key:ident $value:ident,)*) => {
-        &[$(RecordType {
+    ($($module:ident: $($key:ident $value:ident),*;)*) => {
+        &[$($(RecordType {
             id: <$module::$key as milena_protocol::Record>::KEY,
             key: decode::<$module::$key>,
             value: decode::<$module::$value>,
-        },)*]
+        },)*)*]
     };
 }
 
@@ -66,21 +79,35 @@ pub(crate) const GROUPS: &[RecordType] = record_types! { group_records:
     ShareGroupTargetAssignmentMetadataKey ShareGroupTargetAssignmentMetadataValue,
     StreamsGroupCurrentMemberAssignmentKey StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataKey StreamsGroupMemberMetadataValue,
-    StreamsGroupMetadataKey StreamsGroupMetadataValue,
     StreamsGroupTargetAssignmentMemberKey StreamsGroupTargetAssignmentMemberValue,
     StreamsGroupTargetAssignmentMetadataKey StreamsGroupTargetAssignmentMetadataValue,
-    StreamsGroupTopologyKey StreamsGroupTopologyValue,
+    StreamsGroupTopologyKey StreamsGroupTopologyValue;
+    kafka_4_4: StreamsGroupMetadataKey StreamsGroupMetadataValue;
 };
-pub(crate) const TRANSACTIONS: &[RecordType] = record_types! { transaction_records:
-    TransactionLogKey TransactionLogValue,
-};
+pub(crate) const TRANSACTIONS: &[RecordType] = &[RecordType {
+    id: <TransactionLogKey as milena_protocol::Record>::KEY,
+    key: decode::<TransactionLogKey>,
+    value: decode_transaction,
+}];
 pub(crate) const SHARES: &[RecordType] = record_types! { share_records:
     ShareSnapshotKey ShareSnapshotValue,
-    ShareUpdateKey ShareUpdateValue,
+    ShareUpdateKey ShareUpdateValue;
 };
 
 fn decode<M: Message + Inspect>(decoder: &mut Decoder, version: i16) -> Result<Value, DecodeError> {
     Ok(M::decode(decoder, version)?.to_value(version))
+}
+
+/// Decodes the metadata of a transaction, and replaces the number of its state with the name.
+fn decode_transaction(decoder: &mut Decoder, version: i16) -> Result<Value, DecodeError> {
+    let mut value = decode::<TransactionLogValue>(decoder, version)?;
+    if let Some(status) = field(&mut value, "transaction_status")
+        && let Value::Integer(number) = *status
+    {
+        let name = usize::try_from(number).ok().and_then(|index| TRANSACTION_STATES.get(index).copied());
+        *status = Value::Text(name.map_or_else(|| number.to_string(), str::to_owned).into());
+    }
+    Ok(value)
 }
 
 impl Contents {
@@ -104,7 +131,7 @@ fn metadata(value: Bytes) -> Result<String, DecodeError> {
     let record = MetadataRecord::from_bytes(value.clone())?;
     let mut frame = Decoder::new(value);
     let (_frame_version, id, version) = (frame.uvarint()?, frame.uvarint()?, frame.uvarint()?);
-    if matches!(record, MetadataRecord::Unknown(_)) {
+    if matches!(record, MetadataRecord::Unknown(_)) && record.as_unregister_controller().is_none() {
         return Err(frame.error(milena_protocol::DecodeReason::Type(id)));
     }
     let mut name = String::new();
@@ -216,4 +243,15 @@ fn java_name(name: &str) -> String {
         name[index..=index].make_ascii_uppercase();
     }
     name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unregistered_controller_is_decoded() {
+        let text = metadata(Bytes::from_static(&[1, 29, 0, 0, 0, 0, 7, 0])).unwrap();
+        assert_eq!(text, r#"{"type":"UNREGISTER_CONTROLLER_RECORD","version":0,"data":{"controllerId":7}}"#);
+    }
 }

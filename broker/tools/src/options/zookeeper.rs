@@ -22,8 +22,8 @@ const DELETING_OPTIONS: [&str; 8] = [
     "remove",
 ];
 /// The subcommands that delete a node or discard a transaction.
-const DELETING_COMMANDS: [&str; 4] =
-    ["abort", "forceTerminateTransaction", "remove-controller", "unregister"];
+const DELETING_COMMANDS: [&str; 5] =
+    ["abort", "forceTerminateTransaction", "remove-controller", "unregister", "unregister-controller"];
 
 /// Adds the bootstrap server that replaces `--zookeeper`, if the command needs one.
 pub(super) fn replace(options: &mut Options) -> Result<(), Failure> {

@@ -27,6 +27,9 @@ const SPECS: &[Spec] = &[
     ("payload-file", Takes::Value, "file with the record values to send"),
     ("payload-delimiter", Takes::Value, "delimiter between the values in the payload file [newline]"),
     ("payload-monotonic", Takes::Nothing, "send increasing numbers as record values"),
+    ("key-distribution", Takes::Value, "none, range (keys in rotation) or random [none]"),
+    ("record-key-range", Takes::Value, "number of different keys, which are numbers from 0"),
+    ("random-seed", Takes::Value, "seed of the random keys and values [0]"),
     ("throughput", Takes::Value, "records per second; -1 for no limit"),
     ("command-config", Takes::Value, "producer properties file"),
     ("command-property", Takes::Values, "producer properties: name=value ..."),
@@ -58,12 +61,14 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     }
     let throughput: f64 = options.number("throughput")?.unwrap_or(-1.0);
     let interval = Duration::from_millis(options.number("reporting-interval")?.unwrap_or(5_000).max(1));
-    let payloads = Payloads::new(&options)?;
+    let mut random = Random::new(options.number("random-seed")?.unwrap_or(0));
+    let payloads = Payloads::new(&options, &mut random)?;
+    let keys = Keys::new(&options, random)?;
     let producer = connect(&options)?;
     let topic = options.required("topic")?;
     let mut output = sender::start(out)?;
     let mut signals = Signals::new()?;
-    let load = Load { topic, records, throughput, payloads };
+    let load = Load { topic, records, throughput, keys, payloads };
     let (queue, deliveries) = mpsc::channel(DELIVERIES_MAX);
     let send = async {
         let result = signals.cancel(load.send(&producer, queue)).await;
@@ -84,6 +89,7 @@ struct Load<'a> {
     records: u64,
     /// Records per second. There is no limit unless it is positive.
     throughput: f64,
+    keys: Keys,
     payloads: Payloads,
 }
 
@@ -96,7 +102,7 @@ struct Queued {
 }
 
 impl Load<'_> {
-    async fn send(&self, producer: &Producer, queue: mpsc::Sender<Queued>) -> Result<(), Failure> {
+    async fn send(mut self, producer: &Producer, queue: mpsc::Sender<Queued>) -> Result<(), Failure> {
         let began = Instant::now();
         for index in 0..self.records {
             let slot = queue.reserve().await.expect("deliveries are read until the queue is dropped");
@@ -104,6 +110,7 @@ impl Load<'_> {
             let (since, bytes) = (Instant::now(), value.len());
             let record = ProducerRecord {
                 topic: self.topic.to_owned(),
+                key: self.keys.at(index),
                 value: Some(value),
                 ..ProducerRecord::default()
             };
@@ -163,6 +170,56 @@ fn connect(options: &Options) -> Result<Producer, Failure> {
     Ok(Producer::new(cluster.admin.clone(), client_options::producer(&properties)?))
 }
 
+/// A linear congruential generator.
+struct Random(u64);
+
+impl Random {
+    fn new(seed: i64) -> Self {
+        Self(0x9e37_79b9_7f4a_7c15_u64.wrapping_add_signed(seed))
+    }
+
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        ((u128::from(self.0) * u128::from(end)) >> 64) as u64
+    }
+}
+
+/// The distribution of the keys, with the number of different keys.
+enum Keys {
+    None,
+    Range(u64),
+    Random(u64, Random),
+}
+
+impl Keys {
+    fn new(options: &Options, random: Random) -> Result<Self, Failure> {
+        let count: Option<u64> = options.number("record-key-range")?;
+        let problem = match (options.value("key-distribution").unwrap_or("none"), count) {
+            (_, Some(0)) => "--record-key-range should be greater than zero.",
+            ("none", None) => return Ok(Self::None),
+            ("range", Some(count)) => return Ok(Self::Range(count)),
+            ("random", Some(count)) => return Ok(Self::Random(count, random)),
+            ("none", _) => {
+                "--key-distribution must be 'range' or 'random' when --record-key-range is specified."
+            }
+            ("range" | "random", _) => {
+                "--record-key-range is required when --key-distribution is 'range' or 'random'."
+            }
+            _ => "--key-distribution must be 'none', 'range' or 'random'.",
+        };
+        Err(Failure::Usage(problem.to_owned()))
+    }
+
+    fn at(&mut self, index: u64) -> Option<Bytes> {
+        let key = match self {
+            Self::None => return None,
+            Self::Range(count) => index % *count,
+            Self::Random(count, random) => random.below(*count),
+        };
+        Some(key.to_string().into())
+    }
+}
+
 enum Payloads {
     Numbers,
     /// Payloads that are sent in rotation.
@@ -170,7 +227,7 @@ enum Payloads {
 }
 
 impl Payloads {
-    fn new(options: &Options) -> Result<Self, Failure> {
+    fn new(options: &Options, random: &mut Random) -> Result<Self, Failure> {
         match options.one_of(&["record-size", "payload-file", "payload-monotonic"])? {
             "payload-monotonic" => Ok(Self::Numbers),
             "record-size" => {
@@ -179,11 +236,7 @@ impl Payloads {
                     return Err(Failure::Usage("--record-size should be greater than zero.".to_owned()));
                 }
                 // Pseudo-random letters, so that a compression codec finds no repeating pattern.
-                let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-                let mut letter = || {
-                    state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    b'A' + ((state >> 33) % 26) as u8
-                };
+                let mut letter = || b'A' + random.below(26) as u8;
                 Ok(Self::Some((0..64).map(|_| (0..size).map(|_| letter()).collect()).collect()))
             }
             _ => {

@@ -85,15 +85,16 @@ fn state(options: &Options, id: String, group: StreamsGroupDescription) -> Strin
     let columns = [
         ("GROUP", 15),
         ("COORDINATOR (ID)", 25),
+        ("ASSIGNOR", 15),
         ("STATE", 25),
         ("GROUP-EPOCH", 15),
         ("TARGET-ASSIGNMENT-EPOCH", 25),
         ("#MEMBERS", 0),
     ];
-    let StreamsGroupDescription { coordinator: broker, state, epochs, members, .. } = group;
+    let StreamsGroupDescription { coordinator: broker, assignor, state, epochs, members, .. } = group;
     let coordinator = format!("{}:{} ({})", broker.host, broker.port, broker.id);
     let (epoch, target) = (epochs.group.to_string(), epochs.target.to_string());
-    table(options, columns, [[id, coordinator, state, epoch, target, members.len().to_string()]])
+    table(options, columns, [[id, coordinator, assignor, state, epoch, target, members.len().to_string()]])
 }
 
 /// Formats the lag of the partitions that active tasks read. Without a committed offset, the whole log counts as lag.

@@ -11,7 +11,7 @@ use super::{STREAMS, description, input_partitions, internal_topics};
 use crate::connect::Cluster;
 use crate::consumer_groups::java_failure;
 use crate::consumer_groups::reset::{
-    Offsets, clamp_to_logs, commit, committed, export, print_active, read_plan, target, target_offsets,
+    Offsets, commit, committed, export, planned_offsets, print_active, read_plan, target, target_offsets,
 };
 use crate::failure::Failure;
 use crate::options::Options;
@@ -32,11 +32,11 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             continue;
         }
         let offsets = if let Some(plan) = &plan {
-            let Some(planned) = plan.get(id) else {
-                writeln!(out, "\nError: No reset plan for group {id} found")?;
+            let planned = planned_offsets(cluster, plan, id, out).await?;
+            if planned.is_empty() {
                 continue;
-            };
-            clamp_to_logs(cluster, planned.clone()).await?
+            }
+            planned
         } else {
             let partitions = input_partitions(options, cluster, id).await?;
             let current = committed(cluster, id).await?;
