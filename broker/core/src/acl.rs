@@ -14,9 +14,11 @@ use bytestring::ByteString;
 use milena_protocol::messages::metadata_records::AccessControlEntryRecord;
 
 mod resource_index;
+mod subnet;
 pub mod text;
 
 use resource_index::ResourceIndex;
+pub(crate) use subnet::Subnet;
 pub use text::AclText;
 
 /// The principal that matches all users.
@@ -129,7 +131,8 @@ struct AclEntry {
 enum Host {
     Any,
     Address(IpAddr),
-    /// A host that is not an IP address. It matches no client.
+    Subnet(Subnet),
+    /// A host that is neither an IP address nor a range. It matches no client.
     Other(ByteString),
 }
 
@@ -138,7 +141,7 @@ impl Host {
         match text.parse::<IpAddr>() {
             _ if **text == *ANY => Self::Any,
             Ok(address) => Self::Address(address.to_canonical()),
-            Err(_) => Self::Other(text.clone()),
+            Err(_) => Subnet::parse(text).map_or_else(|_| Self::Other(text.clone()), Self::Subnet),
         }
     }
 
@@ -146,6 +149,7 @@ impl Host {
         match self {
             Self::Any => ANY.to_owned(),
             Self::Address(address) => address.to_string(),
+            Self::Subnet(subnet) => subnet.to_string(),
             Self::Other(text) => text.to_string(),
         }
     }
@@ -154,6 +158,7 @@ impl Host {
         match self {
             Self::Any => true,
             Self::Address(known) => *known == address,
+            Self::Subnet(subnet) => subnet.contains(address),
             Self::Other(_) => false,
         }
     }

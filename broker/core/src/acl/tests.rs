@@ -116,3 +116,49 @@ fn one_resource_is_enough_for_any() {
     }
     assert!(!allows(&["allow User:a read topic t", "allow User:b write topic t"]));
 }
+
+#[test]
+fn cidr_host_matches_the_addresses_of_its_range() {
+    let (user, topic) = (ByteString::from("User:a"), ByteString::from("t"));
+    for (host, inside, outside) in [
+        ("10.0.2.0/23", "10.0.2.0 10.0.3.255 ::ffff:10.0.2.1", "10.0.1.255 10.0.4.0 ::10.0.2.1"),
+        ("010.0.0.7/08", "10.9.9.9", "8.0.0.7"),
+        ("10.0.0.1/32", "10.0.0.1", "10.0.0.0"),
+        ("0.0.0.0/0", "255.255.255.255", "::1"),
+        ("2001:db8::1/32", "2001:db8:: 2001:db8:ffff::1", "2001:db9::"),
+        ("[fe80::1%1]/128", "fe80::1", "fe80::"),
+        ("::/0", "ffff::1", "10.0.0.1 ::ffff:10.0.0.1"),
+        ("10.0.0.1/33", "", "10.0.0.1"),
+    ] {
+        let allowing = acls(&[&format!("allow User:a read topic t {host}")]);
+        let denying = acls(&["allow User:a read topic t", &format!("deny User:a read topic t {host}")]);
+        for (addresses, is_inside) in [(inside, true), (outside, false)] {
+            for address in addresses.split_whitespace().map(|it| it.parse::<IpAddr>().unwrap()) {
+                let matches = [
+                    allowing.authorize(&user, address, Read, Kind::Topic, &topic) == Verdict::Allowed,
+                    allowing.allows_any(&user, address, Read, Kind::Topic),
+                    denying.authorize(&user, address, Read, Kind::Topic, &topic) == Verdict::Denied,
+                    denying.denied_by(&user, address, Read, Kind::Topic, &topic).is_some(),
+                ];
+                assert_eq!(matches, [is_inside; 4], "{address} in {host}");
+            }
+        }
+    }
+}
+
+#[test]
+fn invalid_cidr_host_has_the_message_of_kafka() {
+    for host in ["/", "10.0.0/8", "1.2.3.4.5/8", "10.0.0.0/", "10.0.0.0/+8", "10.0.0.0/008", "10.0.0.0/8/8"] {
+        assert_eq!(Subnet::parse(host), Err(format!("Could not parse [{host}]")));
+    }
+    for (host, message) in [
+        ("10.0.0.256/33", "Value [256] not in range [0,255]"),
+        ("10.0.0.0/33", "Value [33] not in range [0,32]"),
+        ("::/x", "Could not parse [::/x] - invalid prefix length"),
+        ("::/129", "Could not parse [::/129] - prefix length must be between 0 and 128"),
+        (":::/8", "Could not parse [:::]"),
+        ("::ffff:10.0.0.0/104", "Could not parse [::ffff:10.0.0.0] - not an IPv6 address"),
+    ] {
+        assert_eq!(Subnet::parse(host).unwrap_err(), message);
+    }
+}

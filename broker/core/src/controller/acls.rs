@@ -13,7 +13,8 @@ use milena_protocol::messages::metadata_records::{
 };
 
 use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
-use crate::acl::{CLUSTER, Kind};
+use crate::acl::{CLUSTER, Kind, Subnet};
+use crate::metadata::features::CIDR_ACL_LEVEL;
 
 /// The code that matches any value in a filter.
 const ANY: i8 = 1;
@@ -84,14 +85,13 @@ impl AclFilter {
 }
 
 impl Controller {
-    /// Creates ACLs. Creating an ACL that already exists succeeds without a record.
+    /// Creates ACLs. Creating an ACL that already exists succeeds without a record, even if its host is not valid for a new ACL.
     pub(super) fn create_acls(&mut self, creations: Vec<AclCreation>) -> Decision {
         let mut known: BTreeSet<_> = self.image.acl_records().map(identity).collect();
         let mut records: Vec<MetadataRecord> = Vec::new();
         let mut results = Vec::with_capacity(creations.len());
         for creation in creations {
-            let result = check(&creation);
-            if result.is_ok() {
+            let result = check(&creation).and_then(|()| {
                 let record = AccessControlEntryRecord {
                     id: self.random.topic_id().0,
                     resource_type: creation.resource_type,
@@ -102,10 +102,14 @@ impl Controller {
                     operation: creation.operation,
                     permission_type: creation.permission_type,
                 };
-                if known.insert(identity(&record)) {
+                let identity = identity(&record);
+                if !known.contains(&identity) {
+                    check_subnet(&record.host, self.image.metadata_version())?;
+                    known.insert(identity);
                     records.push(record.into());
                 }
-            }
+                Ok(())
+            });
             results.push(result);
         }
         if records.len() > RECORDS_PER_REQUEST_MAX {
@@ -181,4 +185,17 @@ fn check(creation: &AclCreation) -> Result<(), Rejection> {
         return invalid("Host pattern cannot be null or empty".to_owned());
     }
     Ok(())
+}
+
+fn check_subnet(host: &str, metadata_version: i16) -> Result<(), Rejection> {
+    if !host.contains('/') {
+        return Ok(());
+    }
+    if metadata_version < CIDR_ACL_LEVEL {
+        let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
+        return Err(Rejection::new(ErrorCode::UnsupportedVersion, message));
+    }
+    Subnet::parse(host).map(drop).map_err(|reason| {
+        Rejection::new(ErrorCode::InvalidRequest, format!("Invalid CIDR notation '{host}': {reason}"))
+    })
 }
