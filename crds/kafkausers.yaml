@@ -123,13 +123,13 @@ spec:
                       properties:
                         host:
                           default: "*"
-                          description: The client IP address that the ACL applies to. * means all addresses.
+                          description: The client IP address or CIDR range. * means all addresses.
                           maxLength: 45
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: "acls[].host must be an IP address, or * for all: brokers do not resolve host names"
-                            rule: self == '*' || isIP(self)
+                          - message: "acls[].host must be an IP address, a CIDR range or *: brokers do not resolve host names"
+                            rule: self == '*' || isIP(self) || isCIDR(self)
                         operations:
                           description: The operations to allow or deny.
                           items:

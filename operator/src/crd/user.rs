@@ -178,11 +178,11 @@ pub(crate) struct Acl {
     pub(crate) kind: AclType,
     /// The resources that the ACL applies to.
     pub(crate) resource: AclResource,
-    /// The client IP address that the ACL applies to. * means all addresses.
+    /// The client IP address or CIDR range. * means all addresses.
     #[serde(default = "any")]
     #[schemars(length(min = 1, max = 45))]
-    #[x_kube(validation = Rule::new("self == '*' || isIP(self)")
-        .message("acls[].host must be an IP address, or * for all: brokers do not resolve host names"))]
+    #[x_kube(validation = Rule::new("self == '*' || isIP(self) || isCIDR(self)")
+        .message("acls[].host must be an IP address, a CIDR range or *: brokers do not resolve host names"))]
     pub(crate) host: String,
     /// The operations to allow or deny.
     #[schemars(length(min = 1, max = 11))]

@@ -8,6 +8,7 @@ use milena_protocol::ErrorCode;
 
 use super::plan::Plan;
 use super::validate::principal;
+use crate::crd::AclType;
 
 /// The planned changes to the users of a cluster, grouped by kind.
 #[derive(Debug, Default)]
@@ -33,9 +34,15 @@ impl Batch {
 
     /// Sends the requests. New ACLs are created before old ones are deleted. Otherwise an operation that both the old and the new
     /// ACLs allow would be denied between the two requests.
-    pub(super) async fn run(self, admin: &Admin) -> Result<Rejections, ClientError> {
+    pub(super) async fn run(mut self, admin: &Admin) -> Result<Rejections, ClientError> {
         let mut rejections = Rejections::new();
         let with_principal = |(name, result): (String, _)| (principal(&name), result);
+        let denials: Vec<_> = self.create.extract_if(.., |acl| is_denial(acl)).collect();
+        if !denials.is_empty() {
+            let results = admin.create_access_rules(&denials).await?;
+            collect(&mut rejections, "created ACL", by_principal(&denials, results));
+            self.withhold_access(|principal| rejections.contains_key(principal));
+        }
         if !self.create.is_empty() {
             let results = admin.create_access_rules(&self.create).await?;
             collect(&mut rejections, "created ACL", by_principal(&self.create, results));
@@ -54,6 +61,17 @@ impl Batch {
         }
         Ok(rejections)
     }
+
+    /// Drops the changes that give more access to a principal whose deny ACL was rejected. For example, Kafka rejects a CIDR
+    /// range if the cluster's `metadata.version` is too low.
+    fn withhold_access(&mut self, lacks_denial: impl Fn(&str) -> bool) {
+        self.create.retain(|acl| !lacks_denial(&acl.principal));
+        self.delete.retain(|acl| !(is_denial(acl) && lacks_denial(&acl.principal)));
+    }
+}
+
+fn is_denial(acl: &AccessRule) -> bool {
+    acl.permission == AclType::Deny as i8
 }
 
 fn by_principal(
@@ -79,5 +97,32 @@ fn collect(
             }
             Ok(()) => tracing::info!(principal, "{change}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_with_a_rejected_deny_acl_gains_no_access() {
+        let allow = |principal: &str| AccessRule {
+            principal: principal.into(),
+            resource: 2,
+            pattern: 3,
+            name: "orders".into(),
+            host: "*".into(),
+            operation: 3,
+            permission: AclType::Allow as i8,
+        };
+        let deny = |principal: &str| AccessRule { permission: AclType::Deny as i8, ..allow(principal) };
+        let mut batch = Batch {
+            create: vec![allow("User:a"), allow("User:b")],
+            delete: vec![allow("User:a"), deny("User:a"), deny("User:b")],
+            ..Batch::default()
+        };
+        batch.withhold_access(|principal| principal == "User:a");
+        assert_eq!(batch.create, [allow("User:b")]);
+        assert_eq!(batch.delete, [allow("User:a"), deny("User:b")]);
     }
 }
