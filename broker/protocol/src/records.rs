@@ -43,6 +43,7 @@ pub use recompress::TargetCompression;
 pub use record::{Record, RecordHeader, RecordIter};
 pub use validate::{
     Rejection, TimestampRule, ValidBatch, ValidationRules, check_produced_form, validate_produced,
+    validate_produced_with_limit,
 };
 
 use bytes::Bytes;
@@ -114,6 +115,14 @@ pub enum BatchError {
         index: i32,
         /// What is wrong with it.
         reason: &'static str,
+    },
+    /// A record of a compressed batch exceeds `max.decompressed.message.bytes`.
+    #[error("Invalid record size: {size_bytes} exceeds the configured maximum record size of {bytes_max}.")]
+    RecordTooLarge {
+        /// The length that the record declares.
+        size_bytes: usize,
+        /// The size limit, in bytes.
+        bytes_max: usize,
     },
 }
 

@@ -21,14 +21,15 @@ pub(super) struct ScannedRecord {
 /// Calls `visit` for each of the `count` records that `reader` yields.
 ///
 /// # Errors
-/// `Record`, `Compressed`, `TooLarge`.
+/// `Record`, `Compressed`, `TooLarge`, and `RecordTooLarge` for a declared length above `record_bytes_max`.
 pub(super) fn scan<R: BufRead>(
     reader: R,
     count: i32,
     codec: Compression,
+    record_bytes_max: usize,
     mut visit: impl FnMut(&ScannedRecord),
 ) -> Result<(), BatchError> {
-    let mut scanner = Scanner { reader, left: 0, total: 0 };
+    let mut scanner = Scanner { reader, record_bytes_max, left: 0, total: 0 };
     for index in 0..count {
         let scanned = scanner.record(index).map_err(|error| error.into_batch_error(index, codec))?;
         visit(&scanned);
@@ -46,6 +47,7 @@ const TRUNCATED: ScanError = ScanError::Malformed("record is truncated");
 enum ScanError {
     Malformed(&'static str),
     TooLarge,
+    RecordTooLarge { size_bytes: usize, bytes_max: usize },
     Io(io::Error),
 }
 
@@ -54,6 +56,9 @@ impl ScanError {
         match self {
             Self::Malformed(reason) => BatchError::Record { index, reason },
             Self::TooLarge => BatchError::TooLarge,
+            Self::RecordTooLarge { size_bytes, bytes_max } => {
+                BatchError::RecordTooLarge { size_bytes, bytes_max }
+            }
             Self::Io(error) => codec.decompress_error(&error),
         }
     }
@@ -68,6 +73,7 @@ impl From<io::Error> for ScanError {
 /// Reads records from a stream and skips their contents.
 struct Scanner<R> {
     reader: R,
+    record_bytes_max: usize,
     /// Bytes left in the current record. While the record's length field is being read, this limits the size of that field.
     left: u64,
     /// Bytes read so far.
@@ -76,7 +82,10 @@ struct Scanner<R> {
 
 impl<R: BufRead> Scanner<R> {
     fn record(&mut self, index: i32) -> Result<ScannedRecord, ScanError> {
-        if let Some((scanned, size)) = scan_buffered(self.reader.fill_buf()?, index) {
+        // `size` includes the length field, so the slower path decides about a record near the limit.
+        if let Some((scanned, size)) = scan_buffered(self.reader.fill_buf()?, index)
+            && size <= self.record_bytes_max
+        {
             self.left = size as u64;
             self.charge(size as u64)?;
             self.reader.consume(size);
@@ -88,7 +97,11 @@ impl<R: BufRead> Scanner<R> {
     fn record_by_bytes(&mut self, index: i32) -> Result<ScannedRecord, ScanError> {
         self.left = 5;
         let length = self.varint()?;
-        self.left = u64::try_from(length).map_err(|_| ScanError::Malformed("negative length"))?;
+        let size_bytes = usize::try_from(length).map_err(|_| ScanError::Malformed("negative length"))?;
+        if size_bytes > self.record_bytes_max {
+            return Err(ScanError::RecordTooLarge { size_bytes, bytes_max: self.record_bytes_max });
+        }
+        self.left = size_bytes as u64;
         self.skip(1)?;
         let timestamp_delta = self.varlong(10)?;
         if self.varint()? != i64::from(index) {

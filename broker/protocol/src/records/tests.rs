@@ -174,6 +174,27 @@ fn absent_max_timestamp_is_computed() {
 }
 
 #[test]
+fn record_limit_applies_to_each_record_of_a_compressed_batch() {
+    for (value_bytes, length_field_bytes) in [(10, 1), (200_000, 3)] {
+        let value = "x".repeat(value_bytes);
+        let size =
+            mk_batch(Compression::None, &[&value]).size_bytes() - BATCH_HEADER_BYTES - length_field_bytes;
+        let message = format!(
+            "Invalid record size: {size} exceeds the configured maximum record size of {}.",
+            size - 1
+        );
+        for codec in CODECS {
+            let bytes = mk_batch(codec, &["a", &value]).into_bytes();
+            let rejection =
+                |limit| validate_produced_with_limit(bytes.clone(), &mk_rules(), limit, NOW).err();
+            let expected =
+                (codec != Compression::None).then(|| Rejection::new(ErrorCode::InvalidRecord, &message));
+            assert_eq!([rejection(size), rejection(size - 1)], [None, expected], "{codec:?}");
+        }
+    }
+}
+
+#[test]
 fn decompression_stops_at_its_limit() {
     let zeros = vec![0_u8; 1 << 20];
     let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
@@ -270,7 +291,7 @@ proptest! {
         let judged = |reader: &mut dyn std::io::BufRead| {
             let mut seen = Vec::new();
             let note = |record: &ScannedRecord| seen.push((record.index, record.timestamp_delta, record.has_key));
-            let result = scan(reader, 3, Compression::None, note);
+            let result = scan(reader, 3, Compression::None, usize::MAX, note);
             (result, seen)
         };
         let by_bytes = judged(&mut std::io::BufReader::with_capacity(1, &block[..]));

@@ -89,7 +89,9 @@ impl Rejection {
 impl From<BatchError> for Rejection {
     fn from(error: BatchError) -> Self {
         let code = match error {
-            BatchError::Magic(0 | 1) | BatchError::Record { .. } => ErrorCode::InvalidRecord,
+            BatchError::Magic(0 | 1) | BatchError::Record { .. } | BatchError::RecordTooLarge { .. } => {
+                ErrorCode::InvalidRecord
+            }
             BatchError::TooLarge | BatchError::Oversized { .. } => ErrorCode::MessageTooLarge,
             _ => ErrorCode::CorruptMessage,
         };
@@ -104,6 +106,20 @@ impl From<BatchError> for Rejection {
 pub fn validate_produced(
     records: Bytes,
     rules: &ValidationRules,
+    now: Timestamp,
+) -> Result<ValidBatch, Rejection> {
+    validate_produced_with_limit(records, rules, usize::MAX, now)
+}
+
+/// Like [`validate_produced`], but also limits the size of each record in a compressed batch
+/// (`max.decompressed.message.bytes`). The size does not include the record's length field.
+///
+/// # Errors
+/// The same as [`validate_produced`].
+pub fn validate_produced_with_limit(
+    records: Bytes,
+    rules: &ValidationRules,
+    record_bytes_max: usize,
     now: Timestamp,
 ) -> Result<ValidBatch, Rejection> {
     let (batch, source) = sole_batch(records, rules.zstd_allowed)?;
@@ -121,7 +137,7 @@ pub fn validate_produced(
     }
     batch.check_crc()?;
     check_header(header)?;
-    let max_timestamp = check_records(&batch, source, rules, now)?;
+    let max_timestamp = check_records(&batch, source, rules, record_bytes_max, now)?;
     apply_topic_settings(batch, source, rules, max_timestamp, now)
 }
 
@@ -183,6 +199,7 @@ fn check_records(
     batch: &RecordBatch,
     source: Compression,
     rules: &ValidationRules,
+    record_bytes_max: usize,
     now: Timestamp,
 ) -> Result<Timestamp, Rejection> {
     let header = batch.header();
@@ -195,10 +212,11 @@ fn check_records(
         count: 0,
         has_timestamp_error: false,
     };
+    let visit = |record: &ScannedRecord| validator.record(record);
     if source == Compression::None {
-        scan(&batch.payload()[..], header.count, source, |record| validator.record(record))?;
+        scan(&batch.payload()[..], header.count, source, usize::MAX, visit)?;
     } else {
-        scan(source.reader(batch.payload())?, header.count, source, |record| validator.record(record))?;
+        scan(source.reader(batch.payload())?, header.count, source, record_bytes_max, visit)?;
     }
     validator.finish()
 }

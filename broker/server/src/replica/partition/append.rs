@@ -3,11 +3,12 @@
 use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
+use milena_core::clamp;
 use milena_core::config::effective::{CompressionType, TopicConfig};
 use milena_core::partition::{AppendOrigin, AppendPlan, Marker, Replica, TransactionCheck};
 use milena_protocol::records::{
     BatchHeader, Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules,
-    validate_produced,
+    validate_produced_with_limit,
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_storage::AssignedBatch;
@@ -131,7 +132,8 @@ impl Partition {
         self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
         self.check_writable()?;
         let (config, now) = (self.config.load(), now());
-        let valid = validate_produced(records, &rules(&config, options), now)?;
+        let record_bytes_max = clamp::count(config.max_decompressed_message_bytes);
+        let valid = validate_produced_with_limit(records, &rules(&config, options), record_bytes_max, now)?;
         let batch = valid.batch();
         if batch.size_bytes() > usize::try_from(config.segment_bytes).unwrap_or(usize::MAX) {
             return Err(reject(ErrorCode::RecordListTooLarge));

@@ -9,7 +9,9 @@ use milena_core::fetcher::{FetchedRecords, Position};
 use milena_core::metadata::MetadataImage;
 use milena_core::partition::{AppendOrigin, Leadership, LiveBroker, TransactionCheck};
 use milena_protocol::messages::control_records::EndTxnMarker;
-use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, RecordBatch, batches};
+use milena_protocol::records::{
+    BatchBuilder, Compression, ControlRecordType, NewRecord, RecordBatch, batches,
+};
 use milena_protocol::{Message as _, NodeId, ProducerEpoch, ProducerId, Records, TopicId, Uuid};
 use milena_storage::{Disk, LogOpenOptions, MemDisk, Open, Survival};
 
@@ -472,4 +474,16 @@ fn nothing_is_compacted_from_the_first_open_transaction_on() {
         )
         .unwrap();
     assert!(planned().unwrap() > open);
+}
+
+#[test]
+fn compressed_record_above_the_limit_of_its_topic_is_not_appended() {
+    let partition = mk_partition(&MemDisk::new(), |config| config.max_decompressed_message_bytes = 10);
+    for (value, expected) in [("large", Some(ErrorCode::InvalidRecord)), ("fits", None)] {
+        let mut builder = BatchBuilder::default().compression(Compression::Gzip);
+        builder.push(NewRecord { timestamp: now(), value: Some(value.as_bytes()), ..NewRecord::default() });
+        let produced = partition.produce(builder.build().into_bytes(), ACKS_ALL);
+        assert_eq!(produced.err().map(|rejection| rejection.code), expected);
+    }
+    assert_eq!(values(&partition), ["fits"]);
 }
