@@ -38,8 +38,12 @@ pub(super) async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
 }
 
 pub(super) fn append_record(partition: &Arc<Partition>) {
+    append_record_at(partition, now());
+}
+
+fn append_record_at(partition: &Arc<Partition>, timestamp: Timestamp) {
     let mut builder = BatchBuilder::default();
-    builder.push(NewRecord { timestamp: now(), value: Some(b"x"), ..NewRecord::default() });
+    builder.push(NewRecord { timestamp, value: Some(b"x"), ..NewRecord::default() });
     let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
     partition.produce(builder.build().into_bytes(), options).unwrap();
 }
@@ -113,6 +117,43 @@ async fn segments_stay_local_until_the_bucket_accepts_their_chunks() {
     assert_eq!((leader.remote_part(), pending_bytes()), (0..4, leader.partition.size_bytes()));
     drop(leader);
     assert_eq!(pending_bytes(), 0);
+}
+
+#[tokio::test]
+async fn copy_lag_keeps_segments_local_but_does_not_delay_a_backup() {
+    const MINUTE_MS: i64 = 60_000;
+    const SEGMENT_BYTES: i64 = 69;
+    for case @ (lag_ms, lag_bytes, is_backed_up, uploaded) in [
+        (0, i64::MAX, false, 4),
+        (i64::MAX, 0, false, 4),
+        (-1, -1, false, 0),
+        (-1, -1, true, 4),
+        (-1, 2 * SEGMENT_BYTES, false, 3),
+        (-1, 2 * SEGMENT_BYTES + 1, false, 2),
+        (400 * MINUTE_MS, -1, false, 0),
+        (400 * MINUTE_MS, 2 * SEGMENT_BYTES, false, 3),
+        (200 * MINUTE_MS, i64::MAX, false, 2),
+        (MINUTE_MS, -1, false, 4),
+    ] {
+        let partition = mk_partition(&MemDisk::new(), |config| {
+            (config.remote_storage_enable, config.segment_bytes, config.local_retention_bytes) =
+                (true, 100, 1);
+            (config.remote_copy_lag_ms, config.remote_copy_lag_bytes) = (lag_ms, lag_bytes);
+        });
+        for age_minutes in [300, -50, 100, 300, 300] {
+            append_record_at(&partition, now().plus_ms(-age_minutes * MINUTE_MS));
+        }
+        if is_backed_up {
+            partition.back_up();
+        }
+        let mut leader = Leader::of(partition).await;
+        leader.run(&[Step::List, Step::Cover, Step::Upload, Step::Offload]).await.unwrap();
+        assert_eq!(
+            (leader.chunk_keys().len() as i64, leader.remote_part()),
+            (uploaded, 0..uploaded),
+            "{case:?}"
+        );
+    }
 }
 
 #[tokio::test]

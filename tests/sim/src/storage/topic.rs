@@ -75,10 +75,14 @@ impl Topic {
         }
     }
 
-    /// Enables tiered storage, with local limits below the lowest total limits.
+    /// Enables tiered storage, with local limits below the lowest total limits. A quarter of the topics delay their uploads.
     pub(super) fn make_tiered(&mut self, random: &mut Random) {
         self.is_tiered = true;
-        self.tuning.push(("local.retention.ms", random.between(100, 1_200)));
+        let local_ms = random.between(100, 1_200);
+        self.tuning.push(("local.retention.ms", local_ms));
+        if local_ms.is_multiple_of(4) {
+            self.tuning.push(("remote.copy.lag.ms", local_ms.min(600)));
+        }
         if random.one_in(3) {
             self.tuning.push(("local.retention.bytes", random.between(1, 700)));
         }

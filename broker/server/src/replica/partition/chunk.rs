@@ -1,6 +1,7 @@
 //! Builds the chunks that a leader uploads, from its local log. It never calls the bucket.
 //!
 //! A chunk is due when the stable records reach `CHUNK_BYTES`, the end of their segment or the end of their leader epoch.
+//! Without a backup, `remote.copy.lag.*` can delay it.
 //!
 //! Invariants: a chunk has one leader epoch, so its key shows how far it agrees with a log. It ends at or below the last
 //! stable offset, so its list of aborted transactions is final.
@@ -101,6 +102,29 @@ impl Partition {
         Some(progress.last_stable_offset.min(last.base_offset))
     }
 
+    /// Returns true if the segment of `offset` must wait for `remote.copy.lag.*`. It waits until it is inactive and has reached
+    /// one of the two limits. A negative limit is never reached.
+    fn is_copy_delayed(&self, log: &Log, offset: Offset) -> Result<bool, StorageError> {
+        let config = self.config.load();
+        let (lag_ms, lag_bytes) = (config.remote_copy_lag_ms, config.remote_copy_lag_bytes);
+        if lag_ms == 0 || lag_bytes == 0 || self.is_backed_up() {
+            return Ok(false);
+        }
+        let segments = log.segments();
+        let (begun, later) = segments.split_at(segments.partition_point(|it| it.base_offset <= offset));
+        let Some(segment) = begun.last() else { return Ok(false) };
+        let later_bytes: u64 = later.iter().map(|it| it.size_bytes).sum();
+        if u64::try_from(lag_bytes).is_ok_and(|lag_bytes| later_bytes >= lag_bytes) {
+            return Ok(false);
+        }
+        if later.is_empty() || lag_ms < 0 {
+            return Ok(true);
+        }
+        // A timestamp in the future does not delay the upload.
+        let (times, now) = (log.segment_times(segment.base_offset)?, now());
+        Ok(times.is_some_and(|times| times.largest <= now && now.ms_since(times.largest) < lag_ms))
+    }
+
     fn read_chunk(
         &self,
         log: &Log,
@@ -110,6 +134,7 @@ impl Partition {
         seed: Option<&ProducersAt>,
     ) -> Result<Option<BuiltChunk>, StorageError> {
         let limit = match kind {
+            ChunkKind::Full if self.is_copy_delayed(log, base)? => return Ok(None),
             ChunkKind::Until(end) if end < limit => batch_boundary(log, end, limit)?,
             _ => limit,
         };
