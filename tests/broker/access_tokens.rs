@@ -31,13 +31,22 @@ fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
 }
 
 fn start_with(provider: &IdentityProvider) -> (TestBroker, String) {
+    start_with_audience(provider, AUDIENCE, "false")
+}
+
+fn start_with_audience(
+    provider: &IdentityProvider,
+    audience: &str,
+    allow_unverified: &str,
+) -> (TestBroker, String) {
     let handler = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
     let jaas = format!("{PACKAGE}.OAuthBearerLoginModule required;");
     start(&[
         ("listener.name.login.oauthbearer.sasl.server.callback.handler.class", &handler),
         ("listener.name.login.oauthbearer.sasl.jaas.config", &jaas),
         ("sasl.oauthbearer.jwks.endpoint.url", &provider.keys_url()),
-        ("sasl.oauthbearer.expected.audience", AUDIENCE),
+        ("sasl.oauthbearer.expected.audience", audience),
+        ("sasl.oauthbearer.allow.unverified.audience", allow_unverified),
         ("sasl.oauthbearer.expected.issuer", ISSUER),
     ])
 }
@@ -82,6 +91,29 @@ fn an_invalid_token_fails_with_an_invalid_token_error() {
     let mut stream = frame::connect(&address).unwrap();
     handshake(&mut stream, 1, "OAUTHBEARER").unwrap();
     assert_eq!(authenticate(&mut stream, b"\x01").unwrap().error_code, SASL_AUTHENTICATION_FAILED);
+}
+
+#[test]
+fn audience_is_ignored_only_if_that_is_allowed_and_none_is_expected() {
+    let provider = IdentityProvider::start().unwrap();
+    for (audience, allow_unverified, expected) in [
+        ("", "true", [true, true, false]),
+        (AUDIENCE, "true", [false, false, false]),
+        ("", "false", [false, true, false]),
+    ] {
+        // Apache Kafka does not start with these settings.
+        if allow_unverified == "false" && Flavor::from_env() == Flavor::Kafka {
+            continue;
+        }
+        let (_broker, address) = start_with_audience(&provider, audience, allow_unverified);
+        let claims = [json!({"aud": "others"}), json!({"aud": null}), json!({"iss": "https://others"})];
+        let accepted = claims.map(|claims| {
+            let response =
+                send_token(&mut frame::connect(&address).unwrap(), &provider.token(&claims).unwrap());
+            response.error_code == 0 && response.auth_bytes.is_empty()
+        });
+        assert_eq!(accepted, expected, "{audience:?} {allow_unverified}");
+    }
 }
 
 #[test]

@@ -146,6 +146,23 @@ impl TokenRules {
     /// # Errors
     /// Returns the first validation failure.
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
+        self.check_signed(token, keys, |claims| self.check_audience(claims))
+    }
+
+    /// Like [`Self::check`], but accepts a token with any audience or none.
+    ///
+    /// # Errors
+    /// Returns the first validation failure.
+    pub fn check_ignoring_audience(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
+        self.check_signed(token, keys, |_| Ok(()))
+    }
+
+    fn check_signed(
+        &self,
+        token: &str,
+        keys: &KeySet,
+        check_audience: impl FnOnce(&Claims) -> Result<(), Invalid>,
+    ) -> Result<AccessToken, Invalid> {
         let SignedToken { header, message, claims, signature } =
             SignedToken::parse(token).ok_or("the token is not a signed JWT")?;
         let key = keys.find_key(&header).ok_or_else(|| {
@@ -159,7 +176,8 @@ impl TokenRules {
         key.verify(&header.alg, message.as_bytes(), &decode(signature).ok_or(UNREADABLE)?)?;
         let claims = Claims(decode_object(claims).ok_or(UNREADABLE)?);
         self.check_validity(&claims)?;
-        self.check_issuer_and_audience(&claims)?;
+        self.check_issuer(&claims)?;
+        check_audience(&claims)?;
         if claims.time("iat")?.is_none() {
             return Err(missing("iat"));
         }
@@ -206,12 +224,16 @@ impl TokenRules {
         Ok(())
     }
 
-    fn check_issuer_and_audience(&self, claims: &Claims) -> Result<(), Invalid> {
+    fn check_issuer(&self, claims: &Claims) -> Result<(), Invalid> {
         if let Some(issuer) = self.issuer.as_deref()
             && claims.value("iss").ok_or_else(|| missing("iss"))?.as_str() != Some(issuer)
         {
             return Err("the token has an unexpected issuer".into());
         }
+        Ok(())
+    }
+
+    fn check_audience(&self, claims: &Claims) -> Result<(), Invalid> {
         let audiences = match (claims.value("aud"), self.audiences.is_empty()) {
             (None, true) => return Ok(()),
             (None, false) => return Err(missing("aud")),

@@ -4,6 +4,9 @@
 //! enabled explicitly with the unsecured validator class. If no JWKS endpoint is set, the unsecured login class or its options
 //! also enable them.
 //!
+//! Without an expected issuer or audience, Kafka starts only if `sasl.oauthbearer.allow.unverified.*` permits it. Milena starts
+//! with a warning. It then accepts any issuer, or only tokens without an audience.
+//!
 //! Source: `OAuthBearerValidatorCallbackHandler`, `DefaultJwtValidator` and `OAuthBearerUnsecuredValidatorCallbackHandler` of
 //! Apache Kafka.
 
@@ -24,7 +27,7 @@ const UNSIGNED_OPTION: &str = "unsecured";
 /// Validates the access tokens of a listener.
 #[derive(Debug)]
 pub(super) enum TokenValidator {
-    Signed(TokenRules, Arc<ProviderKeys>),
+    Signed { rules: TokenRules, keys: Arc<ProviderKeys>, ignores_audience: bool },
     Unsigned(TokenRules),
 }
 
@@ -54,7 +57,7 @@ impl TokenValidator {
 
     /// Starts a refresh of the provider's keys if one is due.
     pub(super) fn refresh_if_due(&self) {
-        if let Self::Signed(_, keys) = self {
+        if let Self::Signed { keys, .. } = self {
             keys.refresh_if_due();
         }
     }
@@ -63,14 +66,17 @@ impl TokenValidator {
     /// be validated.
     pub(super) async fn await_key(&self, message: &[u8]) -> bool {
         match (self, Presented::parse(message)) {
-            (Self::Signed(_, keys), Some(presented)) => keys.await_key_of(&presented.token).await,
+            (Self::Signed { keys, .. }, Some(presented)) => keys.await_key_of(&presented.token).await,
             _ => true,
         }
     }
 
     pub(super) fn check(&self, token: &str) -> Result<AccessToken, Invalid> {
         match self {
-            Self::Signed(rules, keys) => rules.check(token, &keys.current()),
+            Self::Signed { rules, keys, ignores_audience: true } => {
+                rules.check_ignoring_audience(token, &keys.current())
+            }
+            Self::Signed { rules, keys, .. } => rules.check(token, &keys.current()),
             Self::Unsigned(rules) => rules.check_unsigned(token),
         }
     }
@@ -93,7 +99,7 @@ fn signed<'a>(
     };
     ensure!(!source.refresh.is_zero(), "sasl.oauthbearer.jwks.endpoint.refresh.ms must be at least 1");
     let keys = match previous {
-        Some(TokenValidator::Signed(_, keys)) if *keys.source() == source => keys.clone(),
+        Some(TokenValidator::Signed { keys, .. }) if *keys.source() == source => keys.clone(),
         _ => Arc::new(ProviderKeys::load(source)?),
     };
     let claim = |name: &str| {
@@ -110,7 +116,20 @@ fn signed<'a>(
         scope_claim: claim("sasl.oauthbearer.scope.claim.name")?,
         scopes: Vec::new(),
     };
-    Ok(TokenValidator::Signed(rules, keys))
+    let is_true = |name: &str| text(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let ignores_audience =
+        rules.audiences.is_empty() && is_true("sasl.oauthbearer.allow.unverified.audience");
+    if previous.is_none() {
+        if rules.audiences.is_empty() && !ignores_audience {
+            tracing::warn!(
+                "sasl.oauthbearer.expected.audience is not set; accepting only tokens without an audience"
+            );
+        }
+        if issuer.is_none() && !is_true("sasl.oauthbearer.allow.unverified.issuer") {
+            tracing::warn!("sasl.oauthbearer.expected.issuer is not set; accepting tokens of any issuer");
+        }
+    }
+    Ok(TokenValidator::Signed { rules, keys, ignores_audience })
 }
 
 fn unsigned(module: Option<&Module>) -> anyhow::Result<TokenValidator> {
