@@ -135,7 +135,7 @@ where
         name: R::NAME,
         permissions: needs.to_vec(),
         key: R::KEY,
-        max_version: i16::MAX,
+        max_version: *R::VERSIONS.end(),
         is_at_controller: false,
         listed: None,
         send: Box::new(send),

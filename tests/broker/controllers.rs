@@ -1,10 +1,11 @@
-//! Tests forwarded requests (Envelope) on the controller listener. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
+//! Tests forwarded requests and the registrations of controllers. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use bytes::Bytes;
 use milena_protocol::messages::client_data::DefaultPrincipalData;
 use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::{
-    CreateTopicsRequest, DescribeClusterRequest, EnvelopeRequest, EnvelopeResponse, MetadataRequest,
+    ControllerRegistrationRequest, CreateTopicsRequest, DescribeClusterRequest, EnvelopeRequest,
+    EnvelopeResponse, MetadataRequest, UnregisterControllerRequest,
 };
 use milena_protocol::{ErrorCode, Message as _, frames};
 use milena_tests::{TestBroker, eventually, frame};
@@ -88,4 +89,26 @@ fn a_controller_describes_controllers_and_a_broker_brokers() {
         let nodes: Vec<_> = cluster.brokers.iter().map(|node| (node.broker_id, node.port)).collect();
         assert_eq!((cluster.controller_id, nodes), (1, vec![(1, i32::from(port))]));
     }
+}
+
+#[test]
+fn an_unregistered_controller_stays_unregistered_after_a_restart() {
+    let mut broker = TestBroker::start().unwrap();
+    let [client, controller] = broker.ports().map(|port| format!("127.0.0.1:{port}"));
+    for controller_id in [7, 8] {
+        let request = ControllerRegistrationRequest { controller_id, ..Default::default() };
+        let response = frame::exchange(&mut frame::connect(&controller).unwrap(), 0, &request).unwrap();
+        assert_eq!(response.error_code, 0);
+    }
+    let unregister = |address: &str, controller_id| {
+        let request = UnregisterControllerRequest { controller_id };
+        let response = frame::exchange(&mut frame::connect(address).unwrap(), 0, &request).unwrap();
+        ErrorCode::from(response.error_code)
+    };
+    assert_eq!(unregister(&client, 1), ErrorCode::InvalidRequest);
+    assert_eq!(unregister(&client, 7), ErrorCode::None);
+    broker.stop();
+    broker.restart().unwrap();
+    assert_eq!(unregister(&controller, 7), ErrorCode::ControllerIdNotRegistered);
+    assert_eq!(unregister(&controller, 8), ErrorCode::None);
 }

@@ -17,8 +17,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum memory growth for all hostile connections together, in bytes.
 const MEMORY_GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const RANDOM_FRAMES: u64 = 3_000;
-/// The highest API key in Apache Kafka 4.3.
-const KEY_MAX: i16 = 92;
+/// The highest API key in Apache Kafka 4.4.
+const KEY_MAX: i16 = 94;
 
 /// The result of sending hostile bytes on a connection.
 #[derive(Debug, PartialEq)]
@@ -109,12 +109,12 @@ fn unknown_keys_and_versions_close_the_connection() {
 fn api_versions_of_an_unknown_version_gets_a_version_0_response() {
     let broker = TestBroker::start().unwrap();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    for version in [5, 99, i16::MAX] {
+    for version in [6, 99, i16::MAX] {
         stream.write_all(&header(18, version, &[1, 1, 0])).unwrap();
         let bytes = frame::read_frame(&mut stream).unwrap();
         let response = milena_protocol::frames::decode_response::<ApiVersionsRequest>(bytes, 0).unwrap();
         assert_eq!(ErrorCode::from(response.error_code), ErrorCode::UnsupportedVersion);
-        assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 4));
+        assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 5));
     }
     let response = frame::exchange(&mut stream, 0, &ApiVersionsRequest::default()).unwrap();
     assert_eq!(response.error_code, 0, "the connection stays usable");

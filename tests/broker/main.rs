@@ -6,6 +6,7 @@ use std::time::Duration;
 
 mod access_tokens;
 mod acls;
+mod api_versions;
 mod audit;
 mod authentication;
 mod configs;

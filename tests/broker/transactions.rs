@@ -13,6 +13,8 @@ use milena_tests::{Flavor, TestBroker, eventually, frame};
 
 use crate::TIMEOUT;
 
+mod offsets;
+
 const TOPIC: &str = "transfers";
 const ID: &str = "transfer";
 const TIMEOUT_MS: i32 = 60_000;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use milena_protocol::messages::join_group::JoinGroupRequestProtocol;
+use milena_protocol::messages::kafka_4_4::DeleteGroupsRequest;
 use milena_protocol::messages::leave_group::MemberIdentity;
 use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
@@ -14,9 +15,9 @@ use milena_protocol::messages::offset_fetch::{
 };
 use milena_protocol::messages::sync_group::SyncGroupRequestAssignment;
 use milena_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
-    SyncGroupRequest, SyncGroupResponse,
+    DescribeGroupsRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
+    SyncGroupResponse,
 };
 
 use crate::lockstep::{Effect, Lockstep};

@@ -5,7 +5,7 @@ use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsTopics;
 use milena_protocol::messages::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
-    UnregisterBrokerRequest,
+    UnregisterBrokerRequest, UnregisterControllerRequest,
 };
 use milena_tests::Random;
 
@@ -63,10 +63,14 @@ pub(crate) fn elect(lockstep: &mut Lockstep, random: &mut Random) {
     });
 }
 
-/// Unregisters unknown brokers.
+/// Unregisters unknown brokers, unknown controllers and the active controller.
 pub(crate) fn unregister(lockstep: &mut Lockstep, random: &mut Random) {
     let make = |random: &mut Random, _: &Side| UnregisterBrokerRequest {
         broker_id: random.choose(&[-1, 7, i32::MAX]),
+    };
+    lockstep.compare(random, Effect::ChangesMetadata, make, |_, _| {});
+    let make = |random: &mut Random, _: &Side| UnregisterControllerRequest {
+        controller_id: random.choose(&[-1, 1, 7]),
     };
     lockstep.compare(random, Effect::ChangesMetadata, make, |_, _| {});
 }

@@ -131,7 +131,8 @@ impl Lockstep {
     pub(crate) fn version<R: DebugRequest>(&self, random: &mut Random) -> i16 {
         let versions = &self.versions[&R::KEY];
         let first = *versions.start().max(R::VERSIONS.start());
-        random.between(first.into(), (*versions.end()).into()) as i16
+        let last = *versions.end().min(R::VERSIONS.end());
+        random.between(first.into(), last.into()) as i16
     }
 
     /// Returns a random API key that both brokers serve, and its common versions.

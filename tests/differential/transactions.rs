@@ -8,14 +8,13 @@ use std::time::Duration;
 use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use milena_protocol::messages::describe_producers::TopicRequest;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use milena_protocol::messages::txn_offset_commit::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
+use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeProducersRequest, DescribeTransactionsRequest,
     EndTxnRequest, FetchRequest, InitProducerIdRequest, ListTransactionsRequest, ProduceRequest,
-    TxnOffsetCommitRequest,
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
@@ -154,21 +153,23 @@ pub(crate) fn commit_offsets(lockstep: &mut Lockstep, random: &mut Random) {
             committed_leader_epoch: -1,
             committed_metadata: Some("".into()),
         };
+        let topic = random.mostly(&[SENTINEL], &["missing"]);
         TxnOffsetCommitRequest {
             transactional_id: id.into(),
             group_id: random.choose(groups::GROUPS).into(),
             producer_id,
             producer_epoch,
-            generation_id: random.mostly(&[-1], &[0, 3]),
+            generation_id_or_member_epoch: random.mostly(&[-1], &[0, 3]),
             member_id: random.mostly(&[""], &["stranger"]).into(),
             group_instance_id: None,
             topics: vec![TxnOffsetCommitRequestTopic {
-                name: random.mostly(&[SENTINEL], &["missing"]).into(),
+                name: topic.into(),
+                topic_id: side.topic_id(topic),
                 partitions: vec![partition(random)],
             }],
         }
     };
-    let version = if uses_version_2(txn_id) { 5 } else { random.between(0, 4) as i16 };
+    let version = if uses_version_2(txn_id) { random.choose(&[5, 6]) } else { random.between(0, 4) as i16 };
     lockstep.compare_at(version, Effect::Writes, random, make, |_, _| {});
 }
 

@@ -7,7 +7,7 @@ use crate::differences::Exchange;
 use crate::lockstep::Lockstep;
 
 /// API keys that neither broker serves: removed, future and invalid ones.
-const NO_KEYS: &[i16] = &[4, 5, 6, 7, 93, 1_000, -1, i16::MAX, i16::MIN];
+const NO_KEYS: &[i16] = &[4, 5, 6, 7, 95, 1_000, -1, i16::MAX, i16::MIN];
 const VERSIONS: &[i16] = &[0, 1, -1, i16::MAX, i16::MIN];
 
 /// Sends a request of a key or version that neither broker serves.

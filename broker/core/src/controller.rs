@@ -14,6 +14,7 @@
 //! | UpdateFeatures | FeatureLevelRecord |
 //! | AllocateProducerIds | ProducerIdsRecord |
 //! | RegisterController | RegisterControllerRecord |
+//! | UnregisterController | UnregisterControllerRecord |
 //! | BrokerRegistration | PartitionChangeRecord for each ISR of the previous incarnation, RegisterBrokerRecord |
 //! | BrokerHeartbeat, ProcessGone, session timeout | BrokerRegistrationChangeRecord, PartitionChangeRecord per affected partition |
 //! | UnregisterBroker | PartitionChangeRecord, UnregisterBrokerRecord |
@@ -80,7 +81,8 @@ pub use request::{
     Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,
     CreatedTopic, CredentialRemoval, DeleteAcls, DeleteTopics, DeletedTopic, DirectoryResults, ElectLeaders,
     ExpireToken, FinishImport, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, RecordTimeline,
-    Rejection, RenewToken, TopicIdResults, TopicReference, TopicResults, UnregisterBroker, UpdateFeatures,
+    Rejection, RenewToken, TopicIdResults, TopicReference, TopicResults, UnregisterBroker,
+    UnregisterController, UpdateFeatures,
 };
 pub use settings::Settings;
 pub use topic_names::TopicNames;
@@ -250,6 +252,9 @@ impl Controller {
             }
             ControllerRequest::BrokerHeartbeat(request) => self.heartbeat(now, &request),
             ControllerRequest::UnregisterBroker(UnregisterBroker { broker }) => self.unregister(broker),
+            ControllerRequest::UnregisterController(UnregisterController { controller }) => {
+                self.unregister_controller(controller)
+            }
             ControllerRequest::ProcessGone(ProcessGone { broker, broker_epoch }) => {
                 self.process_gone(broker, broker_epoch)
             }

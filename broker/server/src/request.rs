@@ -218,7 +218,7 @@ impl LocalChannel {
             reason: reason.to_owned(),
         };
         let handler = self.handler.upgrade().ok_or_else(|| ended("the broker is not running"))?;
-        let version = handler.max_version(R::KEY);
+        let version = handler.max_version(R::KEY).min(*R::VERSIONS.end());
         let unreadable = |_| ended("the request cannot be encoded");
         let bytes =
             frames::request_frame(0, Some(client_id), version, request).into_bytes().map_err(unreadable)?;

@@ -61,6 +61,7 @@ pub(super) fn calls(topic_id: Uuid) -> Vec<Call> {
     calls.extend(cluster_calls());
     calls.extend(record_calls(topic_id));
     calls.extend(offset_calls(topic_id));
+    calls.push(transactional_commit_by_id(topic_id));
     calls.extend(admin_calls());
     calls.extend(modern_groups::member_calls(topic_id));
     calls.extend(modern_groups::share_offset_calls());
@@ -140,7 +141,11 @@ fn group_calls() -> Vec<Call> {
         &group(DESCRIBE),
         DescribeGroupsRequest { groups: vec!["readers".into()], ..Default::default() },
     ));
-    calls.push(call(&group(DELETE), DeleteGroupsRequest { groups_names: vec!["readers".into()] }));
+    calls.push(call(&group(DELETE), kafka_4_4::DeleteGroupsRequest { groups_names: vec!["readers".into()] }));
+    calls.push(call(
+        &group(READ),
+        StreamsGroupTopologyDescriptionUpdateRequest { group_id: "readers".into(), ..Default::default() },
+    ));
     let keys = vec!["readers".into()];
     calls.push(call(
         &group(DESCRIBE),
@@ -238,6 +243,7 @@ fn cluster_calls() -> Vec<Call> {
         call(&cluster(ALTER), DeleteAclsRequest { filters: vec![acl_filter(Some("absent"))] }),
         call(&cluster(ALTER), AlterPartitionReassignmentsRequest { timeout_ms: 1000, ..Default::default() }),
         call(&cluster(ALTER), UnregisterBrokerRequest { broker_id: 77 }),
+        call(&cluster(ALTER), UnregisterControllerRequest { controller_id: 77 }),
         call(&cluster(ALTER), AlterUserScramCredentialsRequest { deletions, ..Default::default() }),
         call(
             &[(USER, CREATE_TOKENS, "User:bob")],
@@ -278,6 +284,21 @@ fn record_calls(there: Uuid) -> Vec<Call> {
         calls.push(call(&cluster(CLUSTER_ACTION), fetch).up_to(max_version));
     }
     calls
+}
+
+fn transactional_commit_by_id(topic_id: Uuid) -> Call {
+    let topics = vec![kafka_4_4::txn_offset_commit::TxnOffsetCommitRequestTopic {
+        topic_id,
+        partitions: vec![Default::default()],
+        ..Default::default()
+    }];
+    let commit = kafka_4_4::TxnOffsetCommitRequest {
+        transactional_id: "writer".into(),
+        group_id: "readers".into(),
+        topics,
+        ..Default::default()
+    };
+    call(&[(TRANSACTIONAL_ID, WRITE, "writer"), (GROUP, READ, "readers"), (TOPIC, READ, "there")], commit)
 }
 
 fn offset_calls(there: Uuid) -> Vec<Call> {
@@ -325,7 +346,7 @@ fn offset_calls(there: Uuid) -> Vec<Call> {
             topics,
             ..Default::default()
         };
-        calls.push(call(&[id, (GROUP, READ, "readers"), (TOPIC, READ, name)], commit));
+        calls.push(call(&[id, (GROUP, READ, "readers"), (TOPIC, READ, name)], commit).up_to(5));
         let add = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: "writer".into(),
             v3_and_below_topics: vec![add_partitions_to_txn::AddPartitionsToTxnTopic {

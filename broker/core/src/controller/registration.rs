@@ -1,4 +1,4 @@
-//! Registers brokers and controllers, and unregisters brokers.
+//! Registers and unregisters brokers and controllers.
 //!
 //! - Each run of a broker process (an incarnation) registers with a new incarnation id. The broker epoch is the offset of the
 //!   registration record. The broker starts fenced.
@@ -23,13 +23,13 @@
 use bytestring::ByteString;
 use milena_protocol::ids::base64;
 use milena_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature};
-use milena_protocol::messages::metadata_records::RegisterBrokerRecord;
 use milena_protocol::messages::metadata_records::register_broker_record::{BrokerEndpoint, BrokerFeature};
+use milena_protocol::messages::metadata_records::{RegisterBrokerRecord, UnregisterControllerRecord};
 use milena_protocol::{ErrorCode, NodeId, Timestamp};
 
 use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::metadata::directory::is_reserved;
-use crate::metadata::features::{KRAFT_VERSION, METADATA_VERSION, is_supported};
+use crate::metadata::features::{KRAFT_VERSION, METADATA_VERSION, UNREGISTER_CONTROLLER_LEVEL, is_supported};
 use crate::metadata::{BrokerImage, PartitionImage};
 
 impl Controller {
@@ -72,6 +72,23 @@ impl Controller {
             return (Vec::new(), ControllerReply::Done(Err(rejection)));
         };
         (self.view().unregister(id, broker.epoch), ControllerReply::Done(Ok(())))
+    }
+
+    pub(super) fn unregister_controller(&self, id: NodeId) -> Decision {
+        let rejection = if id == self.settings.node_id {
+            let message = "Controller cannot unregister itself while it is active.";
+            Rejection::new(ErrorCode::InvalidRequest, message)
+        } else if self.image.metadata_version() < UNREGISTER_CONTROLLER_LEVEL {
+            let message = "The current MetadataVersion is too old to support controller unregistration.";
+            Rejection::new(ErrorCode::UnsupportedVersion, message)
+        } else if self.image.controllers().all(|known| known.controller_id != id.0) {
+            let message = format!("Controller ID {id} is not currently registered.");
+            Rejection::new(ErrorCode::ControllerIdNotRegistered, message)
+        } else {
+            let record = UnregisterControllerRecord { controller_id: id.0 };
+            return (vec![record.into()], ControllerReply::Done(Ok(())));
+        };
+        (Vec::new(), ControllerReply::Done(Err(rejection)))
     }
 
     fn check_registration(

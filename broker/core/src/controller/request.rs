@@ -109,6 +109,8 @@ requests! {
     } -> Registration(Result<i64, Rejection>);
     /// Unregisters a broker.
     UnregisterBroker { broker: NodeId } -> Done(Result<(), Rejection>);
+    /// Unregisters a controller.
+    UnregisterController { controller: NodeId } -> Done(Result<(), Rejection>);
     /// Reports that the process of this broker registration has exited.
     ProcessGone { broker: NodeId, broker_epoch: i64 } -> Done(Result<(), Rejection>);
     /// Runs leader elections.
@@ -220,6 +222,7 @@ pub enum ControllerRequest {
     BrokerRegistration(BrokerRegistration),
     BrokerHeartbeat(BrokerHeartbeatRequest),
     UnregisterBroker(UnregisterBroker),
+    UnregisterController(UnregisterController),
     ProcessGone(ProcessGone),
     /// The ISR is always in `new_isr_with_epochs`, regardless of the request version.
     AlterPartition(AlterPartitionRequest),

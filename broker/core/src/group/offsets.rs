@@ -385,8 +385,11 @@ pub(super) fn commit(
             }
         }
         None if request.caller.generation >= 0 => {
-            let unknown = request.knows_member_epochs && request.transaction.is_none();
-            return Err(if unknown { ErrorCode::GroupIdNotFound } else { ErrorCode::IllegalGeneration });
+            return Err(if request.knows_member_epochs {
+                ErrorCode::GroupIdNotFound
+            } else {
+                ErrorCode::IllegalGeneration
+            });
         }
         None if groups.len() >= GROUPS_MAX => return Err(ErrorCode::GroupMaxSizeReached),
         None => {}

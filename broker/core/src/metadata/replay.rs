@@ -136,7 +136,12 @@ impl MetadataImage {
                 self.retained.replay(record);
             }
             MetadataRecord::ClientQuotaRecord(record) => self.quotas.replay(record),
-            other => self.retained.replay(other),
+            other => match other.as_unregister_controller() {
+                Some(record) => {
+                    self.controllers.remove(&NodeId(record.controller_id));
+                }
+                None => self.retained.replay(other),
+            },
         }
         Ok(())
     }

@@ -9,7 +9,7 @@
 //! The controller authorizes forwarded requests with the principal of the original client. Requests that this process sends to
 //! itself are always allowed.
 //!
-//! Source: `KafkaApis`, `ControllerApis` and `AuthHelper` of Apache Kafka 4.3.
+//! Source: `KafkaApis`, `ControllerApis` and `AuthHelper` of Apache Kafka 4.4.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -26,6 +26,10 @@ use crate::request::{
 
 /// The request types of the protocol table.
 mod messages {
+    pub(super) use milena_protocol::messages::kafka_4_4::{
+        ApiVersionsRequest, DeleteGroupsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
+        TxnOffsetCommitRequest,
+    };
     pub(super) use milena_protocol::messages::*;
 
     pub(super) use crate::transactions::WriteTxnMarkersRequest;
@@ -242,7 +246,7 @@ apis! {
     DescribeGroupsRequest, 0..=6, B => describe_groups;
     ListGroupsRequest, 0..=5, B => list_groups;
     SaslHandshakeRequest, 0..=1, BC => sasl_handshake;
-    ApiVersionsRequest, 0..=4, BC => api_versions;
+    ApiVersionsRequest, 0..=5, BC => api_versions;
     CreateTopicsRequest, 2..=7, A => create_topics;
     DeleteTopicsRequest, 1..=6, A => delete_topics;
     DeleteRecordsRequest, 0..=2, B => delete_records;
@@ -252,7 +256,7 @@ apis! {
     AddOffsetsToTxnRequest, 0..=4, B => add_offsets_to_txn;
     EndTxnRequest, 0..=5, B => end_txn;
     WriteTxnMarkersRequest, 1..=2, B => write_txn_markers;
-    TxnOffsetCommitRequest, 0..=5, B => txn_offset_commit;
+    TxnOffsetCommitRequest, 0..=6, B => txn_offset_commit;
     DescribeAclsRequest, 1..=3, BC => describe_acls;
     CreateAclsRequest, 1..=3, A => create_acls;
     DeleteAclsRequest, 1..=3, A => delete_acls;
@@ -266,7 +270,7 @@ apis! {
     RenewDelegationTokenRequest, 1..=2, F => renew_delegation_token;
     ExpireDelegationTokenRequest, 1..=2, F => expire_delegation_token;
     DescribeDelegationTokenRequest, 1..=3, BC => describe_delegation_token;
-    DeleteGroupsRequest, 0..=2, B => delete_groups;
+    DeleteGroupsRequest, 0..=3, B => delete_groups;
     IncrementalAlterConfigsRequest, 0..=1, F => incremental_alter_configs;
     OffsetDeleteRequest, 0..=0, B => offset_delete;
     DescribeClientQuotasRequest, 0..=1, B => describe_client_quotas;
@@ -310,11 +314,13 @@ apis! {
     WriteShareGroupStateRequest, 0..=1, B => share_group_state;
     DeleteShareGroupStateRequest, 0..=0, B => share_group_state;
     ReadShareGroupStateSummaryRequest, 0..=1, B => share_group_state;
-    StreamsGroupHeartbeatRequest, 0..=0, B => streams_group_heartbeat;
-    StreamsGroupDescribeRequest, 0..=0, B => streams_group_describe;
+    StreamsGroupHeartbeatRequest, 0..=1, B => streams_group_heartbeat;
+    StreamsGroupDescribeRequest, 0..=1, B => streams_group_describe;
     DescribeShareGroupOffsetsRequest, 0..=1, B => describe_share_group_offsets;
     AlterShareGroupOffsetsRequest, 0..=0, B => alter_share_group_offsets;
     DeleteShareGroupOffsetsRequest, 0..=0, B => delete_share_group_offsets;
+    StreamsGroupTopologyDescriptionUpdateRequest, 0..=0, B => streams_group_topology_description_update;
+    UnregisterControllerRequest, 0..=0, A => unregister_controller;
     DescribeMirrorsRequest, 0..=0, B => describe_mirrors;
 }
 
@@ -340,7 +346,7 @@ pub(crate) fn dispatch(
     position: PipelinePosition,
     frame: RequestFrame,
 ) -> Result<ResponseFuture, Close> {
-    if frame.key == ApiVersionsRequest::KEY && !(0..=4).contains(&frame.version) {
+    if frame.key == ApiVersionsRequest::KEY && !(0..=newest(frame.key)).contains(&frame.version) {
         let frame = RequestFrame { version: 0, ..frame };
         let response = respond(&frame, HandlerResult::Send(handlers::api_versions::unknown_version(origin)));
         return Ok(Box::pin(std::future::ready(response)));

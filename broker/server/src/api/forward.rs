@@ -44,7 +44,7 @@ pub(crate) async fn forward<R: Request>(
     }
     let mut version = context.version;
     let mut envelope_response = send(broker, &envelope(context, version, request)?, R::NAME).await?;
-    if envelope_response.error_code == ErrorCode::UnsupportedVersion.code() {
+    if older::is_unsupported::<R>(envelope_response.error_code.into()) {
         let Some(lower) = older::version(request, version) else { return older::rejection::<R>(version) };
         version = lower;
         envelope_response = send(broker, &envelope(context, version, request)?, R::NAME).await?;

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use milena_client::{Admin, Connection};
 use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
+use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use milena_protocol::messages::txn_offset_commit::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
 use milena_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest,
-    InitProducerIdRequest, OffsetFetchRequest, ProduceRequest, TxnOffsetCommitRequest,
+    InitProducerIdRequest, OffsetFetchRequest, ProduceRequest,
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Records, Timestamp};
+use milena_protocol::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Records, Timestamp, TopicId};
 use milena_sim_runtime::{Random, task};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -63,6 +63,7 @@ impl RequestOutcome {
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId
             | ErrorCode::KafkaStorageError
             | ErrorCode::NetworkException
             | ErrorCode::RequestTimedOut => Self::Retry { is_open: true },
@@ -325,7 +326,8 @@ impl Writer {
             })
             .await?;
         }
-        let (topic, index) = self.partitions.first()?;
+        let partition_key @ (topic, index) = self.partitions.first()?;
+        let (version, topic_id) = self.commit_version(transaction, partition_key).await;
         let partition = TxnOffsetCommitRequestPartition {
             partition_index: *index,
             committed_offset: offset,
@@ -338,20 +340,31 @@ impl Writer {
             group_id: self.name().into(),
             producer_id,
             producer_epoch,
-            generation_id: -1,
+            generation_id_or_member_epoch: -1,
             member_id: "".into(),
             group_instance_id: None,
             topics: vec![TxnOffsetCommitRequestTopic {
                 name: topic.as_str().into(),
+                topic_id: topic_id.0,
                 partitions: vec![partition],
             }],
         };
-        let version = if self.has_epochs { 5 } else { 4 };
         Self::retry(until, async || {
             let response = self.coordinator(GROUP).await?.send_at(version, &request).await.ok()?;
             Some(response.topics.first()?.partitions.first()?.error_code.into())
         })
         .await
+    }
+
+    /// Chooses the version of TxnOffsetCommit. Also returns the topic id if that version needs it.
+    async fn commit_version(&self, transaction: usize, partition_key: &PartitionName) -> (i16, TopicId) {
+        if self.has_epochs
+            && transaction.is_multiple_of(2)
+            && let Some((topic_id, _)) = connection_to_leader(&self.admin, partition_key).await
+        {
+            return (6, topic_id);
+        }
+        (if self.has_epochs { 5 } else { 4 }, TopicId::ZERO)
     }
 
     /// Ends a transaction. Returns `None` if the session cannot continue.

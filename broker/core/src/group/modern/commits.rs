@@ -33,7 +33,7 @@ impl ModernGroup {
         match epoch.cmp(&current.epoch) {
             Ordering::Equal => Ok(()),
             Ordering::Less if partitions.all(had) => Ok(()),
-            _ if is_transactional => Err(ErrorCode::IllegalGeneration),
+            _ if !request.knows_member_epochs => Err(ErrorCode::IllegalGeneration),
             _ => Err(wrong_epoch(member)),
         }
     }

@@ -30,7 +30,7 @@ impl StreamsGroup {
         match epoch.cmp(&member.current.epoch) {
             Ordering::Equal => Ok(()),
             Ordering::Less if assignment_epochs.all(|it| it.is_some_and(|since| since <= epoch)) => Ok(()),
-            _ if is_transactional => Err(ErrorCode::IllegalGeneration),
+            _ if !request.knows_member_epochs => Err(ErrorCode::IllegalGeneration),
             _ => Err(ErrorCode::StaleMemberEpoch),
         }
     }

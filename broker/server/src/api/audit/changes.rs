@@ -80,7 +80,8 @@ macro_rules! changing {
         }
 
         #[cfg(test)]
-        pub(super) const AUDITED_API_KEYS: &[i16] = &[$(<$request as milena_protocol::Request>::KEY),*];
+        const AUDITED_APIS: &[(i16, std::ops::RangeInclusive<i16>)] =
+            &[$((<$request as milena_protocol::Request>::KEY, <$request as milena_protocol::Message>::VERSIONS)),*];
     };
 }
 
@@ -98,7 +99,7 @@ changing! {
         Some(chosen) => topics(chosen.iter().map(|topic| &topic.topic)),
         None => vec!["Topic:*".to_owned()],
     };
-    DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
+    kafka_4_4::DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
     AlterShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     DeleteShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     OffsetDeleteRequest: |it| vec![format!("Group:{}", it.group_id)];
@@ -149,6 +150,7 @@ changing! {
         it.feature_updates.iter().map(|it| format!("Feature:{}={}", it.feature, it.max_version_level)).collect()
     };
     UnregisterBrokerRequest: |it| vec![format!("Broker:{}", it.broker_id)];
+    UnregisterControllerRequest: |it| vec![format!("Controller:{}", it.controller_id)];
     AddRaftVoterRequest: |it| vec![format!("Voter:{}", it.voter_id)];
     RemoveRaftVoterRequest: |it| vec![format!("Voter:{}", it.voter_id)];
 }
@@ -199,7 +201,11 @@ mod tests {
         for api in dispatch::advertised() {
             let is_verb = VERBS.iter().any(|verb| api.name.starts_with(verb)) && !ROUTINE.contains(&api.name);
             let is_inter_node = ["UpdateRaftVoter", "DeleteShareGroupState"].contains(&api.name);
-            assert_eq!(AUDITED_API_KEYS.contains(&api.key), is_verb && !is_inter_node, "{}", api.name);
+            // An API can have two request types. Only the type with the served versions reaches the audit log.
+            let is_audited = AUDITED_APIS
+                .iter()
+                .any(|(key, versions)| *key == api.key && versions.contains(api.versions.end()));
+            assert_eq!(is_audited, is_verb && !is_inter_node, "{}", api.name);
         }
     }
 

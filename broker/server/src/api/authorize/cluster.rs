@@ -9,6 +9,7 @@ use milena_protocol::messages::alter_user_scram_credentials::AlterUserScramCrede
 use milena_protocol::messages::create_acls::AclCreationResult;
 use milena_protocol::messages::delete_acls::DeleteAclsFilterResult;
 use milena_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
+use milena_protocol::messages::kafka_4_4::ApiVersionsRequest;
 use milena_protocol::messages::{self, *};
 
 use super::{Access, CLUSTER_DENIED, Guard, GuardOutcome, message};
@@ -16,7 +17,7 @@ use super::{Access, CLUSTER_DENIED, Guard, GuardOutcome, message};
 /// Implements `Guard` for requests that need no permission.
 macro_rules! open {
     ($($request:ident),*) => {
-        $(impl Guard for messages::$request {
+        $(impl Guard for $request {
             fn guard(&mut self, _: &Access) -> GuardOutcome<Self::Response> {
                 GuardOutcome::Proceed(None)
             }
@@ -57,7 +58,7 @@ whole_request! {
         ListPartitionReassignmentsRequest;
     DescribeConfigs: ListConfigResourcesRequest;
     Alter error_message: AlterPartitionReassignmentsRequest, UpdateFeaturesRequest, UnregisterBrokerRequest,
-        AddRaftVoterRequest, RemoveRaftVoterRequest;
+        UnregisterControllerRequest, AddRaftVoterRequest, RemoveRaftVoterRequest;
     ClusterAction: EnvelopeRequest, VoteRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest,
         UpdateRaftVoterRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, BrokerHeartbeatRequest,
         AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest;

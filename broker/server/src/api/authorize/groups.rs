@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use milena_core::acl::{CLUSTER, Kind, Operation};
-use milena_protocol::messages::delete_groups::DeletableGroupResult;
 use milena_protocol::messages::describe_groups::DescribedGroup;
 use milena_protocol::messages::find_coordinator::Coordinator;
+use milena_protocol::messages::kafka_4_4::delete_groups::{
+    DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
+};
 use milena_protocol::messages::offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use milena_protocol::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use milena_protocol::messages::offset_fetch::{
@@ -113,8 +115,11 @@ impl Guard for DeleteGroupsRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<DeleteGroupsResponse> {
         let denied =
             remove_denied(&mut self.groups_names, |group| access.authorize_group(Operation::Delete, group));
-        let results =
-            denied.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code: GROUP_DENIED });
+        let results = denied.into_iter().map(|group_id| DeletableGroupResult {
+            group_id,
+            error_code: GROUP_DENIED,
+            error_message: None,
+        });
         GuardOutcome::then(|response: &mut DeleteGroupsResponse| response.results.extend(results))
     }
 }

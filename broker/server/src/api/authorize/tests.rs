@@ -76,6 +76,25 @@ fn unknown_topic_id_does_not_reach_offset_commit() {
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::UnknownTopicId.code());
 }
 
+#[test]
+fn unknown_topic_id_does_not_reach_txn_offset_commit() {
+    let partitions = vec![Default::default()];
+    let topic = kafka_4_4::txn_offset_commit::TxnOffsetCommitRequestTopic {
+        topic_id: UNKNOWN,
+        partitions,
+        ..Default::default()
+    };
+    let mut request = kafka_4_4::TxnOffsetCommitRequest {
+        transactional_id: "writer".into(),
+        group_id: "readers".into(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let topic = respond(&mut request, &access(true), Default::default()).topics.remove(0);
+    assert!(request.topics.is_empty());
+    assert_eq!((topic.topic_id, topic.partitions[0].error_code), (UNKNOWN, ErrorCode::UnknownTopicId.code()));
+}
+
 /// The handlers of Fetch, ShareFetch and ShareAcknowledge call this check for each partition.
 #[test]
 fn unknown_topic_id_is_not_readable() {

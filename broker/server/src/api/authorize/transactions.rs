@@ -7,8 +7,9 @@ use milena_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
 };
 use milena_protocol::messages::describe_transactions::TransactionState;
-use milena_protocol::messages::txn_offset_commit::{
-    TxnOffsetCommitRequestTopic, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use milena_protocol::messages::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -17,7 +18,7 @@ use milena_protocol::messages::*;
 
 use super::{
     Access, CLUSTER_DENIED, GROUP_DENIED, Guard, GuardOutcome, TOPIC_DENIED, TRANSACTION_DENIED,
-    remove_denied,
+    remove_denied, remove_rejected,
 };
 use crate::transactions::WriteTxnMarkersRequest;
 
@@ -119,6 +120,7 @@ impl Guard for TxnOffsetCommitRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<TxnOffsetCommitResponse> {
         let to_response = |topic: TxnOffsetCommitRequestTopic, error_code| TxnOffsetCommitResponseTopic {
             name: topic.name,
+            topic_id: topic.topic_id,
             partitions: topic
                 .partitions
                 .iter()
@@ -138,10 +140,11 @@ impl Guard for TxnOffsetCommitRequest {
                 std::mem::take(&mut self.topics).into_iter().map(|topic| to_response(topic, code)).collect();
             return GuardOutcome::Rejected(TxnOffsetCommitResponse { topics, ..Default::default() });
         }
-        let denied =
-            remove_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
+        let denied = remove_rejected(&mut self.topics, |topic| {
+            access.check_topic(Operation::Read, &topic.name, topic.topic_id)
+        });
         GuardOutcome::then(move |response: &mut TxnOffsetCommitResponse| {
-            response.topics.extend(denied.into_iter().map(|topic| to_response(topic, TOPIC_DENIED)));
+            response.topics.extend(denied.into_iter().map(|(topic, code)| to_response(topic, code)));
         })
     }
 }

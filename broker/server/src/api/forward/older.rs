@@ -5,6 +5,7 @@
 //! | UpdateFeatures 2 | 4.0 |
 //! | AlterPartitionReassignments 1 | 4.1 |
 //! | AddRaftVoter 1 | 4.2 |
+//! | UnregisterController 0 | 4.4 |
 //!
 //! Kafka's brokers advertise only the versions of the active controller, and disconnect a client that uses another one. With a
 //! conversion, the versions that a client has negotiated stay valid when the active controller changes.
@@ -15,8 +16,18 @@ use milena_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVote
 use milena_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
+use milena_protocol::messages::unregister_controller::{
+    UnregisterControllerRequest, UnregisterControllerResponse,
+};
 use milena_protocol::messages::update_features::UpdateFeaturesRequest;
 use milena_protocol::{ErrorCode, Message, Request, frames};
+
+/// Returns true if the error of an Envelope means that the controller lacks the API or its version.
+pub(super) fn is_unsupported<R: Request>(error: ErrorCode) -> bool {
+    // A Milena controller returns INVALID_REQUEST for an API that it does not know.
+    error == ErrorCode::UnsupportedVersion
+        || (error == ErrorCode::InvalidRequest && R::KEY == UnregisterControllerRequest::KEY)
+}
 
 /// Returns the version that all supported controllers have instead of `requested`, if it can express `request`.
 pub(super) fn version<R: Request>(request: &R, requested: i16) -> Option<i16> {
@@ -29,7 +40,7 @@ pub(super) fn version<R: Request>(request: &R, requested: i16) -> Option<i16> {
     (converted.to_bytes(requested) == request.to_bytes(requested)).then_some(lower)
 }
 
-/// Returns the response to a request that uses a field which the controller lacks.
+/// Returns the response to a request that uses an API or a field which the controller lacks.
 pub(super) fn rejection<R: Request>(requested: i16) -> Option<R::Response> {
     let error_code = ErrorCode::UnsupportedVersion.code();
     let error_message =
@@ -41,6 +52,13 @@ pub(super) fn rejection<R: Request>(requested: i16) -> Option<R::Response> {
         ),
         AddRaftVoterRequest::KEY => {
             recode(&AddRaftVoterResponse { error_code, error_message, ..Default::default() }, requested)
+        }
+        UnregisterControllerRequest::KEY => {
+            let error_message = Some("The active controller is too old to unregister controllers.".into());
+            recode(
+                &UnregisterControllerResponse { error_code, error_message, ..Default::default() },
+                requested,
+            )
         }
         _ => None,
     }
@@ -82,6 +100,15 @@ mod tests {
         };
         assert_eq!(version(&guarded, 1), None);
         let response = rejection::<AlterPartitionReassignmentsRequest>(1).unwrap();
+        assert_eq!(response.error_code, ErrorCode::UnsupportedVersion.code());
+    }
+
+    #[test]
+    fn api_that_the_controller_lacks_is_rejected() {
+        assert!(is_unsupported::<UnregisterControllerRequest>(ErrorCode::InvalidRequest));
+        assert!(!is_unsupported::<AddRaftVoterRequest>(ErrorCode::InvalidRequest));
+        assert_eq!(version(&UnregisterControllerRequest::default(), 0), None);
+        let response = rejection::<UnregisterControllerRequest>(0).unwrap();
         assert_eq!(response.error_code, ErrorCode::UnsupportedVersion.code());
     }
 

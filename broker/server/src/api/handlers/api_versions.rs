@@ -1,8 +1,11 @@
-//! ApiVersions (key 18, versions 0-4): returns the APIs of this listener and the feature levels of the cluster.
+//! ApiVersions (key 18, versions 0-5): returns the APIs of this listener and the feature levels of the cluster.
 //!
 //! - A version above the supported range gets a version 0 response with UNSUPPORTED_VERSION and the version range of this API, so
 //!   that a newer client can retry with a lower version (KIP-511).
 //! - From version 3, the client sends its software name and version. A malformed value gets INVALID_REQUEST.
+//! - From version 5, the client can name the cluster and the node that it expects (KIP-1242). One without the other gets
+//!   INVALID_REQUEST, and a mismatch gets REBOOTSTRAP_REQUIRED. As in Kafka, only broker listeners compare the ids, and only after
+//!   authentication.
 //! - Produce is advertised from version 0, although versions 0 to 2 were removed. Otherwise old versions of librdkafka disable
 //!   features (KAFKA-18659).
 //! - A cluster that ran Apache Kafka can have a finalized feature level that Milena does not implement. That level stays in the
@@ -17,13 +20,14 @@ use bytestring::ByteString;
 use milena_core::metadata::features::{KRAFT_VERSION, SUPPORTED, is_supported};
 use milena_core::migrate::CHECK_SOFTWARE_NAME;
 use milena_protocol::messages::DescribeMirrorsRequest;
-use milena_protocol::messages::api_versions::{
+use milena_protocol::messages::kafka_4_4::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use milena_protocol::{ErrorCode, Request};
+use milena_protocol::{ErrorCode, NodeId, Request};
 
 use crate::api::dispatch;
 use crate::broker::Broker;
+use crate::request::session::AuthState;
 use crate::request::{Origin, RequestContext};
 
 /// Maximum length of the client software name and version.
@@ -36,10 +40,8 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    if context.version >= 3
-        && !(is_token(&request.client_software_name) && is_token(&request.client_software_version))
-    {
-        return ApiVersionsResponse { error_code: ErrorCode::InvalidRequest.code(), ..Default::default() };
+    if let Err(error) = check(broker, context, &request) {
+        return ApiVersionsResponse { error_code: error.code(), ..Default::default() };
     }
     let image = broker.image_at(&context.listener);
     let features = image.features();
@@ -80,6 +82,19 @@ pub(crate) async fn handle(
             .collect(),
         ..Default::default()
     }
+}
+
+fn check(broker: &Broker, context: &RequestContext, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    let has_software = is_token(&request.client_software_name) && is_token(&request.client_software_version);
+    let names_node = NodeId(request.node_id) != NodeId::NONE;
+    if (context.version >= 3 && !has_software) || names_node != request.cluster_id.is_some() {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let is_compared =
+        names_node && !context.listener.is_controller && context.session.auth_state() == AuthState::Ready;
+    let is_this_node = NodeId(request.node_id) == broker.config.node_id
+        && broker.is_this_cluster(request.cluster_id.as_deref());
+    if is_compared && !is_this_node { Err(ErrorCode::RebootstrapRequired) } else { Ok(()) }
 }
 
 /// Returns the response to an unsupported version. The caller must encode it as version 0.

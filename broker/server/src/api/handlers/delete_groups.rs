@@ -1,9 +1,10 @@
-//! DeleteGroups (key 42, versions 0-2): deletes empty groups and their committed offsets.
+//! DeleteGroups (key 42, versions 0-3): deletes empty groups and their committed offsets.
 //!
 //! - Each group is handled independently. A group with members gets NON_EMPTY_GROUP, and an unknown group gets
 //!   GROUP_ID_NOT_FOUND.
 //! - For a share group, the state in the share coordinators is deleted first.
 //! - A group that is listed twice gets one result.
+//! - The error message of version 3 is null. Kafka sets it only if it cannot delete a topology description (KIP-1331).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_core::group::DeleteGroups;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::delete_groups::{
+use milena_protocol::messages::kafka_4_4::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 
@@ -29,7 +30,7 @@ pub(crate) async fn handle(
     for group_id in request.groups_names {
         if visited.insert(group_id.clone()) {
             let error_code = delete(broker, &group_id).await.code();
-            results.push(DeletableGroupResult { group_id, error_code });
+            results.push(DeletableGroupResult { group_id, error_code, error_message: None });
         }
     }
     DeleteGroupsResponse { results, ..Default::default() }

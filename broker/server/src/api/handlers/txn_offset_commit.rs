@@ -1,11 +1,13 @@
-//! TxnOffsetCommit (key 28, versions 0-5): stores a group's offsets as part of a transaction.
+//! TxnOffsetCommit (key 28, versions 0-6): stores a group's offsets as part of a transaction.
 //!
 //! - The offsets take effect when the transaction commits. Until then, OffsetFetch with `require_stable` returns
 //!   UNSTABLE_OFFSET_COMMIT.
-//! - The producer must have added the group to its transaction. API version 5 uses transaction version 2 and adds the group
-//!   implicitly (KIP-890).
+//! - The producer must have added the group to its transaction. API versions from 5 use transaction version 2 and add the
+//!   group implicitly (KIP-890).
 //! - From version 3, members send their generation, as in OffsetCommit (KIP-447).
 //! - Unknown topics and partitions get UNKNOWN_TOPIC_OR_PARTITION. The other offsets are still stored.
+//! - Version 6 identifies topics by id, and an unknown id gets UNKNOWN_TOPIC_ID. It also returns GROUP_ID_NOT_FOUND and
+//!   STALE_MEMBER_EPOCH where earlier versions return ILLEGAL_GENERATION (KIP-1319).
 //!
 //! Up to version 1, COORDINATOR_LOAD_IN_PROGRESS is returned as COORDINATOR_NOT_AVAILABLE, because clients of those versions do
 //! not handle COORDINATOR_LOAD_IN_PROGRESS.
@@ -15,12 +17,12 @@ use std::sync::Arc;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::group::{Caller, CommitOffsets, TopicCommit, TopicErrors, TransactionPart};
 use milena_core::transaction::Producer;
-use milena_protocol::messages::offset_commit::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponseTopic,
-};
-use milena_protocol::messages::txn_offset_commit::{
+use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use milena_protocol::messages::offset_commit::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponseTopic,
 };
 use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
@@ -32,6 +34,8 @@ use crate::transactions::{VerificationRequest, verify};
 
 /// The first version that adds the group to the transaction implicitly.
 const ADDS_VERSION: i16 = 5;
+/// The first version with topic ids and with the error codes of member epochs.
+const TOPIC_ID_VERSION: i16 = 6;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -39,7 +43,8 @@ pub(crate) async fn handle(
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let topics = std::mem::take(&mut request.topics).into_iter().map(to_offset_commit_topic).collect();
-    let (known, mut results) = CommitResults::begin(&broker.image(), false, topics);
+    let (known, mut results) =
+        CommitResults::begin(&broker.image(), context.version >= TOPIC_ID_VERSION, topics);
     if !known.is_empty() {
         let committed = commit(broker, context, request, known.clone()).await;
         results.add_committed(&known, committed);
@@ -65,10 +70,10 @@ async fn commit(
             group,
             member: request.member_id,
             instance: request.group_instance_id,
-            generation: request.generation_id,
+            generation: request.generation_id_or_member_epoch,
         },
         retention_time_ms: -1,
-        knows_member_epochs: false,
+        knows_member_epochs: context.version >= TOPIC_ID_VERSION,
         topics,
         transaction: Some(TransactionPart {
             producer: ProducerId(request.producer_id),
@@ -129,7 +134,7 @@ fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitReq
         committed_leader_epoch: partition.committed_leader_epoch,
         committed_metadata: partition.committed_metadata,
     });
-    OffsetCommitRequestTopic { name: topic.name, partitions: partitions.collect(), ..Default::default() }
+    OffsetCommitRequestTopic { name: topic.name, topic_id: topic.topic_id, partitions: partitions.collect() }
 }
 
 fn respond(context: &RequestContext, topic: OffsetCommitResponseTopic) -> TxnOffsetCommitResponseTopic {
@@ -143,5 +148,9 @@ fn respond(context: &RequestContext, topic: OffsetCommitResponseTopic) -> TxnOff
         partition_index: partition.partition_index,
         error_code: code(partition.error_code),
     });
-    TxnOffsetCommitResponseTopic { name: topic.name, partitions: partitions.collect() }
+    TxnOffsetCommitResponseTopic {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: partitions.collect(),
+    }
 }
