@@ -32,6 +32,7 @@ use crate::group::{self, Member};
 use crate::history::{History, PartitionName};
 use crate::node::{Node, OneThread};
 use crate::shape::Shape;
+use crate::share_consumers::{Finished, dead_letters};
 use crate::storage::{self, BackgroundWork, Model, Tier, Topic, Workload};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::voters::QuorumAdmin;
@@ -98,8 +99,8 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
     let administrator = Client { stop: CancellationToken::new(), ..client.clone() };
     // The storage workload replaces the second producer of each partition.
     let lanes = if workload.topics.is_empty() { 2 } else { 1 };
-    let mut running = begin_clients(&client, &administrator, &partitions, &shape, lanes);
-    let ledger = TransactionHistory::default();
+    let (ledger, finished) = (TransactionHistory::default(), Finished::default());
+    let mut running = begin_clients(&client, &administrator, &partitions, &shape, &finished, lanes);
     running.extend(begin_writers(&client, &ledger, &txn_partitions));
     running.extend(workload.start(&client, &administrator, shape.nodes));
     let (shortest, longest) = if workload.topics.is_empty() { FAULTS_MS } else { STORAGE_FAULTS_MS };
@@ -118,6 +119,7 @@ pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> H
         end(&nodes, &client, running, &mut faults).await.then(|| {
             checks::at_end(&nodes.borrow(), &history, &partitions);
             transactions::at_end(&nodes.borrow(), &history, &txn_partitions, &ledger);
+            dead_letters::at_end(&nodes.borrow(), &client, &finished, &partitions);
         })
     };
     let following = OptionFuture::from(target.as_mut().map(|target| target.follow(&client, length)));
@@ -256,6 +258,7 @@ async fn verify_storage(
 /// Creates the main topics. Returns `None` if the cluster does not form in time.
 async fn form(client: &Client, has_share_group: bool) -> Option<()> {
     let (host, bootstrap) = (milena_sim_runtime::add_host("founder"), client.bootstrap.clone());
+    let seed = client.seed;
     let created = task::spawn_on(host, async move {
         let options = Options {
             connect_timeout: Duration::from_secs(1),
@@ -263,17 +266,18 @@ async fn form(client: &Client, has_share_group: bool) -> Option<()> {
             ..Options::default()
         };
         let admin = Admin::new(bootstrap, options);
+        let mut topics: Vec<NewTopic> = Vec::new();
         if has_share_group {
-            share_consumers::configure(&admin).await;
+            topics.extend(share_consumers::configure(&admin, seed).await);
         }
-        let names = [TOPIC, LEDGER].map(str::to_owned);
-        let topic = |name: &String| NewTopic {
-            name: name.clone(),
+        let topic = |name: &str| NewTopic {
+            name: name.to_owned(),
             partitions: Some(PARTITIONS),
             replication_factor: Some(3),
             configs: BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]),
         };
-        let topics: Vec<_> = names.iter().map(topic).collect();
+        topics.extend([TOPIC, LEDGER].map(topic));
+        let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         loop {
             admin.create_topics(&topics, false).await.ok();
             let described = admin.describe_topics(&names).await.unwrap_or_default();
@@ -291,6 +295,7 @@ fn begin_clients(
     administrator: &Client,
     partitions: &[PartitionName],
     shape: &Shape,
+    finished: &Finished,
     lanes_per_partition: u32,
 ) -> Vec<JoinHandle<()>> {
     let mut running = Vec::new();
@@ -311,7 +316,7 @@ fn begin_clients(
         }
     }
     if shape.has_modern_groups {
-        let (owners, finished) = (consumers::Owners::default(), share_consumers::Finished::default());
+        let owners = consumers::Owners::default();
         for number in 0..consumers::MEMBERS {
             let member = consumers::member(client.clone(), owners.clone(), number, partitions.to_vec());
             running.push(task::spawn_on(milena_sim_runtime::add_host(&format!("consumer-{number}")), member));

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource};
+use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource, NewTopic};
 use milena_client::{AcknowledgeType, Acquired, Admin, ShareConsumer};
 use milena_protocol::{PartitionIndex, Uuid};
 use milena_sim_runtime::Random;
@@ -19,28 +19,50 @@ use crate::clients::Client;
 use crate::counters::count;
 use crate::history::PartitionName;
 
+pub(crate) mod dead_letters;
+
+use dead_letters::{Contents, Observed};
+
 const GROUP: &str = "shared";
 pub(crate) const MEMBERS: u64 = 4;
 /// A record that was seen with this delivery count may have reached the limit of ten, because later deliveries can be lost in the
 /// network.
 const DELIVERIES_SEEN_MIN: i16 = 5;
+/// One of this many records is always released, so that it reaches the delivery limit.
+const RELEASED_INTERVAL: i64 = 256;
+
+/// The observations of all members. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Finished {
+    times: Arc<Mutex<FinishTimes>>,
+    observed: Arc<Mutex<Observed>>,
+}
 
 /// The records that may be finished. Each maps to the time from which it is certainly finished, if known.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Finished(Arc<Mutex<FinishTimes>>);
-type FinishTimes = BTreeMap<(PartitionIndex, i64), Option<Instant>>;
+type FinishTimes = BTreeMap<RecordKey, Option<Instant>>;
+type RecordKey = (PartitionIndex, i64);
 
 impl Finished {
     fn lock(&self) -> MutexGuard<'_, FinishTimes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Configures the group to start at the earliest offset. Call it before the topic is created, so that every leader uses the
-/// setting.
-pub(crate) async fn configure(admin: &Admin) {
-    let change = ("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()));
-    let changes = [(ConfigResource { kind: ConfigKind::Group, name: GROUP.to_owned() }, [change].into())];
+/// setting. Returns the dead-letter topic to create, if the group has one.
+pub(crate) async fn configure(admin: &Admin, seed: u64) -> Option<NewTopic> {
+    let contents = Contents::select(seed);
+    let configs: BTreeMap<_, _> = contents
+        .into_iter()
+        .flat_map(Contents::group_configs)
+        .chain([("share.auto.offset.reset", "earliest")])
+        .map(|(key, value)| (key.to_owned(), ConfigChange::Set(value.to_owned())))
+        .collect();
+    let changes = [(ConfigResource { kind: ConfigKind::Group, name: GROUP.to_owned() }, configs)];
     while !admin
         .incremental_alter_configs(&changes, false)
         .await
@@ -48,6 +70,7 @@ pub(crate) async fn configure(admin: &Admin) {
     {
         sleep(Duration::from_millis(200)).await;
     }
+    contents.map(|_| dead_letters::topic())
 }
 
 /// Runs one member until the faults have ended and every record is finished.
@@ -81,18 +104,25 @@ fn choose_acknowledgements(
 ) -> Vec<AcknowledgeType> {
     let is_dropped = random.one_in(15);
     let ack_types = acquired.records.iter().filter_map(|it| {
+        let record = (it.partition, it.record.offset.0);
         let ack_type = (!is_dropped).then(|| match random.below(12) {
+            _ if record.1 % RELEASED_INTERVAL == 1 => AcknowledgeType::Release,
             0 => AcknowledgeType::Release,
             1 => AcknowledgeType::Reject,
             _ => AcknowledgeType::Accept,
         });
+        if ack_type == Some(AcknowledgeType::Accept) {
+            finished.observed().accepted.insert(record);
+        } else if ack_type == Some(AcknowledgeType::Reject) {
+            finished.observed().rejected.insert(record);
+        }
         if it.delivery_count > Some(1) {
             count("shared records delivered again", 1);
         }
         if ack_type.is_some_and(|it| it != AcknowledgeType::Release)
             || it.delivery_count >= Some(DELIVERIES_SEEN_MIN)
         {
-            finished.lock().entry((it.partition, it.record.offset.0)).or_default();
+            finished.lock().entry(record).or_default();
         }
         ack_type
     });
@@ -122,6 +152,7 @@ async fn is_drained(client: &Client, admin: &Admin, finished: &Finished, partiti
     if starts.values().filter(|at| at.unfinished == Some(0)).count() < partitions {
         return false;
     }
+    finished.observed().starts.extend(starts.iter().map(|((_, index), at)| (*index, at.offset.0)));
     let mut records =
         starts.iter().flat_map(|((_, index), at)| (0..at.offset.0).map(|offset| (*index, offset)));
     if let Some(skipped) = records.find(|record| !finished.lock().contains_key(record)) {

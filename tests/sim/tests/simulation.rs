@@ -15,7 +15,7 @@ const PAIR_SEARCH: &str = "2000";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 72] = [
+const REACHED: [&str; 74] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -39,6 +39,8 @@ const REACHED: [&str; 72] = [
     "streams sessions confirmed",
     "shared records finished",
     "shared records delivered again",
+    "dead letters of rejected records",
+    "dead letters of exhausted records",
     "transactions committed",
     "transactions left open",
     "open transactions looked at",
