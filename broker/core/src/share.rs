@@ -12,6 +12,7 @@ use milena_protocol::{PartitionIndex, TopicId};
 
 use crate::group::TopicPartition;
 
+pub mod dead_letter;
 mod partition;
 mod ranges;
 mod record;

@@ -140,6 +140,7 @@ impl Broker {
                 share_states: Coordinators::for_shares(context.clone(), &config.properties),
                 shares: Shares::new(
                     LocalChannel::broker(broker.clone(), &config),
+                    LocalChannel::controller(broker.clone(), &config),
                     quorum.clone(),
                     partitions.clone(),
                     config.clone(),

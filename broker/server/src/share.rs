@@ -3,7 +3,7 @@
 //!
 //! The first fetch loads a share partition from its coordinator. The share partition is unloaded when the leadership ends or the
 //! group's last session closes. The next member then loads it again, and sees any start offset that an administrator has set in
-//! the meantime.
+//! the meantime. Unwritten dead letters keep a share partition loaded after the last session.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,12 +23,16 @@ use crate::remote::Remote;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::request::{LocalChannel, RequestContext};
+use crate::rpc::broker_channel::BrokerChannel;
+use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task;
 
+mod dead_letters;
 mod fetch;
 mod leader;
 mod persister;
 
+pub(crate) use dead_letters::DeadLetters;
 pub(crate) use fetch::{Delivery, Fetch};
 use leader::LeaderSharePartition;
 pub(crate) use persister::Persister;
@@ -46,6 +50,7 @@ pub(crate) struct Shares {
     partitions: Partitions,
     remote: Option<Arc<Remote>>,
     pub(crate) persister: Persister,
+    pub(crate) dead_letters: DeadLetters,
     table: Mutex<Table>,
     stopped: CancellationToken,
 }
@@ -58,6 +63,7 @@ struct Table {
 impl Shares {
     pub(crate) fn new(
         local: LocalChannel,
+        local_controller: LocalChannel,
         quorum: QuorumHandle,
         partitions: Partitions,
         config: Arc<Config>,
@@ -65,6 +71,10 @@ impl Shares {
     ) -> Arc<Self> {
         let max = clamp::count(config.properties.int(&keys::GROUP_SHARE_MAX_SHARE_SESSIONS));
         Arc::new(Self {
+            dead_letters: DeadLetters::new(
+                BrokerChannel::new(local.clone(), quorum.clone(), &config),
+                ControllerChannel::new(local_controller, quorum.leader(), &config),
+            ),
             persister: Persister::new(local, quorum.clone(), &config),
             table: Mutex::new(Table { sessions: Sessions::new(max), share_partitions: BTreeMap::new() }),
             stopped: CancellationToken::new(),
@@ -169,7 +179,7 @@ impl Shares {
         if table.share_partitions.len() >= SHARE_PARTITIONS_MAX {
             return Err(ErrorCode::UnknownServerError);
         }
-        let share_partition = Arc::new(LeaderSharePartition::new(key.clone(), log));
+        let share_partition = Arc::new(LeaderSharePartition::new(key.clone(), log, self.quorum.clone()));
         table.share_partitions.insert(key, share_partition.clone());
         task::spawn_essential("share partition", share_partition.clone().run(self.clone()));
         Ok(share_partition)

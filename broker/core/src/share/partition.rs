@@ -6,12 +6,14 @@
 //! | available | archived | it is a marker, was aborted, or was removed by compaction |
 //! | acquired | acknowledged | the member accepts it |
 //! | acquired | archived | the member rejects it, or its last allowed delivery fails |
+//! | acquired | archiving | the same, if the group has a dead-letter topic |
+//! | archiving | archived | its dead letter is written or dropped |
 //! | acquired | available | the member releases it, the member's session ends, or the record's lock expires |
 //!
 //! The start offset advances past acknowledged and archived records. Acquisitions are not stored, so a delivery may be missing
 //! from the delivery count after a leader change. Every other change is stored before the response to its request is sent
 //! ([`SharePartition::take_changes`]). If storing fails, the leader reloads the state. Source: `SharePartition` of Apache Kafka
-//! 4.3.
+//! 4.4.
 
 use std::ops::Range;
 
@@ -20,8 +22,9 @@ pub use milena_protocol::messages::share_fetch::AcknowledgementBatch as Acknowle
 use milena_protocol::messages::share_fetch::AcquiredRecords;
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
+use super::dead_letter::{Cause, DeadLetter};
 use super::ranges::{Ranges, inclusive, parts, remove_below};
-use super::record::{ACKNOWLEDGED, ARCHIVED, AVAILABLE, state_batch};
+use super::record::{ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, state_batch};
 use super::states::RANGES_MAX;
 use super::{ShareSettings, Stored};
 
@@ -44,6 +47,7 @@ enum RecordState {
         until: Timestamp,
     },
     Acknowledged,
+    Archiving(Cause),
     Archived,
 }
 
@@ -56,6 +60,10 @@ struct Delivery {
 impl Delivery {
     fn is_finished(&self) -> bool {
         matches!(self.state, RecordState::Acknowledged | RecordState::Archived)
+    }
+
+    fn cause(&self) -> Option<Cause> {
+        if let RecordState::Archiving(cause) = self.state { Some(cause) } else { None }
     }
 
     fn lock(&self) -> Option<(&ByteString, Timestamp)> {
@@ -92,6 +100,8 @@ pub struct RecordCounts {
     pub held: i64,
     /// The records that were delivered and are waiting for redelivery.
     pub released: i64,
+    /// The records whose dead letters are not written yet.
+    pub archiving: i64,
     /// The number of records that were rejected or that reached the delivery limit. The count starts at 0 when the state is
     /// loaded.
     pub given_up: i64,
@@ -102,6 +112,8 @@ pub struct RecordCounts {
 pub struct SharePartition {
     /// The effective settings. The caller keeps them up to date.
     pub settings: ShareSettings,
+    /// Whether the group has a dead-letter topic. The caller keeps this up to date.
+    pub writes_dead_letters: bool,
     start: i64,
     /// The state and delivery count of each offset range. Offsets without an entry were never delivered.
     deliveries: Ranges<Delivery>,
@@ -119,6 +131,11 @@ impl SharePartition {
             let state = match batch.delivery_state {
                 ..ACKNOWLEDGED => RecordState::Available,
                 ACKNOWLEDGED => RecordState::Acknowledged,
+                // The cause is not stored.
+                ARCHIVING if batch.delivery_count < settings.deliveries_max => {
+                    RecordState::Archiving(Cause::Rejected)
+                }
+                ARCHIVING => RecordState::Archiving(Cause::DeliveryLimit),
                 _ => RecordState::Archived,
             };
             let offsets = inclusive(batch.first_offset.max(stored.start_offset), batch.last_offset);
@@ -127,8 +144,15 @@ impl SharePartition {
             }
         }
         let start = stored.start_offset.max(0);
-        let mut partition =
-            Self { settings, start, deliveries, unstored: Ranges::new(), changes: 0, given_up: 0 };
+        let mut partition = Self {
+            settings,
+            writes_dead_letters: false,
+            start,
+            deliveries,
+            unstored: Ranges::new(),
+            changes: 0,
+            given_up: 0,
+        };
         partition.advance();
         partition
     }
@@ -157,7 +181,36 @@ impl SharePartition {
         RecordCounts {
             held: self.count(|delivery| delivery.lock().is_some()),
             released: self.count(|delivery| delivery.state == RecordState::Available),
+            archiving: self.count(|delivery| delivery.cause().is_some()),
             given_up: self.given_up,
+        }
+    }
+
+    /// Returns the first offset whose dead letter is not written yet.
+    pub fn first_archiving(&self) -> Option<Offset> {
+        self.deliveries.iter().find(|(_, it)| it.cause().is_some()).map(|(offsets, _)| Offset(offsets.start))
+    }
+
+    /// Returns the first `max` unwritten dead letters, without keys and values. Store the changes before writing them.
+    pub fn dead_letters(&self, max: usize) -> Vec<DeadLetter> {
+        let archiving =
+            self.deliveries.iter().filter_map(|(offsets, it)| Some((offsets.clone(), it.count, it.cause()?)));
+        let letters = archiving.flat_map(|(offsets, delivery_count, cause)| {
+            offsets.map(Offset).map(move |offset| DeadLetter {
+                offset,
+                delivery_count,
+                cause,
+                key: None,
+                value: None,
+            })
+        });
+        letters.take(max).collect()
+    }
+
+    /// Archives the records of `letters`, which [`Self::dead_letters`] has returned.
+    pub fn finish_archiving(&mut self, letters: &[DeadLetter]) {
+        for letter in letters {
+            self.settle(letter.offset.0..letter.offset.0 + 1, letter.delivery_count, GAP);
         }
     }
 
@@ -182,10 +235,16 @@ impl SharePartition {
         (next - self.start < self.settings.in_flight_max).then_some(Offset(next))
     }
 
-    /// Advances the start offset to `log_start` after retention or an administrator deleted earlier records.
+    /// Advances the start offset to `log_start` after retention or an administrator deleted earlier records. The start offset
+    /// does not pass an archiving record, because the coordinator would delete that record's state.
     pub fn skip_to(&mut self, log_start: Offset) {
-        if log_start.0 > self.start {
-            self.start = log_start.0;
+        if log_start.0 <= self.start {
+            return;
+        }
+        let Offset(start) = self.first_archiving().map_or(log_start, |first| first.min(log_start));
+        self.archive(start..log_start.0);
+        if start > self.start {
+            self.start = start;
             self.changes += 1;
             remove_below(&mut self.deliveries, self.start);
             self.advance();
@@ -311,9 +370,11 @@ impl SharePartition {
         let (state, stored) = match kind {
             ACCEPT => (RecordState::Acknowledged, ACKNOWLEDGED),
             RELEASE if count < self.settings.deliveries_max => (RecordState::Available, AVAILABLE),
+            RELEASE if self.writes_dead_letters => (RecordState::Archiving(Cause::DeliveryLimit), ARCHIVING),
+            REJECT if self.writes_dead_letters => (RecordState::Archiving(Cause::Rejected), ARCHIVING),
             _ => (RecordState::Archived, ARCHIVED),
         };
-        if stored == ARCHIVED && kind != GAP {
+        if matches!(stored, ARCHIVING | ARCHIVED) && kind != GAP {
             self.given_up += offsets.end - offsets.start;
         }
         self.unstored.insert(offsets.clone(), (stored, count));

@@ -14,9 +14,10 @@ use milena_protocol::{DecodeError, Decoder, Message, PartitionIndex, Record, Top
 
 use super::ShareKey;
 
-/// The stored delivery states. Kafka 4.3 reserves 3 for archiving, which Milena treats as archived.
+/// The stored delivery states.
 pub(super) const AVAILABLE: i8 = 0;
 pub(super) const ACKNOWLEDGED: i8 = 2;
+pub(super) const ARCHIVING: i8 = 3;
 pub(super) const ARCHIVED: i8 = 4;
 
 pub(super) fn state_batch(offsets: &Range<i64>, delivery_state: i8, delivery_count: i16) -> StateBatch {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::ranges::{Ranges, inclusive, parts, remove_below};
-use super::record::{ACKNOWLEDGED, state_batch};
+use super::record::{ACKNOWLEDGED, ARCHIVING, state_batch};
 use super::{ShareKey, ShareRecord, Stored};
 use crate::config::topic::CLEANUP_POLICY;
 use crate::group::TopicPartition;
@@ -108,7 +108,8 @@ impl State {
             return false;
         }
         self.ranges.remove(end..i64::MAX);
-        let finished = self.ranges.iter().filter(|(_, (_, state))| *state >= ACKNOWLEDGED);
+        let finished =
+            self.ranges.iter().filter(|(_, (_, state))| *state >= ACKNOWLEDGED && *state != ARCHIVING);
         let count: i64 = finished.map(|(offsets, _)| offsets.end - offsets.start).sum();
         self.summary.delivery_complete_count = i32::try_from(count).unwrap_or(i32::MAX);
         self.summary.start_offset = self.summary.start_offset.min(end);

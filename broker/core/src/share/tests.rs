@@ -8,6 +8,7 @@ use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
 use proptest::prelude::*;
 
+use super::dead_letter::Cause;
 use super::*;
 use crate::machine::{CallId, Machine, TypedRequest};
 use crate::metadata::MetadataImage;
@@ -116,7 +117,10 @@ fn lock_ends_unless_it_is_renewed() {
     fixture.now = Timestamp(60);
     fixture.acknowledge("a", 1..2, 4).unwrap();
     assert_eq!(fixture.leader.expire(Timestamp(100)), Some(Timestamp(160)));
-    assert_eq!(fixture.leader.record_counts(), RecordCounts { held: 1, released: 2, given_up: 0 });
+    assert_eq!(
+        fixture.leader.record_counts(),
+        RecordCounts { held: 1, released: 2, archiving: 0, given_up: 0 }
+    );
     assert_eq!(fixture.acknowledge("a", 1..3, 1), Err(ErrorCode::InvalidRecordState));
     assert_eq!(fixture.acquire("b", 3), [(0, 2), (2, 2), (3, 1)]);
 }
@@ -144,6 +148,49 @@ fn late_write_undoes_nothing() {
     fixture.fail_over();
     assert_eq!(fixture.step(Operation::Write(late)), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(fixture.acquire("a", 3), [(1, 2), (3, 1), (4, 1)]);
+}
+
+#[test]
+fn archiving_records_survive_a_leader_change_until_their_dead_letters_are_written() {
+    let mut fixture = Fixture::new();
+    fixture.leader.writes_dead_letters = true;
+    fixture.acquire("a", 3);
+    fixture.acknowledge("a", 0..1, 3).unwrap();
+    fixture.acknowledge("a", 2..3, 0).unwrap();
+    for count in 2..=5 {
+        fixture.acknowledge("a", 1..2, 2).unwrap();
+        assert_eq!(fixture.acquire("a", 1), [(1, count)]);
+    }
+    fixture.leader.expire(Timestamp(100));
+    let letters = fixture.leader.dead_letters(10);
+    let found: Vec<_> = letters.iter().map(|it| (it.offset.0, it.delivery_count, it.cause)).collect();
+    assert_eq!(found, [(0, 1, Cause::Rejected), (1, 5, Cause::DeliveryLimit)]);
+    let late = fixture.store();
+    assert_eq!((late.start_offset, late.delivery_complete_count), (0, 1));
+    fixture.fail_over();
+    assert_eq!(fixture.leader.dead_letters(10), letters);
+    assert_eq!(fixture.leader.next_available(), Some(Offset(3)));
+    fixture.leader.finish_archiving(&letters[1..]);
+    fixture.store();
+    fixture.step(Operation::Write(Stored { leader_epoch: 1, ..late })).unwrap();
+    fixture.fail_over();
+    assert_eq!(fixture.leader.dead_letters(10), letters[..1]);
+    fixture.leader.finish_archiving(&letters[..1]);
+    assert_eq!(fixture.store().start_offset, 3);
+}
+
+#[test]
+fn retention_does_not_remove_an_unwritten_dead_letter() {
+    let mut fixture = Fixture::new();
+    fixture.leader.writes_dead_letters = true;
+    fixture.acquire("a", 3);
+    fixture.acknowledge("a", 2..3, 3).unwrap();
+    fixture.leader.skip_to(Offset(8));
+    assert_eq!(fixture.store().start_offset, 2);
+    assert_eq!(fixture.leader.next_available(), Some(Offset(8)));
+    let letters = fixture.leader.dead_letters(10);
+    fixture.leader.finish_archiving(&letters);
+    assert_eq!(fixture.store().start_offset, 8);
 }
 
 proptest! {

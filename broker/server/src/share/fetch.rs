@@ -85,7 +85,11 @@ impl Shares {
     }
 
     /// Reads local or cached records. Does not wait for the bucket.
-    async fn read(&self, log: &Arc<Partition>, request: ReadRequest) -> Result<RemoteRead, ErrorCode> {
+    pub(super) async fn read(
+        &self,
+        log: &Arc<Partition>,
+        request: ReadRequest,
+    ) -> Result<RemoteRead, ErrorCode> {
         let read = log.read_async(&request).await?;
         if !read.is_remote {
             return Ok(RemoteRead { read, loading: None });

@@ -1,5 +1,5 @@
 //! A share partition, which exists only while this broker continuously leads the topic partition. Its task loads the state, then
-//! persists changes and expires acquisition locks.
+//! persists changes, expires acquisition locks and writes dead letters.
 //!
 //! One write is in flight at a time, and it contains all changes since the previous write. If a write fails, the share partition
 //! stops as if the leader had changed: its callers get an error, and the next fetch loads the persisted state.
@@ -8,12 +8,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytestring::ByteString;
-use milena_core::share::{OffsetReset, ShareKey, SharePartition, ShareSettings, Stored};
+use milena_core::share::{OffsetReset, ShareKey, SharePartition, ShareSettings, Stored, dead_letter};
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Shares;
+use super::dead_letters::Writer;
+use crate::quorum::QuorumHandle;
 use crate::remote::{Goal, Lookup, Lookups};
 use crate::replica::partition::{self, Isolation, Partition, Progress};
 
@@ -45,10 +47,11 @@ pub(super) struct LeaderSharePartition {
     stored: watch::Sender<(u64, Option<ErrorCode>)>,
     wake: Notify,
     started: Instant,
+    quorum: QuorumHandle,
 }
 
 impl LeaderSharePartition {
-    pub(super) fn new(key: ShareKey, log: Arc<Partition>) -> Self {
+    pub(super) fn new(key: ShareKey, log: Arc<Partition>, quorum: QuorumHandle) -> Self {
         Self {
             key,
             leadership: log.progress(),
@@ -60,6 +63,7 @@ impl LeaderSharePartition {
             stored: watch::Sender::default(),
             wake: Notify::new(),
             started: Instant::now(),
+            quorum,
         }
     }
 
@@ -68,6 +72,7 @@ impl LeaderSharePartition {
     pub(super) fn change<T>(&self, step: impl FnOnce(&mut SharePartition, Timestamp) -> T) -> Option<T> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let state = state.as_mut().filter(|_| self.leads(&self.log.progress()))?;
+        state.writes_dead_letters = dead_letter::is_enabled(&self.quorum.image(), &self.key.group);
         let before = (state.changes(), state.settings);
         let result =
             step(state, Timestamp(i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)));
@@ -130,9 +135,19 @@ impl LeaderSharePartition {
         if loaded.is_err() {
             sleep(FAILURE_PAUSE).await;
         }
-        let (state_epoch, leader_epoch) = (loaded?, self.leadership.leader_epoch.0);
+        let state_epoch = loaded?;
+        tokio::select! {
+            biased;
+            result = self.persist(shares, state_epoch) => result,
+            result = Writer::new(shares, self, state_epoch).run() => result,
+        }
+    }
+
+    /// Expires locks and persists changes, until the share partition has no session and no unwritten dead letter.
+    async fn persist(&self, shares: &Shares, state_epoch: i32) -> Result<(), ErrorCode> {
+        let leader_epoch = self.leadership.leader_epoch.0;
         loop {
-            let is_used = shares.table().sessions.has_group(&self.key.group);
+            let mut is_used = shares.table().sessions.has_group(&self.key.group);
             let step = self.change(|state, now| {
                 // Pause for at most `lock_ms`, so that an acquisition lock that is taken during the pause cannot expire before
                 // the pause ends.
@@ -140,6 +155,7 @@ impl LeaderSharePartition {
                     .expire(now)
                     .map_or(i64::MAX, |at| at.ms_since(now))
                     .min(state.settings.lock_ms.into());
+                is_used = is_used || state.first_archiving().is_some();
                 (state.changes(), state.take_changes(), Duration::from_millis(pause_ms.unsigned_abs()))
             });
             let Some((changes, update, pause)) = step else { return Ok(()) };
