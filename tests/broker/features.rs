@@ -55,9 +55,9 @@ fn finalized(stream: &mut TcpStream) -> (Vec<(String, i16)>, i64) {
 fn feature_levels_change_as_far_as_they_are_supported() {
     let broker = TestBroker::start().unwrap();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    let (metadata, same) = ("metadata.version", [("metadata.version", 30, UPGRADE)]);
+    let (metadata, same) = ("metadata.version", [("metadata.version", 33, UPGRADE)]);
     let (levels, epoch) = finalized(&mut stream);
-    assert!(levels.contains(&(metadata.to_owned(), 30)), "{levels:?}");
+    assert!(levels.contains(&(metadata.to_owned(), 33)), "{levels:?}");
     for version in 0..=2 {
         let response = update(&mut stream, version, &same, false);
         assert_eq!((response.error_code, response.error_message.as_deref()), (0, None), "{response:?}");
@@ -72,7 +72,7 @@ fn feature_levels_change_as_far_as_they_are_supported() {
     let rejected = [
         (metadata, 5, SAFE_DOWNGRADE),
         (metadata, 900, UPGRADE),
-        (metadata, 30, 9),
+        (metadata, 33, 9),
         ("kraft.version", 0, UPGRADE),
         ("nope", 1, UPGRADE),
         ("nope", 0, UPGRADE),
@@ -100,9 +100,9 @@ fn kafka_features_describes_and_upgrades() {
     };
     let described = tool(&["describe"]).unwrap();
     let line = described.lines().find(|line| line.contains("metadata.version")).unwrap();
-    assert!(line.contains("FinalizedVersionLevel: 4.3-IV0"), "{line}");
-    let upgraded = tool(&["upgrade", "--feature", "metadata.version=30"]).unwrap();
-    assert!(upgraded.contains("metadata.version was upgraded to 30."), "{upgraded}");
+    assert!(line.contains("FinalizedVersionLevel: 4.4-IV2"), "{line}");
+    let upgraded = tool(&["upgrade", "--feature", "metadata.version=33"]).unwrap();
+    assert!(upgraded.contains("metadata.version was upgraded to 33."), "{upgraded}");
     if broker.flavor() == Flavor::Milena {
         let rejected = tool(&["upgrade", "--feature", "streams.version=2"]).unwrap_err();
         let rejected = format!("{rejected:#}");

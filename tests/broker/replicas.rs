@@ -133,12 +133,12 @@ fn leaders_that_are_there_need_no_election() {
 /// Returns a registration request for broker 7.
 fn registration(cluster_id: ByteString) -> BrokerRegistrationRequest {
     let features = [
-        ("metadata.version", 7, 30),
+        ("metadata.version", 7, 33),
         ("kraft.version", 0, 1),
         ("eligible.leader.replicas.version", 0, 1),
         ("transaction.version", 0, 2),
         ("group.version", 0, 1),
-        ("share.version", 0, 1),
+        ("share.version", 0, 2),
         ("streams.version", 0, 1),
     ];
     let feature = |(name, min, max): (&str, i16, i16)| Feature {

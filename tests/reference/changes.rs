@@ -45,6 +45,11 @@ const DIFFERENCES: &[Difference] = &[
         kafka_accepts: false,
         reason: "Milena also accepts overrides for IPv6 addresses",
     },
+    Difference {
+        keys: &["log.cleanup.policy", "sasl.kerberos.principal.to.local.rules"],
+        kafka_accepts: false,
+        reason: "duplicate entries are ignored, as in the startup file and in Kafka 4.3",
+    },
 ];
 
 /// A controller that validates config changes, with the same base settings as `Configurations.java`.

@@ -109,6 +109,8 @@ const EXEMPT_KEYS: &[&str] = &[
     "compression.zstd.level",
     "internal.segment.bytes",
     "message.timestamp.type",
+    // Read from the metadata image by the leader of another topic.
+    "errors.deadletterqueue.group.enable",
     // Read by the controller, which resolves the topic value and its defaults together.
     "remote.log.delete.on.disable",
     "unclean.leader.election.enable",

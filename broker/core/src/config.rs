@@ -1,10 +1,10 @@
-//! The typed registry of every configuration key of Apache Kafka 4.3: broker, topic, group and client-metrics keys.
+//! The typed registry of every configuration key of Apache Kafka 4.4: broker, topic, group and client-metrics keys.
 //!
 //! Each key is one row of a table: name, type, default, validator, how it may be updated, importance, documentation.
 //! All code that reads, validates or describes a configuration uses these rows. Values are stored as text, as on the wire and in
 //! the metadata log, and typed getters parse them. [`ConfigError`] messages match those that Kafka's tools print.
 //!
-//! Source: `KafkaConfig`, `LogConfig`, `GroupConfig`, `ClientMetricsConfigs` of Apache Kafka 4.3.1 (names, types,
+//! Source: `KafkaConfig`, `LogConfig`, `GroupConfig`, `ClientMetricsConfigs` of Apache Kafka 4.4.0 (names, types,
 //! defaults, bounds); the documentation is our own.
 
 use std::fmt;
@@ -97,6 +97,8 @@ pub enum Valid {
     SomeEntries(&'static [&'static str]),
     /// Any non-empty list. Duplicates are removed.
     SomeEntry,
+    /// Any list without duplicates.
+    DistinctEntries,
     /// At least one character.
     NonEmpty,
     /// `*`, or entries of the form partition:broker.

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 
+use milena_core::metadata::features::METADATA_VERSION_LEVEL;
 use milena_core::metadata::releases::{FEATURES, FIRST, NAMES};
 pub(crate) use milena_core::metadata::releases::{features, name};
 
@@ -10,8 +11,6 @@ use crate::failure::Failure;
 
 /// The feature that sets the version of the metadata records.
 pub(crate) const METADATA_VERSION: &str = "metadata.version";
-/// The `metadata.version` level of Apache Kafka 4.3.
-const LATEST: i16 = 30;
 
 /// Returns the `metadata.version` level of a release, such as `4.3-IV0` or `4.3`.
 pub(crate) fn level(release: &str) -> Result<i16, Failure> {
@@ -38,7 +37,7 @@ pub(crate) fn parse(text: &str) -> Result<(String, i16), Failure> {
 
 /// Runs the `version-mapping` command.
 pub(crate) fn show_mapping(release: Option<&str>, out: &mut Out) -> Result<(), Failure> {
-    let level = release.map_or(Ok(LATEST), level)?;
+    let level = release.map_or(Ok(METADATA_VERSION_LEVEL), level)?;
     let release = release.or(name(level)).unwrap_or_default();
     writeln!(out, "{METADATA_VERSION}={level} ({release})")?;
     for (name, level) in features(level) {
@@ -61,8 +60,8 @@ pub(crate) fn show_dependencies<'a>(
             continue;
         }
         let known = FEATURES.iter().find(|(name, ..)| *name == feature);
-        let (_, max, _) = known.ok_or_else(|| Failure::Failed(format!("Unknown feature: {feature}")))?;
-        if !(0..=*max).contains(&level) {
+        let (_, levels) = known.ok_or_else(|| Failure::Failed(format!("Unknown feature: {feature}")))?;
+        if !usize::try_from(level).is_ok_and(|level| level <= levels.len()) {
             return Err(Failure::Failed(format!("No feature:{feature} with feature level {level}")));
         }
         if feature == "eligible.leader.replicas.version" && level == 1 {

@@ -138,9 +138,9 @@ fn one_check_names_five_blockers_and_writes_nothing() {
 fn return_needs_a_kafka_release_with_the_levels_of_the_cluster() {
     let (shell, broker) = (Shell::new(), TestBroker::start_with(Flavor::Milena, &[]).unwrap());
     let bootstrap = broker.bootstrap();
-    for (release, is_too_old) in [("4.0", true), ("4.3.1", false)] {
+    for (release, is_too_old) in [("4.0", true), ("4.3.1", true), ("4.4.0", false)] {
         let found = Findings::of(&shell, &format!("{bootstrap} --to kafka --kafka-version {release}"));
-        assert_eq!(found.has("metadata-version", "=30"), is_too_old, "{found:#?}");
+        assert_eq!(found.has("metadata-version", "=33"), is_too_old, "{found:#?}");
         assert_eq!(found.has("feature", "share.version"), is_too_old, "{found:#?}");
     }
     shell.check(&format!("migrate check -b {bootstrap} --kafka-version 4.3"), 1, "requires --to kafka");

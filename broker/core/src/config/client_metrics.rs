@@ -1,6 +1,6 @@
 //! Every client-metrics key: which metrics clients push, and how often (KIP-714).
 //!
-//! Source: `ClientMetricsConfigs` of Apache Kafka 4.3.1.
+//! Source: `ClientMetricsConfigs` of Apache Kafka 4.4.0.
 
 use milena_protocol::ErrorCode;
 

@@ -2,7 +2,7 @@
 //! startup, the controller checks each dynamic update, and a broker checks its stored dynamic values.
 //!
 //! Source: `KafkaConfig.validateValues`, `GroupCoordinatorConfig`, `ShareGroupConfig` and `DynamicLogConfig` of Apache
-//! Kafka 4.3.1.
+//! Kafka 4.4.0.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
@@ -25,7 +25,8 @@ pub struct Conflict {
 const DEDUPE_BYTES_PER_THREAD: i64 = 1024 * 1024;
 
 /// Pairs of keys where the first value must not exceed the second. [`bounds`] derives more pairs from key names.
-static AT_MOST: [[&Key; 2]; 4] = [
+static AT_MOST: [[&Key; 2]; 5] = [
+    [&groups::GROUP_STREAMS_NUM_WARMUP_REPLICAS, &groups::GROUP_STREAMS_MAX_WARMUP_REPLICAS],
     [&groups::GROUP_STREAMS_NUM_STANDBY_REPLICAS, &groups::GROUP_STREAMS_MAX_STANDBY_REPLICAS],
     [&groups::GROUP_SHARE_MAX_SIZE, &groups::GROUP_SHARE_MAX_SHARE_SESSIONS],
     [&server::REPLICA_FETCH_WAIT_MAX_MS, &server::REPLICA_SOCKET_TIMEOUT_MS],
@@ -84,7 +85,7 @@ fn bounds() -> Vec<[&'static Key; 2]> {
 
 /// Returns all violated constraints, including those that apply only to a running broker.
 pub fn conflicts_while_running(properties: &Properties) -> impl Iterator<Item = Conflict> {
-    conflicts(properties).chain(local_retention(properties))
+    conflicts(properties).chain(local_retention(properties)).chain(copy_lags(properties))
 }
 
 /// Checks that `value` is at least `distance` below `bound`. The error names `value` if the user has set that key, and otherwise
@@ -283,5 +284,21 @@ fn local_retention(properties: &Properties) -> Option<Conflict> {
     within(&log::LOG_LOCAL_RETENTION_MS, time, properties.long(time).saturating_mul(unit_ms)).or_else(|| {
         let bytes = &log::LOG_RETENTION_BYTES;
         within(&log::LOG_LOCAL_RETENTION_BYTES, bytes, properties.long(bytes))
+    })
+}
+
+/// Checks that the copy lags do not exceed the local retention.
+fn copy_lags(properties: &Properties) -> impl Iterator<Item = Conflict> {
+    let limits = [
+        (&log::LOG_REMOTE_COPY_LAG_MS, &log::LOG_LOCAL_RETENTION_MS, retention_key(properties)),
+        (&log::LOG_REMOTE_COPY_LAG_BYTES, &log::LOG_LOCAL_RETENTION_BYTES, (&log::LOG_RETENTION_BYTES, 1)),
+    ];
+    limits.into_iter().filter_map(move |(lag, local, total)| {
+        let (bound, unit) = if properties.long(local) == -2 { total } else { (local, 1) };
+        let limit = properties.long(bound).saturating_mul(unit);
+        (0..properties.long(lag)).contains(&limit).then(|| {
+            let reason = format!("Value must not exceed {} (effective value: {limit})", local.name);
+            conflict_for(properties, &[lag, bound], &reason)
+        })
     })
 }

@@ -35,7 +35,8 @@ pub fn for_broker_key(key: &Key) -> Effect {
     let among = |names: &[&str]| names.contains(&key.name);
     let defaults = topic::KEYS.iter().filter(|topic| topic::synonyms(topic).iter().any(|s| s.key == key));
     match () {
-        () if among(SUPPORTED) || is_group_default_or_bound(key) => Effect::Supported,
+        () if among(SUPPORTED) => Effect::Supported,
+        () if is_group_default_or_bound(key) => for_group_key(key),
         // The other keys of tiered storage configure Kafka's plug-ins, thread pools and index cache.
         () if among(UNNEEDED) || key.name.starts_with("remote.log.") => Effect::Unneeded,
         () if MECHANISM_PREFIXES.iter().any(|start| key.name.starts_with(start))
@@ -56,6 +57,12 @@ pub fn is_group_default_or_bound(key: &Key) -> bool {
     let rest = rest.trim_start_matches("min.").trim_start_matches("max.");
     // The name of a bound omits `num.`, as in `group.streams.max.standby.replicas`.
     ["", "num."].iter().any(|prefix| group::key(&format!("{kind}.{prefix}{rest}")).is_some())
+        || group::synonym(&group::STREAMS_ASSIGNOR_NAME) == Some(key)
+}
+
+/// Returns the effect of setting a group key, or the broker key that provides its default or one of its bounds.
+pub fn for_group_key(key: &Key) -> Effect {
+    if key.name.ends_with(".assignor.offload.enable") { Effect::Unneeded } else { Effect::Supported }
 }
 
 /// Returns the effect of setting a topic key.
@@ -112,6 +119,8 @@ const SUPPORTED: &[&str] = &[
     "delegation.token.secret.key",
     "delete.topic.enable",
     "early.start.listeners",
+    "errors.deadletterqueue.auto.create.topics.enable",
+    "errors.deadletterqueue.topic.name.prefix",
     "fetch.max.bytes",
     "follower.fetch.last.tiered.offset.enable",
     "group.consumer.assignors",
@@ -127,6 +136,7 @@ const SUPPORTED: &[&str] = &[
     "group.share.max.share.sessions",
     "group.share.max.size",
     "group.streams.max.size",
+    "group.streams.topology.description.plugin.class",
     "initial.broker.registration.timeout.ms",
     "inter.broker.listener.name",
     "internal.metadata.log.segment.bytes",
@@ -218,6 +228,8 @@ const SUPPORTED: &[&str] = &[
     "sasl.login.callback.handler.class",
     "sasl.mechanism.controller.protocol",
     "sasl.mechanism.inter.broker.protocol",
+    "sasl.oauthbearer.allow.unverified.audience",
+    "sasl.oauthbearer.allow.unverified.issuer",
     "sasl.oauthbearer.clock.skew.seconds",
     "sasl.oauthbearer.expected.audience",
     "sasl.oauthbearer.expected.issuer",
@@ -288,6 +300,7 @@ const UNNEEDED: &[&str] = &[
     "group.coordinator.cached.buffer.max.bytes",
     "group.coordinator.threads",
     "group.share.assignors",
+    "group.share.dlq.manager.class.name",
     "group.share.persister.class.name",
     "internal.metadata.delete.delay.millis",
     "internal.metadata.max.batch.size.in.bytes",

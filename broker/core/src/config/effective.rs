@@ -145,7 +145,18 @@ impl Layers<'_> {
         let mut found: Vec<ConfigEntry> = own(self.own, key, Source::Group).into_iter().collect();
         let synonym = group::synonym(key);
         found.extend(synonym.into_iter().flat_map(|synonym| self.dynamic_and_file(synonym)));
-        found.push(default(key, synonym.or(Some(key))));
+        if *key != group::STREAMS_ASSIGNOR_NAME {
+            found.push(default(key, synonym.or(Some(key))));
+            return found;
+        }
+        found.push(default(synonym.unwrap_or(key), synonym));
+        // The broker key is a list that may have class names, but the group's value is one short name.
+        if let Some(first) = found.first().filter(|first| first.source != Source::Group).cloned() {
+            found.insert(
+                0,
+                ConfigEntry { value: Some(group::STICKY_ASSIGNOR.to_owned()), listed: false, ..first },
+            );
+        }
         found
     }
 
@@ -239,6 +250,7 @@ pub struct TopicConfig {
     /// Equals `retention_ms` if the key is -2.
     pub local_retention_ms: i64,
     pub max_compaction_lag_ms: i64,
+    pub max_decompressed_message_bytes: i32,
     pub max_message_bytes: i32,
     pub message_timestamp_after_max_ms: i64,
     pub message_timestamp_before_max_ms: i64,
@@ -250,6 +262,10 @@ pub struct TopicConfig {
     /// The `mirror.*` keys. `None` if the topic is not mirrored.
     pub mirror: Option<Arc<MirroredTopic>>,
     pub preallocate: bool,
+    /// Equals `local_retention_bytes` if the key is -1. If it is negative, the size never makes a segment eligible.
+    pub remote_copy_lag_bytes: i64,
+    /// Equals `local_retention_ms` if the key is -1. If it is negative, the age never makes a segment eligible.
+    pub remote_copy_lag_ms: i64,
     pub remote_log_copy_disable: bool,
     /// Independent of the broker's keys, because a replica can discard its remote records if this is false.
     pub remote_storage_enable: bool,
@@ -276,6 +292,12 @@ impl TopicConfig {
             -2 => total,
             own => own,
         };
+        let local_retention_bytes = local(&topic::LOCAL_RETENTION_BYTES, retention_bytes);
+        let local_retention_ms = local(&topic::LOCAL_RETENTION_MS, retention_ms);
+        let copy_lag = |key, retention: i64| match long(key) {
+            -1 => retention,
+            own => own,
+        };
         let replicas = |key| match text(key) {
             Value::List(entries) => ThrottledReplicas::from_entries(&entries),
             _ => ThrottledReplicas::NoReplicas,
@@ -294,9 +316,10 @@ impl TopicConfig {
             ),
             index_interval_bytes: int(&topic::INDEX_INTERVAL_BYTES),
             leader_replication_throttled_replicas: replicas(&topic::LEADER_REPLICATION_THROTTLED_REPLICAS),
-            local_retention_bytes: local(&topic::LOCAL_RETENTION_BYTES, retention_bytes),
-            local_retention_ms: local(&topic::LOCAL_RETENTION_MS, retention_ms),
+            local_retention_bytes,
+            local_retention_ms,
             max_compaction_lag_ms: long(&topic::MAX_COMPACTION_LAG_MS),
+            max_decompressed_message_bytes: int(&topic::MAX_DECOMPRESSED_MESSAGE_BYTES),
             max_message_bytes: int(&topic::MAX_MESSAGE_BYTES),
             message_timestamp_after_max_ms: long(&topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
             message_timestamp_before_max_ms: long(&topic::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
@@ -306,6 +329,8 @@ impl TopicConfig {
             min_insync_replicas: int(&topic::MIN_INSYNC_REPLICAS),
             mirror: layers.own.and_then(MirroredTopic::parse).map(Arc::new),
             preallocate: flag(&topic::PREALLOCATE),
+            remote_copy_lag_bytes: copy_lag(&topic::REMOTE_COPY_LAG_BYTES, local_retention_bytes),
+            remote_copy_lag_ms: copy_lag(&topic::REMOTE_COPY_LAG_MS, local_retention_ms),
             remote_log_copy_disable: flag(&topic::REMOTE_LOG_COPY_DISABLE),
             remote_storage_enable: flag(&topic::REMOTE_STORAGE_ENABLE),
             restored_at: layers.own.and_then(|own| own.get(RESTORED_KEY)?.parse().ok()).map(Timestamp),

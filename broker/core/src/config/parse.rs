@@ -67,6 +67,9 @@ fn parse_type(key: &Key, text: &str) -> Result<Value, ConfigError> {
                     Ok(Value::List(entries.into_iter().filter(|entry| !entry.is_empty()).collect()))
                 }
                 true => Err(invalid(key, text, "An entry is empty, remove the comma before or after it")),
+                false if key.valid == Valid::DistinctEntries && entries.len() < list(trimmed).count() => {
+                    Err(invalid(key, text, "The list must not contain duplicate entries"))
+                }
                 false => Ok(Value::List(entries)),
             }
         }

@@ -9,7 +9,7 @@ use super::{Importance, Key, Update, Valid, broker, client_metrics, group, mirro
 const INTRODUCTION: &str = "\
 # Configuration
 
-This page lists every key of Apache Kafka 4.3 and its effect in Milena. `make docs` generates it from the broker's key table.
+This page lists every key of Apache Kafka 4.4 and its effect in Milena. `make docs` generates it from the broker's key table.
 
 Broker keys are set in `server.properties`, by environment (`KAFKA_LOG_RETENTION_MS`: `_` is `.`, `__` is `_`, `___` is
 `-`; or `KAFKA_CFG_LOG_RETENTION_MS`) or with `--override key=value`, which has the highest precedence. Milena rejects the
@@ -63,7 +63,7 @@ pub fn markdown() -> String {
                   takes its value from the broker key in the column *default from*.";
     table(&mut page, "Topic", topics, topic::KEYS, from_broker, effect::for_topic_key);
     let groups = "Set with `kafka-configs.sh --entity-type groups`.";
-    table(&mut page, "Group", groups, group::KEYS, from_group, |_| Effect::Supported);
+    table(&mut page, "Group", groups, group::KEYS, from_group, effect::for_group_key);
     let metrics = "Set with `kafka-client-metrics.sh`.";
     table(
         &mut page,
@@ -144,6 +144,7 @@ fn valid(key: &Key) -> String {
         Valid::Entries(all) => format!("any of {}", words(all)),
         Valid::SomeEntries(all) => format!("at least one of {}", words(all)),
         Valid::SomeEntry => "at least one entry".to_owned(),
+        Valid::DistinctEntries => "no duplicates".to_owned(),
         Valid::NonEmpty => "not empty".to_owned(),
         Valid::ThrottledReplicas => "`*`, or `partition:broker` entries".to_owned(),
         Valid::OffsetReset => "`latest`, `earliest`, `by_duration:` and a duration".to_owned(),

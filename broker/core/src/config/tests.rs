@@ -17,9 +17,9 @@ fn every_default_is_valid_and_every_name_is_declared_once() {
     let mut names: Vec<_> = broker::keys().map(|key| key.name).collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!((names.len(), broker::keys().count()), (374, 374));
+    assert_eq!((names.len(), broker::keys().count()), (393, 393));
     assert_eq!(names.iter().filter(|name| broker::tier::is_own_key(name)).count(), 14);
-    assert_eq!((topic::KEYS.len(), group::KEYS.len(), client_metrics::KEYS.len()), (34, 17, 3));
+    assert_eq!((topic::KEYS.len(), group::KEYS.len(), client_metrics::KEYS.len()), (38, 27, 3));
 }
 
 #[test]
@@ -297,5 +297,30 @@ fn stored_values_that_are_no_longer_valid_are_left_out_and_named() {
         described.value.as_deref(),
         Some("0"),
         "the invalid value is still listed, so it can be deleted"
+    );
+}
+
+#[test]
+fn dead_letter_topic_cannot_have_the_prefix_of_internal_topics() {
+    for (topic, is_valid) in [("", true), ("_a", true), ("__a", false), (" __consumer_offsets", false)] {
+        let values = [("errors.deadletterqueue.topic.name", topic)];
+        assert_eq!(group::validate(values.into_iter(), &Properties::default()).is_ok(), is_valid, "{topic}");
+    }
+}
+
+#[test]
+fn streams_group_inherits_the_short_name_of_the_assignor() {
+    let class = "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor";
+    let mut file = Properties::default();
+    file.set("group.streams.assignors", class).unwrap();
+    let found =
+        Layers { own: None, broker: None, cluster: None, file: &file }.group(&group::STREAMS_ASSIGNOR_NAME);
+    assert_eq!(
+        found.iter().map(|it| (it.value.as_deref().unwrap(), it.source, it.listed)).collect::<Vec<_>>(),
+        [
+            ("sticky", Source::StaticBroker, false),
+            (class, Source::StaticBroker, true),
+            ("sticky", Source::Default, true)
+        ]
     );
 }

@@ -1,6 +1,6 @@
 //! Every topic key, and the broker keys that give a topic its default.
 //!
-//! Source: `LogConfig` and `ServerTopicConfigSynonyms` of Apache Kafka 4.3.1.
+//! Source: `LogConfig` and `ServerTopicConfigSynonyms` of Apache Kafka 4.4.0.
 
 use super::broker::{self, log};
 use super::{ConfigError, Key, Valid, table::keys};
@@ -67,7 +67,11 @@ fn same_unit(topic_key: &str) -> Option<&'static Key> {
         "message.timestamp.after.max.ms" => "log.message.timestamp.after.max.ms",
         "local.retention.ms" => "log.local.retention.ms",
         "local.retention.bytes" => "log.local.retention.bytes",
-        "unclean.leader.election.enable" | "min.insync.replicas" => topic_key,
+        "remote.copy.lag.ms" => "log.remote.copy.lag.ms",
+        "remote.copy.lag.bytes" => "log.remote.copy.lag.bytes",
+        "unclean.leader.election.enable" | "max.decompressed.message.bytes" | "min.insync.replicas" => {
+            topic_key
+        }
         name if name.starts_with("compression.") => topic_key,
         _ => return None,
     };
@@ -109,6 +113,8 @@ keys! {
     COMPRESSION_ZSTD_LEVEL "compression.zstd.level" Int = Some("3"), Valid::Between(-131072, 22), ClusterWide, Medium;
     /// Time for which tombstones stay in a compacted log.
     DELETE_RETENTION_MS "delete.retention.ms" Long = Some("86400000"), Valid::AtLeast(0), ClusterWide, Medium;
+    /// Whether share groups may use the topic as a dead-letter topic.
+    ERRORS_DEADLETTERQUEUE_GROUP_ENABLE "errors.deadletterqueue.group.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
     /// Delay between removing a segment from the log and deleting its files.
     FILE_DELETE_DELAY_MS "file.delete.delay.ms" Long = Some("60000"), Valid::AtLeast(0), ClusterWide, Medium;
     /// Records after which the log is synced to the disk.
@@ -129,6 +135,8 @@ keys! {
     LOCAL_RETENTION_MS "local.retention.ms" Long = Some("-2"), Valid::AtLeast(-2), ClusterWide, Medium;
     /// Maximum time a record stays ineligible for compaction.
     MAX_COMPACTION_LAG_MS "max.compaction.lag.ms" Long = Some("9223372036854775807"), Valid::AtLeast(1), ClusterWide, Medium;
+    /// Largest size of a record after decompression.
+    MAX_DECOMPRESSED_MESSAGE_BYTES "max.decompressed.message.bytes" Int = Some("2147483639"), Valid::Between(1, 2147483639), ClusterWide, Medium;
     /// Largest record batch that is accepted.
     MAX_MESSAGE_BYTES "max.message.bytes" Int = Some("1048588"), Valid::AtLeast(0), ClusterWide, Medium;
     /// How far a record's timestamp may be ahead of the broker's clock.
@@ -145,6 +153,10 @@ keys! {
     MIN_INSYNC_REPLICAS "min.insync.replicas" Int = Some("1"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Whether segment files get their full size at creation.
     PREALLOCATE "preallocate" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
+    /// Bytes of newer records after which a segment may be tiered; -1 follows `local.retention.bytes`.
+    REMOTE_COPY_LAG_BYTES "remote.copy.lag.bytes" Long = Some("-1"), Valid::AtLeast(-1), ClusterWide, Medium;
+    /// Age after which a segment may be tiered; -1 follows `local.retention.ms`.
+    REMOTE_COPY_LAG_MS "remote.copy.lag.ms" Long = Some("0"), Valid::AtLeast(-1), ClusterWide, Medium;
     /// Whether tiered data becomes read-only and no new segment is copied.
     REMOTE_LOG_COPY_DISABLE "remote.log.copy.disable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
     /// Whether disabling tiered storage deletes the remote data.

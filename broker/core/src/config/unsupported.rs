@@ -8,7 +8,8 @@ use super::effect::{self, Effect};
 use super::{ConfigError, Key, Properties, list, parse};
 
 /// Keys whose value is a Java class name, each with its accepted values: the Kafka classes whose behaviour is built into Milena.
-const CLASSES: [(&str, &[&str]); 4] = [
+const CLASSES: [(&str, &[&str]); 5] = [
+    ("group.streams.topology.description.plugin.class", &[IN_MEMORY_TOPOLOGY_PLUGIN]),
     // Selects the replica that a consumer reads from: the leader, or a replica in the consumer's rack.
     (
         "replica.selector.class",
@@ -42,6 +43,9 @@ const CLASSES: [(&str, &[&str]); 4] = [
         ],
     ),
 ];
+/// The class that keeps the topology descriptions of streams groups in memory.
+pub const IN_MEMORY_TOPOLOGY_PLUGIN: &str =
+    "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin";
 /// The class that accepts unsigned access tokens.
 pub const UNSIGNED_VALIDATOR: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
 /// The class that creates unsigned access tokens.

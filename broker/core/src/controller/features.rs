@@ -22,7 +22,8 @@ use crate::config::broker::log::CORDONED_LOG_DIRS;
 use crate::config::effective::Values;
 use crate::config::topic::MIN_INSYNC_REPLICAS;
 use crate::metadata::features::{
-    ELIGIBLE_LEADER_REPLICAS_VERSION, KNOWN, KRAFT_VERSION, METADATA_VERSION, SUPPORTED, missing_dependency,
+    CIDR_ACL_LEVEL, ELIGIBLE_LEADER_REPLICAS_VERSION, KNOWN, KRAFT_VERSION, METADATA_VERSION, SUPPORTED,
+    UNREGISTER_CONTROLLER_LEVEL, missing_dependency,
 };
 use crate::metadata::{ConfigResource, ResourceType, releases};
 
@@ -222,7 +223,8 @@ impl Controller {
 
 /// Rejects a downgrade of `metadata.version` to a level whose nodes cannot read the records that are already in the log.
 fn check_formats(current: i16, level: i16, kind: UpgradeType) -> Result<(), Rejection> {
-    if ![ELR_LEVEL, CORDONING_LEVEL].into_iter().any(|changed| level < changed && changed <= current) {
+    let format_changes = [ELR_LEVEL, CORDONING_LEVEL, CIDR_ACL_LEVEL, UNREGISTER_CONTROLLER_LEVEL];
+    if !format_changes.into_iter().any(|changed| level < changed && changed <= current) {
         return Ok(());
     }
     let reason = if kind == UpgradeType::UnsafeDowngrade {

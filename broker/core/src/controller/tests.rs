@@ -217,7 +217,7 @@ fn incarnation(id: i32, start: i64) -> BrokerRegistrationRequest {
         cluster_id: "c".into(),
         incarnation_id: Uuid::from_u128((id as u128) << 64 | start as u128),
         features: vec![
-            feature("metadata.version", 7, 30),
+            feature("metadata.version", 7, 33),
             feature("kraft.version", 0, 1),
             feature("eligible.leader.replicas.version", 0, 1),
         ],

@@ -16,10 +16,12 @@ use crate::metadata::{ConfigResource, ResourceType, topic_name};
 use crate::remote::{IMPORTING_KEY, RESTORED_KEY, TIMELINE_KEY, Timeline, state_record};
 
 /// The topic keys that the rules read.
-static CHECKED_KEYS: [&Key; 7] = [
+static CHECKED_KEYS: [&Key; 9] = [
     &topic::CLEANUP_POLICY,
     &topic::LOCAL_RETENTION_BYTES,
     &topic::LOCAL_RETENTION_MS,
+    &topic::REMOTE_COPY_LAG_BYTES,
+    &topic::REMOTE_COPY_LAG_MS,
     &topic::REMOTE_LOG_COPY_DISABLE,
     &topic::REMOTE_STORAGE_ENABLE,
     &topic::RETENTION_BYTES,
@@ -103,6 +105,8 @@ fn check_tiered(name: &str, layers: &Layers<'_>) -> Result<(), Rejection> {
         (topic::RETENTION_MS.name, config.local_retention_ms, config.retention_ms),
     ];
     limits.into_iter().try_for_each(|(key, local, total)| check_local_retention(key, local, total))?;
+    check_copy_lag("bytes", config.remote_copy_lag_bytes, config.local_retention_bytes)?;
+    check_copy_lag("ms", config.remote_copy_lag_ms, config.local_retention_ms)?;
     match limits.into_iter().find(|(_, local, total)| local != total) {
         Some((key, ..)) if config.remote_log_copy_disable => invalid(format!(
             "When `remote.log.copy.disable` is set to true, the `local.{key}` and `{key}` must be set to the identical value \
@@ -120,6 +124,17 @@ fn check_local_retention(key: &str, local: i64, total: i64) -> Result<(), Reject
         _ => format!("Value must not be more than {key} property value: {total}"),
     };
     invalid(format!("Invalid value {local} for configuration local.{key}: {reason}"))
+}
+
+/// `unit` is the suffix of both keys. A negative retention is unlimited.
+fn check_copy_lag(unit: &str, lag: i64, local_retention: i64) -> Result<(), Rejection> {
+    if local_retention < 0 || lag <= local_retention {
+        return Ok(());
+    }
+    invalid(format!(
+        "Invalid value {lag} for configuration remote.copy.lag.{unit}: Value must not exceed local.retention.{unit} \
+         (effective value: {local_retention})"
+    ))
 }
 
 fn invalid(message: impl Into<String>) -> Result<(), Rejection> {

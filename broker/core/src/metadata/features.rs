@@ -24,8 +24,12 @@ pub struct Feature {
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The lowest supported `metadata.version`. Kafka calls it 3.9-IV0.
 pub const METADATA_VERSION_LEVEL_MIN: i16 = 21;
-/// The highest supported `metadata.version`. Kafka calls it 4.3-IV0.
-pub const METADATA_VERSION_LEVEL: i16 = 30;
+/// The highest supported `metadata.version`. Kafka calls it 4.4-IV2.
+pub const METADATA_VERSION_LEVEL: i16 = 33;
+/// The `metadata.version` from which the host of an ACL may be a CIDR block (KIP-1276). Kafka calls it 4.4-IV1.
+pub const CIDR_ACL_LEVEL: i16 = 32;
+/// The `metadata.version` from which a controller can be unregistered (KIP-1312). Kafka calls it 4.4-IV2.
+pub const UNREGISTER_CONTROLLER_LEVEL: i16 = 33;
 /// The feature that versions the quorum's control records. Its level is stored in a control record.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
@@ -40,6 +44,8 @@ pub const GROUP_VERSION: &str = "group.version";
 
 /// The feature that enables share groups (KIP-932).
 pub const SHARE_VERSION: &str = "share.version";
+/// The `share.version` that enables dead-letter topics (KIP-1191).
+pub const DEAD_LETTER_SHARE_LEVEL: i16 = 2;
 
 /// The feature that enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
@@ -55,18 +61,18 @@ pub const SUPPORTED: &[Feature] = &[
     Feature { name: ELIGIBLE_LEADER_REPLICAS_VERSION, levels: 0..=1, initial: 1 },
     Feature { name: TRANSACTION_VERSION, levels: 0..=2, initial: 2 },
     Feature { name: GROUP_VERSION, levels: 0..=1, initial: 1 },
-    Feature { name: SHARE_VERSION, levels: 0..=1, initial: 1 },
+    Feature { name: SHARE_VERSION, levels: 0..=2, initial: 2 },
     Feature { name: STREAMS_VERSION, levels: 0..=1, initial: 1 },
 ];
 
-/// All features of Kafka 4.3 with their highest levels. Features that are not implemented may be lowered to level 0.
+/// All features of Kafka 4.4 with their highest levels. Features that are not implemented may be lowered to level 0.
 pub const KNOWN: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (KRAFT_VERSION, 1),
     (TRANSACTION_VERSION, 2),
     (GROUP_VERSION, 1),
     (ELIGIBLE_LEADER_REPLICAS_VERSION, 1),
-    (SHARE_VERSION, 1),
+    (SHARE_VERSION, 2),
     (STREAMS_VERSION, 1),
 ];
 
@@ -75,7 +81,7 @@ pub fn is_supported(name: &str, level: i16) -> bool {
     SUPPORTED.iter().any(|feature| feature.name == name && feature.levels.contains(&level))
 }
 
-/// Returns true if Milena can run a cluster with the feature at `level`. For most features, every level that Kafka 4.3 knows is
+/// Returns true if Milena can run a cluster with the feature at `level`. For most features, every level that Kafka 4.4 knows is
 /// accepted, because it is safe to retain without an implementation. `metadata.version` must have a supported level. Always
 /// returns false for `kraft.version`.
 pub fn is_acceptable(name: &str, level: i16) -> bool {

@@ -5,21 +5,22 @@ use std::collections::BTreeMap;
 use super::features::{KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL, is_supported};
 
 /// The release name of each `metadata.version` level, starting at [`FIRST`].
-pub const NAMES: [&str; 25] = [
+pub const NAMES: [&str; 28] = [
     "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
     "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2",
-    "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0",
+    "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0", "4.4-IV1", "4.4-IV2",
+    "4.5-IV0",
 ];
 /// The lowest level that Apache Kafka 4 supports.
 pub const FIRST: i16 = 7;
-/// The features other than `metadata.version`: name, level, and the first `metadata.version` that enables that level.
-pub const FEATURES: [(&str, i16, i16); 6] = [
-    ("kraft.version", 1, 21),
-    ("transaction.version", 2, 24),
-    ("group.version", 1, 22),
-    ("eligible.leader.replicas.version", 1, 26),
-    ("share.version", 1, 28),
-    ("streams.version", 1, 29),
+/// The features other than `metadata.version`. For each level from 1, the list has the first `metadata.version` that enables it.
+pub const FEATURES: [(&str, &[i16]); 6] = [
+    ("kraft.version", &[21]),
+    ("transaction.version", &[24, 24]),
+    ("group.version", &[22]),
+    ("eligible.leader.replicas.version", &[26]),
+    ("share.version", &[28, 31]),
+    ("streams.version", &[29]),
 ];
 
 /// Returns the release name of a `metadata.version` level.
@@ -29,9 +30,9 @@ pub fn name(level: i16) -> Option<&'static str> {
 
 /// Returns the features of a release with their levels, except `metadata.version`.
 pub fn features(metadata_version: i16) -> impl Iterator<Item = (&'static str, i16)> {
-    FEATURES
-        .into_iter()
-        .map(move |(name, level, since)| (name, if metadata_version >= since { level } else { 0 }))
+    FEATURES.into_iter().map(move |(name, levels)| {
+        (name, levels.iter().map(|since| i16::from(metadata_version >= *since)).sum::<i16>())
+    })
 }
 
 /// Returns the `metadata.version` of a new cluster that is formatted with the levels `requested`.
@@ -56,7 +57,9 @@ pub fn bootstrap_levels(requested: &[(String, i16)]) -> Vec<(&str, i16)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::features::{GROUP_VERSION, STREAMS_VERSION, SUPPORTED, TRANSACTION_VERSION};
+    use crate::metadata::features::{
+        GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED, TRANSACTION_VERSION,
+    };
 
     #[test]
     fn new_cluster_has_only_the_features_of_its_release() {
@@ -68,6 +71,8 @@ mod tests {
         );
         assert!(!bootstrap_levels(&[version(28)]).contains(&(STREAMS_VERSION, 1)));
         assert!(bootstrap_levels(&[version(29)]).contains(&(STREAMS_VERSION, 1)));
+        assert!(bootstrap_levels(&[version(30)]).contains(&(SHARE_VERSION, 1)));
+        assert!(bootstrap_levels(&[version(31)]).contains(&(SHARE_VERSION, 2)));
         let initial = SUPPORTED.iter().filter(|it| it.initial > 0).map(|it| (it.name, it.initial));
         assert_eq!(BTreeMap::from_iter(bootstrap_levels(&[])), BTreeMap::from_iter(initial));
     }

@@ -28,6 +28,8 @@ const STARTUP_KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
 const AUTHORIZER_KEY: &str = "authorizer.class.name";
 /// Kafka 4 lowered the default of this key from unlimited to one hour.
 const FUTURE_TIMESTAMPS_KEY: &str = "log.message.timestamp.after.max.ms";
+/// Kafka can turn off dead-letter topics with this key.
+const DEAD_LETTER_CLASS_KEY: &str = "group.share.dlq.manager.class.name";
 const NO_EFFECT: &str = "This key has no effect in Milena. Make sure that you do not depend on it.";
 const TIERED_BY_KAFKA: &str =
     "Milena cannot read Kafka's tiered storage. Use a mirror to keep the remote records.";
@@ -84,6 +86,16 @@ impl Report {
         self.check_configs(&format!("broker {node}"), configs, Source::StaticBroker);
         self.check_configs(&format!("broker {node} (dynamic)"), configs, Source::DynamicBroker);
         if self.target == Target::Kafka {
+            for claim in ["audience", "issuer"].into_iter().filter(|claim| is_unverified(configs, claim)) {
+                let remedy = format!(
+                    "For Kafka 4.4 or later, set this key or sasl.oauthbearer.allow.unverified.{claim}=true."
+                );
+                self.add(
+                    Code::NotChecked,
+                    format!("broker {node}: sasl.oauthbearer.expected.{claim}"),
+                    remedy,
+                );
+            }
             return;
         }
         for listener in kerberos_listeners(configs) {
@@ -120,6 +132,21 @@ impl Report {
 
 fn value_of<'a>(configs: &'a [DescribeConfigsResourceResult], name: &str) -> Option<&'a str> {
     configs.iter().find(|config| *config.name == *name)?.value.as_deref()
+}
+
+/// Returns true if the broker accepts signed tokens with any value of `claim`, and no key allows that explicitly.
+fn is_unverified(configs: &[DescribeConfigsResourceResult], claim: &str) -> bool {
+    // Returns the listener prefixes with which a key is set. The broker-wide key has the empty prefix.
+    let prefixes = |key: &str| {
+        let name = format!("sasl.oauthbearer.{key}");
+        let set = configs.iter().filter(|it| !matches!(it.value.as_deref(), None | Some("" | "false")));
+        set.filter_map(|it| it.name.strip_suffix(name.as_str())).collect::<Vec<_>>()
+    };
+    let covered =
+        [prefixes(&format!("expected.{claim}")), prefixes(&format!("allow.unverified.{claim}"))].concat();
+    let is_covered =
+        |prefix: &str| covered.iter().any(|it| prefix.starts_with(*it) || it.starts_with(prefix));
+    !prefixes("jwks.endpoint.url").into_iter().all(is_covered)
 }
 
 /// GSSAPI is the default mechanism, so it counts only for the listeners that use SASL.
@@ -211,7 +238,8 @@ fn for_broker(setting: Setting<'_>) -> Verdict {
     let parsed = if is_static { key.parse(value) } else { key.parse_change(value) };
     match parsed.err().map(|error| error.0).or_else(|| unsupported::error(name, key, value)) {
         Some(error) => Some((Code::ConfigKey, error)),
-        None => (effect == Effect::Unimplemented).then(|| (Code::IgnoredKey, NO_EFFECT.to_owned())),
+        None => (effect == Effect::Unimplemented || name == DEAD_LETTER_CLASS_KEY)
+            .then(|| (Code::IgnoredKey, NO_EFFECT.to_owned())),
     }
 }
 

@@ -18,7 +18,7 @@ const MAGIC_AT: usize = 16;
 
 /// Each Kafka release with the highest levels that it adds (`LATEST_PRODUCTION` in Kafka's source). A release can support a level
 /// that its new clusters do not enable, so this differs from [`releases::FEATURES`].
-const RELEASES: [(&str, &[(&str, i16)]); 5] = [
+const RELEASES: [(&str, &[(&str, i16)]); 6] = [
     ("3.9", &[(METADATA_VERSION, 21), (KRAFT_VERSION, 1)]),
     (
         "4.0",
@@ -32,6 +32,7 @@ const RELEASES: [(&str, &[(&str, i16)]); 5] = [
     ("4.1", &[(METADATA_VERSION, 27), (SHARE_VERSION, 1)]),
     ("4.2", &[(METADATA_VERSION, 29), (STREAMS_VERSION, 1)]),
     ("4.3", &[(METADATA_VERSION, 30)]),
+    ("4.4", &[(METADATA_VERSION, 33), (SHARE_VERSION, 2)]),
 ];
 
 /// A release of Apache Kafka to which a cluster can return. Parsed from `4.1` or `4.1.2`.

@@ -37,6 +37,9 @@ fn keys_that_milena_rejects_or_ignores_are_reported_without_secrets() {
         (StaticBroker, "remote.log.storage.system.enable=false", ""),
         (StaticBroker, "remote.log.storage.system.enable=true", "config-key"),
         (StaticBroker, "authorizer.class.name=a.B", "config-key"),
+        (StaticBroker, "group.streams.assignors=sticky,a.B", "config-key"),
+        (StaticBroker, "group.streams.topology.description.plugin.class=a.B", "config-key"),
+        (StaticBroker, "group.share.dlq.manager.class.name=", "ignored-key"),
         (StaticBroker, "listener.name.a.ssl.typo=hunter2", "config-key"),
         (StaticBroker, "delegation.token.master.key=hunter2", "config-key"),
         (StaticBroker, "zookeeper.metadata.migration.enable=true", "zookeeper"),
@@ -113,11 +116,30 @@ fn overridden_values_and_defaults_of_a_broker_are_checked() {
 }
 
 #[test]
-fn levels_of_kafka_3_9_to_4_3_are_accepted() {
+fn return_names_the_token_claims_that_are_not_verified() {
+    let configs = [
+        ("listener.name.a.sasl.oauthbearer.jwks.endpoint.url", "file:///keys"),
+        ("sasl.oauthbearer.expected.audience", "kafka"),
+        ("sasl.oauthbearer.allow.unverified.issuer", "false"),
+        ("listener.name.b.sasl.oauthbearer.expected.issuer", "other"),
+    ]
+    .map(|(name, value)| DescribeConfigsResourceResult {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    });
+    let found = findings(Target::Kafka, |report| report.check_broker_configs(1, &configs));
+    assert!(found.len() == 1 && found[0].subject.ends_with("expected.issuer"), "{found:?}");
+}
+
+#[test]
+fn levels_of_kafka_3_9_to_4_4_are_accepted() {
     for (version, feature, level, expected) in [
         (20, "kraft.version", 1, "metadata-version metadata.version=20 (3.8-IV0)"),
         (21, "kraft.version", 1, "not-checked client versions"),
         (30, "streams.version", 1, ""),
+        (33, "share.version", 2, ""),
+        (34, "share.version", 3, "metadata-version metadata.version=34 (4.5-IV0); feature share.version=3"),
         (30, "group.version", 2, "feature group.version=2"),
         (99, "other.version", 1, "metadata-version metadata.version=99; feature other.version=1"),
     ] {
@@ -140,6 +162,8 @@ fn levels_above_the_kafka_release_block_the_return() {
             "streams.version",
             "metadata-version metadata.version=28 (4.2-IV0); feature streams.version=1",
         ),
+        ("4.3", 31, "share.version", "metadata-version metadata.version=31 (4.4-IV0)"),
+        ("4.4", 33, "share.version", ""),
         ("4.3", 30, "other.version", "not-checked other.version=1"),
     ] {
         let levels = Levels::from([("metadata.version".to_owned(), version), (feature.to_owned(), 1)]);
@@ -155,7 +179,7 @@ fn check_without_a_release_names_the_oldest_possible_one() {
     let levels: Levels =
         crate::metadata::features::KNOWN.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect();
     let found = findings(Target::Kafka, |report| report.check_release(&levels, None));
-    assert!(found.len() == 1 && found[0].remedy.contains("Kafka 4.3 or later"), "{found:?}");
+    assert!(found.len() == 1 && found[0].remedy.contains("Kafka 4.4 or later"), "{found:?}");
 }
 
 #[test]

@@ -257,8 +257,8 @@ fn format(
     Ok(meta)
 }
 
-/// Returns the first records of a new cluster: the feature levels and credentials in `bootstrap.checkpoint`. Another formatting
-/// tool may have written that file.
+/// Returns the first records of a new cluster: the feature levels and credentials that the directory was formatted with.
+/// Kafka 4.4 writes them to the first snapshot (KIP-1170). Milena writes `bootstrap.checkpoint`, which older releases read too.
 pub(super) fn first_records(
     disk: &dyn Disk,
     dir: &LogDir,
@@ -267,7 +267,11 @@ pub(super) fn first_records(
     let is_level = |record: &MetadataRecord| matches!(record, MetadataRecord::FeatureLevelRecord(_));
     let is_credential =
         |record: &MetadataRecord| matches!(record, MetadataRecord::UserScramCredentialRecord(_));
-    let records = snapshot::read(disk, &dir.bootstrap)?.unwrap_or_default().records;
+    let first = dir.metadata.join(FIRST_SNAPSHOT);
+    let (path, records) = match snapshot::read(disk, &first)? {
+        Some(snapshot) if !snapshot.records.is_empty() => (&first, snapshot.records),
+        _ => (&dir.bootstrap, snapshot::read(disk, &dir.bootstrap)?.unwrap_or_default().records),
+    };
     let (levels, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_level);
     let credentials = others.into_iter().filter(is_credential);
     if levels.is_empty() {
@@ -277,7 +281,7 @@ pub(super) fn first_records(
     for (offset, record) in (0..).map(Offset).zip(&levels) {
         image.replay(offset, record)?;
     }
-    registration::check_current(&image).with_context(|| dir.bootstrap.display().to_string())?;
+    registration::check_current(&image).with_context(|| path.display().to_string())?;
     Ok(bootstrap_records(levels.into_iter().chain(credentials), min_isr))
 }
 

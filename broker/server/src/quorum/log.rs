@@ -447,8 +447,9 @@ pub(super) fn replay_batch(loader: &mut MetadataLoader, batch: &RecordBatch) -> 
 /// Replays a snapshot that covers the offsets below `next`.
 pub(super) fn load(snapshot: &Snapshot, next: Offset) -> anyhow::Result<MetadataLoader> {
     let mut loader = MetadataLoader::default();
-    for record in &snapshot.records {
-        loader.replay(Offset((next.0 - 1).max(0)), record)?;
+    // The records of a snapshot at offset 0 are uncommitted bootstrap records (KIP-1170).
+    for record in snapshot.records.iter().filter(|_| next > Offset::ZERO) {
+        loader.replay(Offset(next.0 - 1), record)?;
     }
     loader.skip_to(next);
     Ok(loader)

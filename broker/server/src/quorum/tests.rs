@@ -97,8 +97,8 @@ async fn a_new_directory_becomes_a_cluster_of_one() {
         [
             ("eligible.leader.replicas.version".into(), 1),
             ("group.version".into(), 1),
-            ("metadata.version".into(), 30),
-            ("share.version".into(), 1),
+            ("metadata.version".into(), 33),
+            ("share.version".into(), 2),
             ("streams.version".into(), 1),
             ("transaction.version".into(), 2)
         ]
@@ -291,7 +291,7 @@ fn formatted(disk: &MemDisk, levels: &[(&str, i16)]) {
 async fn a_directory_with_unsupported_feature_levels_is_rejected_and_left_unchanged() {
     let (disk, config) = (Arc::new(MemDisk::new()), config(&[]));
     for (name, level) in
-        [("group.version", 2), ("nope.version", 1), ("metadata.version", 20), ("metadata.version", 31)]
+        [("group.version", 2), ("nope.version", 1), ("metadata.version", 20), ("metadata.version", 34)]
     {
         formatted(&disk, &[("metadata.version", 30), (name, level)]);
         for _ in 0..2 {

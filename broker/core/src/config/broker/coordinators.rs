@@ -1,6 +1,6 @@
 //! Keys of the coordinators: groups, offsets, transactions, shares, producer ids, client telemetry.
 //!
-//! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds.
+//! Source: `KafkaConfig` of Apache Kafka 4.4.0 for names, types, defaults and bounds.
 
 use super::super::{Valid, table::keys};
 
@@ -9,8 +9,14 @@ keys! {
     ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS "add.partitions.to.txn.retry.backoff.max.ms" Int = Some("100"), Valid::AtLeast(0), ReadOnly, High;
     /// Backoff before a broker retries adding partitions to a transaction on behalf of a client.
     ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS "add.partitions.to.txn.retry.backoff.ms" Int = Some("20"), Valid::AtLeast(1), ReadOnly, High;
+    /// Whether a missing dead-letter topic of a share group is created automatically.
+    ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE "errors.deadletterqueue.auto.create.topics.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
+    /// Required prefix of the names of dead-letter topics; empty means no prefix.
+    ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX "errors.deadletterqueue.topic.name.prefix" String = Some("dlq."), Valid::Any, ClusterWide, Medium;
     /// Shortest time between two assignments of a consumer group.
     GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS "group.consumer.assignment.interval.ms" Int = Some("1000"), Valid::AtLeast(0), ClusterWide, Medium;
+    /// Whether a background thread computes the assignment of a consumer group.
+    GROUP_CONSUMER_ASSIGNOR_OFFLOAD_ENABLE "group.consumer.assignor.offload.enable" Boolean = Some("true"), Valid::Any, ClusterWide, Medium internal;
     /// Server-side assignors of consumer groups, the first is the default.
     GROUP_CONSUMER_ASSIGNORS "group.consumer.assignors" List = Some("uniform,range"), Valid::SomeEntries(&["uniform", "range", "org.apache.kafka.coordinator.group.assignor.UniformAssignor", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"]), ReadOnly, Medium;
     /// Heartbeat interval given to members of consumer groups.
@@ -55,10 +61,14 @@ keys! {
     GROUP_MIN_SESSION_TIMEOUT_MS "group.min.session.timeout.ms" Int = Some("6000"), Valid::Any, ReadOnly, Medium;
     /// Shortest time between two assignments of a share group.
     GROUP_SHARE_ASSIGNMENT_INTERVAL_MS "group.share.assignment.interval.ms" Int = Some("1000"), Valid::AtLeast(0), ClusterWide, Medium;
+    /// Whether a background thread computes the assignment of a share group.
+    GROUP_SHARE_ASSIGNOR_OFFLOAD_ENABLE "group.share.assignor.offload.enable" Boolean = Some("true"), Valid::Any, ClusterWide, Medium internal;
     /// Server-side assignors of share groups.
     GROUP_SHARE_ASSIGNORS "group.share.assignors" List = Some("simple"), Valid::SomeEntries(&["simple", "org.apache.kafka.coordinator.group.assignor.SimpleAssignor"]), ReadOnly, Medium;
     /// Maximum number of delivery attempts for a record in a share group.
     GROUP_SHARE_DELIVERY_COUNT_LIMIT "group.share.delivery.count.limit" Int = Some("5"), Valid::Between(2, 10), ReadOnly, Medium;
+    /// Java class that writes to dead-letter topics.
+    GROUP_SHARE_DLQ_MANAGER_CLASS_NAME "group.share.dlq.manager.class.name" String = Some("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager"), Valid::Any, ReadOnly, Medium internal;
     /// Heartbeat interval given to members of share groups.
     GROUP_SHARE_HEARTBEAT_INTERVAL_MS "group.share.heartbeat.interval.ms" Int = Some("5000"), Valid::AtLeast(1), ReadOnly, Medium;
     /// Delay before the initialization of share state is retried.
@@ -99,8 +109,14 @@ keys! {
     GROUP_SHARE_RECORD_LOCK_DURATION_MS "group.share.record.lock.duration.ms" Int = Some("30000"), Valid::Between(1000, 3600000), ReadOnly, Medium;
     /// Time without a heartbeat after which a member of a share group is removed.
     GROUP_SHARE_SESSION_TIMEOUT_MS "group.share.session.timeout.ms" Int = Some("45000"), Valid::AtLeast(1), ReadOnly, Medium;
+    /// Largest changelog lag, in records, at which a warm-up task counts as caught up.
+    GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG "group.streams.acceptable.recovery.lag" Long = Some("10000"), Valid::AtLeast(0), ReadOnly, Medium internal;
     /// Shortest time between two assignments of a streams group.
     GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS "group.streams.assignment.interval.ms" Int = Some("1000"), Valid::AtLeast(0), ClusterWide, Medium;
+    /// Whether a background thread computes the assignment of a streams group.
+    GROUP_STREAMS_ASSIGNOR_OFFLOAD_ENABLE "group.streams.assignor.offload.enable" Boolean = Some("true"), Valid::Any, ClusterWide, Medium internal;
+    /// Task assignors of streams groups; the first is the default.
+    GROUP_STREAMS_ASSIGNORS "group.streams.assignors" List = Some("sticky"), Valid::SomeEntries(&["sticky", "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"]), ReadOnly, Medium;
     /// Heartbeat interval given to members of streams groups.
     GROUP_STREAMS_HEARTBEAT_INTERVAL_MS "group.streams.heartbeat.interval.ms" Int = Some("5000"), Valid::AtLeast(1), ReadOnly, Medium;
     /// Time an empty streams group waits for more members before its first rebalance.
@@ -115,16 +131,28 @@ keys! {
     GROUP_STREAMS_MAX_SIZE "group.streams.max.size" Int = Some("2147483647"), Valid::AtLeast(1), ReadOnly, Medium;
     /// Largest number of standby replicas a streams group may set.
     GROUP_STREAMS_MAX_STANDBY_REPLICAS "group.streams.max.standby.replicas" Int = Some("2"), Valid::AtLeast(0), ReadOnly, Medium;
+    /// Largest number of warm-up tasks a streams group may set.
+    GROUP_STREAMS_MAX_WARMUP_REPLICAS "group.streams.max.warmup.replicas" Int = Some("20"), Valid::AtLeast(0), ReadOnly, Medium internal;
     /// Smallest assignment interval a streams group may set.
     GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS "group.streams.min.assignment.interval.ms" Int = Some("0"), Valid::AtLeast(0), ReadOnly, Medium;
     /// Smallest heartbeat interval a streams group may set.
     GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS "group.streams.min.heartbeat.interval.ms" Int = Some("5000"), Valid::AtLeast(1), ReadOnly, Medium;
     /// Smallest session timeout a streams group may set.
     GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS "group.streams.min.session.timeout.ms" Int = Some("45000"), Valid::AtLeast(1), ReadOnly, Medium;
+    /// Smallest task offset interval a streams group may set.
+    GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS "group.streams.min.task.offset.interval.ms" Int = Some("15000"), Valid::AtLeast(1), ReadOnly, Medium internal;
     /// Standby replicas of each stateful streams task.
     GROUP_STREAMS_NUM_STANDBY_REPLICAS "group.streams.num.standby.replicas" Int = Some("0"), Valid::AtLeast(0), ReadOnly, Medium;
+    /// Most warm-up tasks of a streams group at the same time.
+    GROUP_STREAMS_NUM_WARMUP_REPLICAS "group.streams.num.warmup.replicas" Int = Some("2"), Valid::AtLeast(0), ReadOnly, Medium internal;
+    /// Client tags that members of a streams group should report for rack-aware assignment.
+    GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS "group.streams.rack.aware.assignment.tags" List = Some(""), Valid::DistinctEntries, ReadOnly, Low;
     /// Time without a heartbeat after which a member of a streams group is removed.
     GROUP_STREAMS_SESSION_TIMEOUT_MS "group.streams.session.timeout.ms" Int = Some("45000"), Valid::AtLeast(1), ReadOnly, Medium;
+    /// Interval at which members of a streams group report the offsets of their tasks.
+    GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS "group.streams.task.offset.interval.ms" Int = Some("60000"), Valid::AtLeast(1), ReadOnly, Medium internal;
+    /// Class that stores the topology descriptions of streams groups; none are stored if not set.
+    GROUP_STREAMS_TOPOLOGY_DESCRIPTION_PLUGIN_CLASS "group.streams.topology.description.plugin.class" Class = None, Valid::Any, ReadOnly, Medium;
     /// Longest metadata string of a committed offset.
     OFFSET_METADATA_MAX_BYTES "offset.metadata.max.bytes" Int = Some("4096"), Valid::Any, ReadOnly, High;
     /// Maximum time an offset commit waits for replication.

@@ -1,6 +1,6 @@
 //! Keys of the log; most are the defaults of topic keys.
 //!
-//! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds.
+//! Source: `KafkaConfig` of Apache Kafka 4.4.0 for names, types, defaults and bounds.
 
 use super::super::{Valid, table::keys};
 
@@ -73,6 +73,10 @@ keys! {
     LOG_MESSAGE_TIMESTAMP_TYPE "log.message.timestamp.type" String = Some("CreateTime"), Valid::OneOf(&["CreateTime", "LogAppendTime"]), ClusterWide, Medium;
     /// Whether segment files get their full size at creation.
     LOG_PREALLOCATE "log.preallocate" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
+    /// Bytes of newer records after which a segment may be tiered; -1 follows `log.local.retention.bytes`.
+    LOG_REMOTE_COPY_LAG_BYTES "log.remote.copy.lag.bytes" Long = Some("-1"), Valid::AtLeast(-1), ClusterWide, Medium;
+    /// Age after which a segment may be tiered; -1 follows `log.local.retention.ms`.
+    LOG_REMOTE_COPY_LAG_MS "log.remote.copy.lag.ms" Long = Some("0"), Valid::AtLeast(-1), ClusterWide, Medium;
     /// Partition size above which the oldest segments are deleted; -1 is unlimited.
     LOG_RETENTION_BYTES "log.retention.bytes" Long = Some("-1"), Valid::Any, ClusterWide, High;
     /// Interval between checks for segments to delete.
@@ -95,6 +99,8 @@ keys! {
     LOG_SEGMENT_BYTES "log.segment.bytes" Int = Some("1073741824"), Valid::AtLeast(1048576), ClusterWide, High;
     /// Delay between removing a segment from the log and deleting its files.
     LOG_SEGMENT_DELETE_DELAY_MS "log.segment.delete.delay.ms" Long = Some("60000"), Valid::AtLeast(0), ClusterWide, High;
+    /// Largest size of a record after decompression.
+    MAX_DECOMPRESSED_MESSAGE_BYTES "max.decompressed.message.bytes" Int = Some("2147483639"), Valid::Between(1, 2147483639), ClusterWide, Medium;
     /// Largest record batch that is accepted.
     MESSAGE_MAX_BYTES "message.max.bytes" Int = Some("1048588"), Valid::AtLeast(0), ClusterWide, High;
     /// Replicas that must be in sync for a write with `acks=all`.

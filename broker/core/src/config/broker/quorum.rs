@@ -1,6 +1,6 @@
 //! Keys of the node, its roles and the metadata quorum.
 //!
-//! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds.
+//! Source: `KafkaConfig` of Apache Kafka 4.4.0 for names, types, defaults and bounds.
 
 use super::super::{Valid, table::keys};
 

@@ -1,6 +1,6 @@
 //! Keys of security: TLS, SASL, authorization, delegation tokens.
 //!
-//! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds.
+//! Source: `KafkaConfig` of Apache Kafka 4.4.0 for names, types, defaults and bounds.
 
 use super::super::{Valid, table::keys};
 
@@ -63,6 +63,10 @@ keys! {
     SASL_MECHANISM_CONTROLLER_PROTOCOL "sasl.mechanism.controller.protocol" String = Some("GSSAPI"), Valid::Any, ReadOnly, High;
     /// SASL mechanism between brokers.
     SASL_MECHANISM_INTER_BROKER_PROTOCOL "sasl.mechanism.inter.broker.protocol" String = Some("GSSAPI"), Valid::Any, PerBroker, Medium;
+    /// Whether tokens of any audience are accepted if `sasl.oauthbearer.expected.audience` is not set.
+    SASL_OAUTHBEARER_ALLOW_UNVERIFIED_AUDIENCE "sasl.oauthbearer.allow.unverified.audience" Boolean = Some("false"), Valid::Any, ReadOnly, Medium;
+    /// Whether tokens of any issuer are accepted if `sasl.oauthbearer.expected.issuer` is not set.
+    SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER "sasl.oauthbearer.allow.unverified.issuer" Boolean = Some("false"), Valid::Any, ReadOnly, Medium;
     /// Signature algorithm of assertions.
     SASL_OAUTHBEARER_ASSERTION_ALGORITHM "sasl.oauthbearer.assertion.algorithm" String = Some("RS256"), Valid::OneOfIgnoringCase(&["ES256", "RS256"]), ReadOnly, Medium;
     /// Audience claim of assertions.

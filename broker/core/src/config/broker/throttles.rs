@@ -1,7 +1,7 @@
 //! Replication throttles, which can only be set dynamically (KIP-73), for example by `kafka-reassign-partitions.sh --throttle`.
 //! As in Apache Kafka, the reference page and configuration descriptions do not list these keys.
 //!
-//! Source: `QuotaConfig` of Apache Kafka 4.3.1.
+//! Source: `QuotaConfig` of Apache Kafka 4.4.0.
 
 use super::super::{Valid, table::keys};
 

@@ -1,6 +1,6 @@
 //! Keys of tiered storage, backups and restores.
 //!
-//! Source: `KafkaConfig` of Apache Kafka 4.3.1 for names, types, defaults and bounds. Milena's own keys are marked `internal`, so
+//! Source: `KafkaConfig` of Apache Kafka 4.4.0 for names, types, defaults and bounds. Milena's own keys are marked `internal`, so
 //! DescribeConfigs lists them only if they are set.
 
 use super::super::{Valid, table::keys};

@@ -182,10 +182,10 @@ fn invalid_registrations_are_rejected_with_kafka_messages() {
         (
             BrokerRegistrationRequest { features: only("metadata.version", 7, 29), ..mk() },
             UnsupportedVersion,
-            unsupported(30, "metadata.version", 7, 29),
+            unsupported(33, "metadata.version", 7, 29),
         ),
         (
-            BrokerRegistrationRequest { features: only("metadata.version", 7, 30), ..mk() },
+            BrokerRegistrationRequest { features: only("metadata.version", 7, 33), ..mk() },
             UnsupportedVersion,
             unsupported(1, "kraft.version", 0, 0),
         ),

@@ -25,16 +25,16 @@ fn feature_level_changes_only_if_all_nodes_support_it() {
         result.map(|()| records.len()).map_err(rejected)
     };
     let (metadata, kraft, group) = ("metadata.version", "kraft.version", "streams.version");
-    assert_eq!(update(&[(metadata, 30, 1)], false), Ok(1));
-    assert_eq!(update(&[(metadata, 30, 1)], true), Ok(0));
+    assert_eq!(update(&[(metadata, 33, 1)], false), Ok(1));
+    assert_eq!(update(&[(metadata, 33, 1)], true), Ok(0));
     assert_eq!(update(&[(kraft, 1, 1), (group, 0, 2)], false), Ok(1));
-    assert_eq!(update(&[(metadata, 29, 1), (metadata, 30, 1)], false), Ok(1), "the last update is used");
+    assert_eq!(update(&[(metadata, 29, 1), (metadata, 33, 1)], false), Ok(1), "the last update is used");
     let downgrade = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
                      unsafe downgrade.";
     for (name, level, kind, reason) in [
-        (metadata, 20, 2, "Local controller 1 only supports versions 21-30"),
+        (metadata, 20, 2, "Local controller 1 only supports versions 21-33"),
         (metadata, -1, 1, "A feature version cannot be less than 0."),
-        (metadata, 30, 9, "The controller does not support the given upgrade type."),
+        (metadata, 33, 9, "The controller does not support the given upgrade type."),
         (kraft, 2, 1, "Local controller 1 only supports versions 0-1"),
         (kraft, 0, 1, downgrade),
         (kraft, 0, 3, "Can't downgrade the version of this feature."),
@@ -45,7 +45,7 @@ fn feature_level_changes_only_if_all_nodes_support_it() {
     ] {
         let message = format!("Invalid update version {level} for feature {name}. {reason}");
         let rejected = Err((ErrorCode::InvalidUpdateVersion, message));
-        assert_eq!(update(&[(metadata, 30, 1), (name, level, kind)], false), rejected);
+        assert_eq!(update(&[(metadata, 33, 1), (name, level, kind)], false), rejected);
     }
     quorum.0.replay(&FeatureLevelRecord { name: group.into(), feature_level: 1 }.into());
     let lower = |upgrade_type| {
@@ -66,7 +66,7 @@ fn feature_level_changes_only_if_all_nodes_support_it() {
     assert_eq!(quorum.image().features().get(group), None);
     quorum.0.replay(&RegisterBrokerRecord { broker_id: 2, ..Default::default() }.into());
     let updates =
-        vec![FeatureUpdateKey { feature: metadata.into(), max_version_level: 30, ..Default::default() }];
+        vec![FeatureUpdateKey { feature: metadata.into(), max_version_level: 33, ..Default::default() }];
     let (_, reply) =
         quorum.send(ControllerRequest::UpdateFeatures(UpdateFeatures { updates, validate_only: false }));
     let ControllerReply::Done(Err(rejection)) = reply else { panic!("{reply:?}") };
@@ -213,6 +213,10 @@ fn metadata_version_is_not_lowered_across_a_format_change() {
         (27, 21, 3, 27),
         (30, 29, 2, 30),
         (30, 29, 3, 30),
+        (30, 33, 1, 33),
+        (31, 30, 2, 30),
+        (32, 31, 2, 32),
+        (33, 32, 3, 33),
     ] {
         let mut cluster = mk_cluster_at(from);
         let (_, reply) = cluster.send(raise(METADATA, to, kind));

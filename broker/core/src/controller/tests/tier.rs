@@ -63,6 +63,8 @@ fn rules_use_effective_values_and_apply_only_to_tiered_topics() {
     for (key, value, expected) in [
         ("cleanup.policy", "delete,compact", "only supports topics with cleanup.policy=delete"),
         ("local.retention.bytes", "101", "must not be more than retention.bytes property value: 100"),
+        ("remote.copy.lag.bytes", "101", "must not exceed local.retention.bytes (effective value: 100)"),
+        ("remote.copy.lag.ms", "604800001", "must not exceed local.retention.ms"),
         ("local.retention.ms", "-1", "must not be -1 as retention.ms value is set as 604800000."),
         ("local.retention.ms", "5", "`local.retention.ms` and `retention.ms` must be set to the identical"),
     ] {
@@ -73,6 +75,7 @@ fn rules_use_effective_values_and_apply_only_to_tiered_topics() {
     let config = quorum.image().topic_config(NodeId(1), "t", &Properties::default());
     assert!(config.remote_storage_enable && !config.remote_log_copy_disable);
     assert_eq!((config.local_retention_ms, config.local_retention_bytes), (5, 100));
+    assert_eq!((config.remote_copy_lag_ms, config.remote_copy_lag_bytes), (0, 100));
 }
 
 #[test]

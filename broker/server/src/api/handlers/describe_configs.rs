@@ -195,7 +195,7 @@ fn loggers() -> impl Iterator<Item = DescribeConfigsResourceResult> {
 }
 
 fn table_entries(keys: &[&'static Key], found: impl Fn(&'static Key) -> Vec<ConfigEntry>) -> Vec<Entry> {
-    let is_set = |entry: &Entry| entry.found.iter().any(|found| found.source == Source::Topic);
+    let is_set = |entry: &Entry| entry.found.iter().any(|found| found.source != Source::Default);
     let entries = keys.iter().map(|key| Entry::new(key, false, found(key)));
     entries.filter(|entry| !entry.key.internal || is_set(entry)).collect()
 }

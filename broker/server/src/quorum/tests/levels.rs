@@ -27,7 +27,8 @@ fn versions(disk: &MemDisk, suffix: &str) -> Vec<(u8, u8)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_and_snapshots_have_the_record_versions_of_the_level() {
-    for (level, broker, partition) in [(21, 3, 1), (22, 3, 1), (23, 3, 2), (29, 3, 2), (30, 4, 2)] {
+    for (level, broker, partition) in [(21, 3, 1), (22, 3, 1), (23, 3, 2), (29, 3, 2), (30, 4, 2), (33, 4, 2)]
+    {
         let (disk, config) =
             (Arc::new(MemDisk::new()), config(&["metadata.log.max.record.bytes.between.snapshots=1"]));
         formatted(&disk, &[("metadata.version", level)]);
@@ -53,6 +54,27 @@ async fn bootstrap_file_above_the_level_of_the_cluster_is_removed() {
         assert_eq!(quorum.image().metadata_version(), 21);
         quorum.stop().await;
         assert_eq!(disk.read(Path::new("/memory/data/bootstrap.checkpoint")).is_ok(), level == 21);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bootstrap_records_of_the_first_snapshot_apply_only_to_an_empty_log() {
+    for voters in [&[][..], &["controller.quorum.voters=1@localhost:9093"]] {
+        let (disk, config) = (Arc::new(MemDisk::new()), config(voters));
+        let first = path("00000000000000000000-0000000000.checkpoint");
+        disk.create_dir_all(first.parent().unwrap()).unwrap();
+        for levels in [&[("metadata.version", 31)][..], &[("metadata.version", 33), ("share.version", 2)]] {
+            formatted(&disk, levels);
+            let contents = disk.read(Path::new("/memory/data/bootstrap.checkpoint")).unwrap();
+            disk.replace(&first, &contents, true).unwrap();
+            // The snapshot takes precedence over `bootstrap.checkpoint`.
+            formatted(&disk, &[("metadata.version", 30)]);
+            let quorum = start(&config, &disk).await;
+            let replicated = observed(&quorum).await;
+            assert_eq!((replicated.metadata_version(), replicated.features().len()), (31, 1));
+            assert_eq!(quorum.image().features(), replicated.features());
+            quorum.stop().await;
+        }
     }
 }
 
