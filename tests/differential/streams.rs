@@ -7,22 +7,22 @@
 //! | a member that waits for tasks gets a shorter heartbeat interval | masked with the two statuses that cause this |
 //! | a member that reports an old epoch or other tasks gets its tasks again | masked for these requests |
 //! | the endpoint epoch rises on other events | masked; each request asks for the endpoints |
-//! | the assignment epoch rises when the last member leaves | masked for empty groups |
-//! | a join without an endpoint clears the stored one | a member keeps its endpoint |
+//! | a static member can rejoin with its own member id | it leaves first |
 //! | a member with an endpoint gets the status of an unusable topology, not an error | such members have no endpoint |
 //! | Describe has the partition counts of internal topics after the first join | a second write comes first |
 //! | the state filter of ListGroups also accepts `NotReady` | the filter is `not_ready` |
-//! | ties are not decided by hash order, and tasks change their role in place | `scaling` compares only stable groups |
+//! | ties are not decided by hash order | `scaling` compares only stable groups |
 
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use milena_protocol::messages::streams_group_heartbeat::{
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest as Heartbeat, StreamsGroupHeartbeatResponse as Response,
 };
-use milena_protocol::messages::{DeleteGroupsRequest, ListGroupsRequest, StreamsGroupDescribeRequest};
+use milena_protocol::messages::kafka_4_4::{DeleteGroupsRequest, StreamsGroupDescribeRequest};
+use milena_protocol::messages::{ListGroupsRequest, StreamsGroupTopologyDescriptionUpdateRequest};
 use milena_tests::Random;
 
 use crate::configs;
@@ -81,6 +81,10 @@ pub(crate) fn prepare(lockstep: &mut Lockstep, random: &mut Random) {
         client.heartbeat(Heartbeat { group_id: DELAYED_GROUP.into(), ..request });
     }
     client.delete(DELAYED_GROUP);
+    client.restart_static_member();
+    let update =
+        StreamsGroupTopologyDescriptionUpdateRequest { group_id: GROUP.into(), ..Default::default() };
+    client.compare(Effect::Writes, &update);
     client.commit_in_transaction();
     scale(lockstep, random);
     convert(lockstep, random);
@@ -164,6 +168,23 @@ impl Client<'_> {
         self.heartbeat_with(requests::change_rack);
     }
 
+    /// A member becomes static, rejoins, and is replaced. The requests of the other member id are rejected each time.
+    fn restart_static_member(&mut self) {
+        self.join();
+        let first = [(MEMBER, 0), ("next", 0), ("next", -2), (MEMBER, -2), (MEMBER, 1), (MEMBER, 0)];
+        let second = [(MEMBER, -2), ("next", 0), (MEMBER, 1), (MEMBER, -1), ("next", -1), ("next", -2)];
+        for (id, epoch) in first.into_iter().chain(second) {
+            let request = if epoch == 0 { requests::join() } else { requests::heartbeat(epoch) };
+            self.heartbeat(Heartbeat {
+                member_id: id.into(),
+                instance_id: Some("instance".into()),
+                ..request
+            });
+            self.describe();
+        }
+        self.delete(GROUP);
+    }
+
     fn heartbeat_with(&mut self, change: requests::Change) {
         let mut request = requests::heartbeat(self.epoch);
         change(&mut request);
@@ -190,14 +211,12 @@ impl Client<'_> {
         let request = StreamsGroupDescribeRequest {
             group_ids: other.into_iter().chain([GROUP]).map(Into::into).collect(),
             include_authorized_operations: self.random.percent(30),
+            include_topology_description: self.random.percent(50),
         };
         let make = |_: &mut Random, _: &Side| request.clone();
         // `Effect::Reads` would retry after a mismatch, and the member's session could expire meanwhile.
         self.lockstep.compare(self.random, Effect::Writes, make, |_, response| {
             response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-            for group in response.groups.iter_mut().filter(|group| group.members.is_empty()) {
-                group.assignment_epoch = 0;
-            }
         });
     }
 

@@ -198,6 +198,9 @@ impl Machine for Coordinator {
                 Request::DescribeStreams(request) => {
                     Reply::DescribeStreams(streams::describe::describe(groups, context, request))
                 }
+                Request::StoreDescription(request) => {
+                    Reply::StoreDescription(streams::descriptions::store(groups, context, request))
+                }
                 Request::List(filter) => Reply::List(describe::list(groups, &filter)),
                 Request::Delete(ids) => Reply::Delete(describe::delete(groups, offsets, context, ids)),
                 Request::DeleteOffsets(request) => {

@@ -7,6 +7,8 @@ use milena_protocol::messages::streams_group_heartbeat::{KeyValue, Subtopology, 
 
 use super::*;
 
+mod descriptions;
+
 const GROUP: &str = "app";
 const CHANGELOG: &str = "app-counts-changelog";
 const MISSING_INTERNAL_TOPICS: i8 = 3;

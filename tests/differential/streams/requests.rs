@@ -1,8 +1,8 @@
 //! The StreamsGroupHeartbeat requests of one application, and tables of valid and invalid changes to them.
 
-use milena_protocol::messages::streams_group_heartbeat::{
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     CopartitionGroup, KeyValue, RequestEndpoint, RequestTaskIds, StreamsGroupHeartbeatRequest as Heartbeat,
-    Subtopology, TopicInfo, Topology,
+    Subtopology, TaskOffset, TopicInfo, Topology,
 };
 
 use super::{GROUP, MEMBER, PARTITIONS};
@@ -25,6 +25,14 @@ pub(super) const VALID: &[Change] = &[
     },
     |it| report(it, all_tasks()),
     |it| report(it, Vec::new()),
+    |it| {
+        report(it, Vec::new());
+        it.warmup_tasks = Some(all_tasks());
+    },
+    |it| it.task_offsets = Some(offsets(&[PARTITIONS, 0])),
+    |it| it.task_end_offsets = Some(offsets(&[1])),
+    |it| it.task_offsets = Some(Vec::new()),
+    |it| rejoin(it).user_endpoint = None,
     |it| it.rebalance_timeout_ms = 90_000,
     |it| it.client_tags = Some(vec![KeyValue { key: "zone".into(), value: "a".into() }]),
     |it| topology(rejoin(it)).epoch -= 1,
@@ -45,17 +53,14 @@ pub(super) const INVALID: &[Change] = &[
     |it| it.member_epoch = i32::MIN,
     |it| it.rack_id = Some("".into()),
     |it| it.instance_id = Some("instance".into()),
-    |it| it.task_offsets = Some(Vec::new()),
-    |it| it.task_end_offsets = Some(Vec::new()),
+    |it| it.instance_id = Some("".into()),
+    |it| it.task_offsets = Some(offsets(&[1, 1])),
+    |it| it.task_end_offsets = Some(offsets(&[0, 1, 0])),
     |it| it.topology = join().topology,
     |it| it.active_tasks = Some(all_tasks()),
     |it| report(it, vec![RequestTaskIds { subtopology_id: "2".into(), partitions: vec![0] }]),
     |it| report(it, vec![RequestTaskIds { subtopology_id: "0".into(), partitions: vec![PARTITIONS] }]),
     |it| report(it, vec![RequestTaskIds { subtopology_id: "0".into(), partitions: vec![-1] }]),
-    |it| {
-        report(it, Vec::new());
-        it.warmup_tasks = Some(all_tasks());
-    },
     |it| report(rejoin(it), all_tasks()),
     |it| rejoin(it).standby_tasks = None,
     |it| rejoin(it).rebalance_timeout_ms = -1,
@@ -143,6 +148,13 @@ pub(super) fn all_tasks() -> Vec<RequestTaskIds> {
     ["0", "1"]
         .map(|id| RequestTaskIds { subtopology_id: id.into(), partitions: (0..PARTITIONS).collect() })
         .into()
+}
+
+fn offsets(partitions: &[i32]) -> Vec<TaskOffset> {
+    partitions
+        .iter()
+        .map(|&partition| TaskOffset { subtopology_id: "1".into(), partition, offset: 7 })
+        .collect()
 }
 
 fn report(request: &mut Heartbeat, active: Vec<RequestTaskIds>) {

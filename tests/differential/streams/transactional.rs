@@ -1,19 +1,23 @@
 //! Transactional offset commits for a streams group. `exactly_once_v2` depends on the rejection of stale members.
 
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::txn_offset_commit::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use milena_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest};
+use milena_protocol::messages::{EndTxnRequest, InitProducerIdRequest};
+use milena_tests::Random;
 
 use super::offsets::ADMIN;
 use super::requests::{CHANGELOG, REPARTITION, SOURCE};
 use super::{Client, GROUP, MEMBER, TRANSACTIONAL_ID};
 use crate::lockstep::{DebugRequest, Effect};
+use crate::side::Side;
 use crate::transactions::{TIMEOUT_MS, await_markers};
 
 /// In all three APIs, this version belongs to version 2 of the transaction protocol.
 const VERSION: i16 = 5;
+/// This version of TxnOffsetCommit has topic ids, and another error code for a stale member.
+const TOPIC_ID_VERSION: i16 = 6;
 
 impl Client<'_> {
     /// Joins a new group, sends valid and stale commits in one transaction, and compares the stored offsets.
@@ -41,13 +45,23 @@ impl Client<'_> {
                 group_id: GROUP.into(),
                 producer_id: producer.producer_id,
                 producer_epoch: producer.producer_epoch,
-                generation_id: epoch,
+                generation_id_or_member_epoch: epoch,
                 member_id: member.into(),
                 group_instance_id: None,
-                topics: vec![TxnOffsetCommitRequestTopic { name: topic.into(), partitions }],
+                topics: vec![TxnOffsetCommitRequestTopic {
+                    name: topic.into(),
+                    partitions,
+                    ..Default::default()
+                }],
             };
             let response = self.compare_transactional(&request);
             assert_eq!(ErrorCode::from(response.topics[0].partitions[0].error_code), expected, "{request:?}");
+            let with_id = |_: &mut Random, side: &Side| {
+                let mut request = request.clone();
+                request.topics[0].topic_id = side.topic_id(topic);
+                request
+            };
+            self.lockstep.compare_at(TOPIC_ID_VERSION, Effect::Writes, self.random, with_id, |_, _| {});
         }
         self.compare_transactional(&EndTxnRequest {
             transactional_id: TRANSACTIONAL_ID.into(),

@@ -14,11 +14,11 @@ use milena_core::group::{
 use milena_core::machine::{CallId, Machine};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
-use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
-use milena_protocol::messages::streams_group_heartbeat::{
-    CopartitionGroup, RequestEndpoint, RequestTaskIds, StreamsGroupHeartbeatRequest, Subtopology, TopicInfo,
-    Topology,
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+    CopartitionGroup, RequestEndpoint, RequestTaskIds, StreamsGroupHeartbeatRequest, Subtopology, TaskOffset,
+    TopicInfo, Topology,
 };
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::{ByteString, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 
 use super::bounded;
@@ -145,7 +145,7 @@ fn streams_heartbeat(input: &mut Input<'_>, caller: Caller) -> StreamsHeartbeat 
     let request = StreamsGroupHeartbeatRequest {
         group_id: caller.group,
         member_id: caller.member,
-        member_epoch: caller.generation,
+        member_epoch: if flags & 8 != 0 { -2 } else { caller.generation },
         instance_id: caller.instance,
         shutdown_application: flags & 2 != 0,
         user_endpoint: (flags & 4 != 0).then(RequestEndpoint::default),
@@ -153,18 +153,27 @@ fn streams_heartbeat(input: &mut Input<'_>, caller: Caller) -> StreamsHeartbeat 
         process_id: Some(small_id(input)),
         active_tasks: has_tasks.then(|| list(input, tasks)),
         standby_tasks: has_tasks.then(|| list(input, tasks)),
-        warmup_tasks: has_tasks.then(Vec::new),
+        warmup_tasks: has_tasks.then(|| if flags & 16 != 0 { list(input, tasks) } else { Vec::new() }),
+        task_offsets: (flags & 32 != 0).then(|| list(input, task_offset)),
         topology: (caller.generation == 0)
             .then(|| Topology { epoch: i32::from(flags >> 6), subtopologies: list(input, subtopology) }),
         ..Default::default()
     };
-    StreamsHeartbeat { request, client_id: "c".into(), client_host: "/h".into() }
+    StreamsHeartbeat { request, version: 1, client_id: "c".into(), client_host: "/h".into() }
 }
 
 fn tasks(input: &mut Input<'_>) -> RequestTaskIds {
     RequestTaskIds {
         subtopology_id: small_id(input),
         partitions: list(input, |input| small_number(input).into()),
+    }
+}
+
+fn task_offset(input: &mut Input<'_>) -> TaskOffset {
+    TaskOffset {
+        subtopology_id: small_id(input),
+        partition: small_number(input).into(),
+        offset: small_number(input).into(),
     }
 }
 
@@ -260,7 +269,7 @@ fn query_groups(coordinator: &mut Coordinator, now: Timestamp) {
             topics: None,
             requires_stable: false,
         }));
-        call(Request::DescribeStreams(DescribeStreams(group.clone())));
+        call(Request::DescribeStreams(DescribeStreams { group: group.clone(), includes_description: true }));
     }
     let Reply::Describe(described) = call(Request::Describe(groups)) else { panic!("descriptions") };
     assert!(

@@ -1,5 +1,5 @@
 //! A Kafka Streams application (KIP-1071) that repeatedly scales to 1, 4 and 2 members. Its members also release tasks late and
-//! stop sending heartbeats. The brokers create its repartition topic and its changelog topic.
+//! stop sending heartbeats. One member is static and restarts. The brokers create the repartition topic and the changelog topic.
 //!
 //! | invariant | checked |
 //! |---|---|
@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use milena_client::{Admin, ClientError};
-use milena_protocol::messages::streams_group_describe::{DescribedGroup, StreamsGroupDescribeRequest};
-use milena_protocol::messages::streams_group_heartbeat::{
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     RequestEndpoint, RequestTaskIds, ResponseTaskIds, StreamsGroupHeartbeatRequest as Heartbeat,
-    StreamsGroupHeartbeatResponse as Response, Subtopology, TopicInfo, Topology,
+    StreamsGroupHeartbeatResponse as Response, Subtopology, TaskOffset, TopicInfo, Topology,
 };
+use milena_protocol::messages::streams_group_describe::{DescribedGroup, StreamsGroupDescribeRequest};
 use milena_protocol::{ByteString, ErrorCode, Request};
 use milena_sim_runtime::Random;
 use tokio::time::{Instant, sleep};
@@ -46,6 +46,7 @@ const STATEFUL: &str = "1";
 const MEMBERS: usize = 4;
 /// The first and the last member share a process.
 const PROCESSES: usize = MEMBERS - 1;
+const STATIC_MEMBER: usize = 1;
 const SIZES: [usize; 3] = [1, MEMBERS, 2];
 /// Salt for the random streams of the members.
 const STREAMS: u64 = 0x1071;
@@ -194,19 +195,31 @@ impl Member {
 
     async fn run(mut self) {
         while self.application.size.get() > 0 {
-            if self.number < self.application.size.get() {
+            if self.number >= self.application.size.get() {
+                self.leave(-1).await;
+            } else if self.number == STATIC_MEMBER && self.has_fault(10) {
+                self.leave(-2).await;
+            } else {
                 self.heartbeat().await;
-            } else if let Some(member_id) = self.id.take() {
-                self.release_all();
-                let leave =
-                    Heartbeat { group_id: GROUP.into(), member_id, member_epoch: -1, ..Heartbeat::default() };
-                // If the request fails, the session expires.
-                send(&self.admin, &leave).await.ok();
             }
             let is_silent = self.id.is_some() && self.has_fault(40);
             sleep(if is_silent { SILENCE } else { Duration::from_millis(self.random.between(50, 500)) })
                 .await;
         }
+    }
+
+    async fn leave(&mut self, member_epoch: i32) {
+        let Some(member_id) = self.id.take() else { return };
+        self.release_all();
+        let leave = Heartbeat {
+            group_id: GROUP.into(),
+            member_id,
+            member_epoch,
+            instance_id: instance_id(self.number),
+            ..Heartbeat::default()
+        };
+        // If the request fails, the session expires.
+        send(&self.admin, &leave).await.ok();
     }
 
     async fn heartbeat(&mut self) {
@@ -233,6 +246,8 @@ impl Member {
                 count("streams members fenced", 1);
                 self.release_all();
             }
+            // A former id of this member has the instance id until its session expires.
+            Ok((ErrorCode::UnreleasedInstanceId | ErrorCode::FencedInstanceId, _)) => self.release_all(),
             Ok((code, response)) if !code.retriable() => {
                 self.application.client.history.violated(format!("a streams heartbeat fails: {response:?}"));
             }
@@ -249,10 +264,17 @@ impl Member {
         let views = self.application.ownership.borrow();
         let joins = views.epoch(number) == 0;
         let reports = joins || !self.random.one_in(5);
+        let state = TaskOffset {
+            subtopology_id: STATEFUL.into(),
+            partition: number as i32 % 2,
+            offset: number as i64,
+        };
         Heartbeat {
             group_id: GROUP.into(),
             member_id: id.clone(),
             member_epoch: views.epoch(number),
+            instance_id: instance_id(number),
+            task_offsets: joins.then(|| vec![state]),
             rebalance_timeout_ms: if joins { REBALANCE_TIMEOUT_MS } else { -1 },
             topology: joins.then(|| self.application.topology()),
             process_id: joins.then(|| process.as_str().into()),
@@ -305,6 +327,10 @@ impl Member {
     fn has_fault(&mut self, sides: u64) -> bool {
         self.random.one_in(sides) && !self.application.client.stop.is_cancelled()
     }
+}
+
+fn instance_id(number: usize) -> Option<ByteString> {
+    (number == STATIC_MEMBER).then(|| "instance".into())
 }
 
 fn assigned(lists: &[ResponseTaskIds]) -> BTreeSet<Task> {

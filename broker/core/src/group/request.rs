@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::messages::consumer_group_describe::DescribedGroup;
-use milena_protocol::messages::streams_group_describe;
+use milena_protocol::messages::kafka_4_4::streams_group_describe;
 use milena_protocol::records::ControlRecordType;
 use milena_protocol::{
     ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
@@ -12,7 +12,7 @@ use milena_protocol::{
 use super::Coordinator;
 use super::modern::Partitions;
 use super::modern::request::*;
-use super::streams::request::{DescribeStreams, StreamsHeartbeat, StreamsMembership};
+use super::streams::request::{DescribeStreams, StoreDescription, StreamsHeartbeat, StreamsMembership};
 use crate::controller::Rejection;
 use crate::machine::typed_requests;
 
@@ -41,6 +41,8 @@ pub enum Request {
     StreamsMember(Box<StreamsHeartbeat>),
     /// Describes a streams group.
     DescribeStreams(DescribeStreams),
+    /// Stores the topology description of a streams group.
+    StoreDescription(StoreDescription),
     /// Commits offsets.
     Commit(CommitOffsets),
     /// Fetches committed offsets.
@@ -86,6 +88,8 @@ pub enum Reply {
     StreamsMember(Result<StreamsMembership, Rejection>),
     /// The group with its topology and members.
     DescribeStreams(Result<streams_group_describe::DescribedGroup, Rejection>),
+    /// Whether the description was stored.
+    StoreDescription(Result<(), Rejection>),
     /// The result per partition, or an error for the whole request.
     Commit(Result<Vec<TopicErrors>, ErrorCode>),
     /// Offsets by topic.
@@ -233,8 +237,7 @@ pub struct JoinedMember {
 pub struct JoinRejection {
     /// The error code.
     pub error: ErrorCode,
-    /// With MEMBER_ID_REQUIRED, the member id that the client must join with. With other errors, the id from the request or an
-    /// empty string.
+    /// With MEMBER_ID_REQUIRED, the member id that the client must join with. Otherwise the request's id or an empty string.
     pub member: ByteString,
 }
 

@@ -10,6 +10,7 @@ use crate::clamp;
 use crate::config::Properties;
 use crate::config::broker::coordinators as keys;
 use crate::config::group::{self, GroupConfig};
+use crate::config::unsupported::IN_MEMORY_TOPOLOGY_PLUGIN;
 use crate::metadata::MetadataImage;
 
 /// How long a new member's JoinGroup may stay pending before the member is removed. The session timeout does not apply, because a
@@ -32,7 +33,7 @@ pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;
 pub(super) const PROTOCOLS_MAX: usize = 100;
 /// The maximum number of members of a streams group, regardless of `group.streams.max.size`.
 pub(super) const STREAMS_MEMBERS_MAX: usize = 10_000;
-/// The maximum total size of a streams group member's id, rack, process id, endpoint host and client tags.
+/// The maximum total size of a streams group member's id, instance id, rack, process id, endpoint host and client tags.
 pub(super) const MEMBER_METADATA_BYTES_MAX: usize = 8_192;
 /// The maximum encoded size of a topology. Its record must fit into one batch with the other records of a join.
 pub(super) const TOPOLOGY_BYTES_MAX: usize = 512 * 1024;
@@ -42,6 +43,12 @@ pub(super) const SUBTOPOLOGIES_MAX: usize = 1_000;
 pub(super) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
 /// The maximum number of tasks per topology, and per task list of a heartbeat.
 pub(super) const TASKS_MAX: usize = 20_000;
+/// The maximum number of task offsets and end offsets that are kept for all members of a streams group.
+pub(super) const TASK_OFFSETS_MAX: usize = 200_000;
+/// The maximum encoded size of a topology description.
+pub(super) const DESCRIPTION_BYTES_MAX: usize = 1024 * 1024;
+/// The maximum encoded size of all topology descriptions of one `__consumer_offsets` partition.
+pub(super) const ALL_DESCRIPTIONS_BYTES_MAX: usize = 8 * DESCRIPTION_BYTES_MAX;
 /// The maximum total number of partitions of a topology's internal topics.
 pub(super) const INTERNAL_PARTITIONS_MAX: usize = 100_000;
 /// The maximum length of a name in a record, where string lengths have 16 bits. A longer name would be truncated to a different
@@ -74,6 +81,8 @@ pub struct GroupSettings {
     pub group_share_max_size: usize,
     pub group_share_initialize_retry_interval_ms: i64,
     pub group_streams_max_size: usize,
+    /// Whether `group.streams.topology.description.plugin.class` names Kafka's in-memory plugin.
+    pub stores_topology_descriptions: bool,
     /// Whether `group.consumer.migration.policy` allows upgrades.
     pub may_upgrade: bool,
     /// Whether `group.consumer.migration.policy` allows downgrades.
@@ -93,11 +102,15 @@ pub(super) struct GroupTimeouts {
 }
 
 /// The effective settings of one streams group.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct StreamsSettings {
     pub(super) timeouts: GroupTimeouts,
     pub(super) initial_delay_ms: i32,
     pub(super) standby_replicas: usize,
+    /// The keys of the client tags that each member should have.
+    pub(super) rack_aware_tags: Vec<String>,
+    pub(super) task_offset_interval_ms: i32,
+    pub(super) acceptable_recovery_lag: i64,
 }
 
 impl GroupSettings {
@@ -121,6 +134,7 @@ impl GroupSettings {
 
     pub(super) fn streams(&self, image: &MetadataImage, id: &ByteString) -> StreamsSettings {
         let config = GroupConfig::new(image, self.node_id, &self.file, id);
+        let tags = config.text(&group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
         StreamsSettings {
             timeouts: GroupTimeouts {
                 session_timeout_ms: config.int(&group::STREAMS_SESSION_TIMEOUT_MS),
@@ -129,6 +143,17 @@ impl GroupSettings {
             },
             initial_delay_ms: config.int(&group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
             standby_replicas: clamp::count(config.int(&group::STREAMS_NUM_STANDBY_REPLICAS)),
+            rack_aware_tags: tags
+                .split(',')
+                .map(str::trim)
+                .filter(|tag| !tag.is_empty())
+                .map(String::from)
+                .collect(),
+            task_offset_interval_ms: config.int(&group::STREAMS_TASK_OFFSET_INTERVAL_MS),
+            acceptable_recovery_lag: config
+                .text(&group::STREAMS_ACCEPTABLE_RECOVERY_LAG)
+                .parse()
+                .unwrap_or_default(),
         }
     }
 
@@ -169,6 +194,9 @@ impl From<&Properties> for GroupSettings {
             group_share_initialize_retry_interval_ms: properties
                 .long(&keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS),
             group_streams_max_size: size(&keys::GROUP_STREAMS_MAX_SIZE),
+            stores_topology_descriptions: properties
+                .text(&keys::GROUP_STREAMS_TOPOLOGY_DESCRIPTION_PLUGIN_CLASS)
+                .is_some_and(|class| class.trim() == IN_MEMORY_TOPOLOGY_PLUGIN),
             may_upgrade: policy == "bidirectional" || policy == "upgrade",
             may_downgrade: policy == "bidirectional" || policy == "downgrade",
             node_id: NodeId::NONE,

@@ -17,9 +17,8 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use imbl::OrdMap;
-use milena_protocol::messages::group_records::{
-    StreamsGroupMemberMetadataValue as MemberMetadataValue, StreamsGroupMetadataValue as MetadataValue,
-};
+use milena_protocol::messages::group_records::StreamsGroupMemberMetadataValue as MemberMetadataValue;
+use milena_protocol::messages::kafka_4_4::StreamsGroupMetadataValue as MetadataValue;
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
 use super::StepContext;
@@ -34,14 +33,17 @@ mod assignor;
 mod commits;
 mod configure;
 pub(super) mod describe;
+pub(super) mod descriptions;
 mod endpoints;
 pub(super) mod heartbeat;
 pub(super) mod limits;
+mod membership;
 mod pending_changes;
 mod reconcile;
 pub(super) mod record;
 pub(super) mod removal;
 pub(super) mod request;
+mod task_offsets;
 mod tasks;
 mod topology;
 mod transitions;
@@ -89,6 +91,8 @@ pub(super) struct TransientState {
     first_expiry: FirstExpiry,
     /// Has at most one entry for each member.
     sessions: OrdMap<ByteString, heartbeat::session::MemberSession>,
+    task_offsets: task_offsets::TaskOffsets,
+    description_backoff: descriptions::DescriptionBackoff,
 }
 
 /// A streams group.

@@ -39,6 +39,7 @@ pub(super) struct Groups {
     pub(super) transient: BTreeMap<ByteString, TransientState>,
     /// The in-memory state of streams groups that have members.
     pub(super) streams_transient: BTreeMap<ByteString, streams::TransientState>,
+    pub(super) topology_descriptions: streams::descriptions::TopologyDescriptions,
 }
 
 impl Groups {
@@ -172,6 +173,7 @@ impl Groups {
 
     fn drop_other(&mut self, id: &str) -> bool {
         self.transient.remove(id);
+        self.topology_descriptions.remove(id);
         match self.classic_mut(id) {
             Some(group) => group.replaces.take().is_some(),
             None => self.by_id.remove(id).is_some(),

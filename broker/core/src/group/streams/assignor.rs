@@ -1,23 +1,27 @@
-//! The sticky task assignor. It follows the rules of Kafka 4.4's `StickyTaskAssignor`, without task offsets.
+//! The sticky task assignor. It follows the rules of Kafka 4.4's `StickyTaskAssignor`.
 //!
 //! Active tasks are assigned first, then the standby tasks of stateful subtopologies. Each goes to the first of these members:
 //!
 //! 1. The member that has it as an active task, if that member is below its quota.
-//! 2. The least loaded member that has it as a standby task, if that member is below its quota.
+//! 2. The least loaded member that has it as a standby task or reports an offset for it, if that member is below its quota.
+//!    Among equally loaded members, a standby task comes first, and then the highest offset.
 //! 3. The least loaded member of the least loaded process.
 //!
 //! A process gets a task at most once, so a group with few processes has fewer standby tasks than configured. Among equally
 //! loaded processes, a standby task goes to the one with the fewest standby tasks of the same active process. If that process fails,
 //! its tasks can then move to their standbys within the quotas. Other ties go to the smallest process id and member id.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 
 use super::StreamsGroup;
 use super::configure::ConfiguredTopology;
+use super::task_offsets::TaskOffsets;
 use super::tasks::{TaskId, Tasks};
 
+pub(super) const ASSIGNOR_NAME: &str = "sticky";
 /// Maximum number of equally loaded processes that are compared for one task.
 const TIES_MAX: usize = 32;
 
@@ -26,12 +30,13 @@ pub(super) fn assign(
     group: &StreamsGroup,
     configured: &ConfiguredTopology,
     standby_replicas: usize,
+    offsets: &TaskOffsets,
 ) -> BTreeMap<ByteString, Tasks> {
     if group.members.is_empty() || !configured.is_ready() {
         return group.members.keys().map(|id| (id.clone(), Tasks::default())).collect();
     }
     let mut tasks = all_tasks(configured, standby_replicas);
-    let mut assignor = Assignor::new(group, &mut tasks);
+    let mut assignor = Assignor::new(group, offsets, &mut tasks);
     assignor.assign_active(&mut tasks);
     assignor.assign_standby(&mut tasks);
     assignor.members.into_iter().map(|member| (member.id, member.tasks)).collect()
@@ -42,10 +47,18 @@ struct Task {
     id: TaskId,
     /// The wanted number of active and standby copies.
     copies: usize,
-    previous_active: Option<usize>,
-    previous_standbys: Vec<usize>,
+    previous_active: Option<Candidate>,
+    previous_standbys: Vec<Candidate>,
     /// The processes that have got a copy. The first has the active task.
     processes: Vec<usize>,
+}
+
+/// A member that has the state of a task. The better candidate sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    is_standby: Reverse<bool>,
+    offset: Reverse<i64>,
+    member: usize,
 }
 
 /// Returns the tasks in the order of their ids.
@@ -132,8 +145,8 @@ struct Assignor {
 }
 
 impl Assignor {
-    /// Indexes a group with members, and sets the previous members of `tasks` from the current assignments.
-    fn new(group: &StreamsGroup, tasks: &mut [Task]) -> Self {
+    /// Indexes a group with members, and sets the previous members of `tasks` from the current assignments and the offsets.
+    fn new(group: &StreamsGroup, offsets: &TaskOffsets, tasks: &mut [Task]) -> Self {
         let mut by_process: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (id, member) in &group.members {
             by_process.entry(&member.metadata.process_id).or_default().push((id, &member.current.assigned));
@@ -142,7 +155,7 @@ impl Assignor {
         for threads in by_process.into_values() {
             let mut process = Process { task_count: 0, members: BTreeSet::new() };
             for (id, assigned) in threads {
-                add_previous_member(tasks, members.len(), assigned);
+                add_previous_member(tasks, members.len(), assigned, &offsets.of(id).offsets);
                 process.members.insert((0, members.len()));
                 members.push(MemberTarget {
                     id: id.clone(),
@@ -208,15 +221,15 @@ impl Assignor {
     }
 
     /// Returns the least loaded candidate whose process does not have the task, if that candidate is below its quota.
-    fn choose(&self, task: &Task, candidates: &[usize]) -> Option<usize> {
-        let (_, task_count, index) = candidates
+    fn choose(&self, task: &Task, candidates: &[Candidate]) -> Option<usize> {
+        let (_, task_count, best) = candidates
             .iter()
-            .map(|&index| (index, &self.members[index]))
+            .map(|it| (it, &self.members[it.member]))
             .filter(|(_, member)| !task.processes.contains(&member.process))
-            .map(|(index, member)| (self.processes[member.process].load(), member.task_count(), index))
+            .map(|(it, member)| (self.processes[member.process].load(), member.task_count(), it))
             .min()?;
         let quota = if task.processes.is_empty() { self.active_quota } else { self.total_quota };
-        quota.has_room(task_count).then_some(index)
+        quota.has_room(task_count).then_some(best.member)
     }
 
     fn least_loaded(&self, task: &Task) -> Option<usize> {
@@ -253,13 +266,18 @@ impl Assignor {
     }
 }
 
-fn add_previous_member(tasks: &mut [Task], member: usize, assigned: &Tasks) {
-    for id in assigned.active.union(&assigned.standby) {
+fn add_previous_member(tasks: &mut [Task], member: usize, assigned: &Tasks, offsets: &[(TaskId, i64)]) {
+    let mut states: BTreeMap<&TaskId, i64> =
+        assigned.active.union(&assigned.standby).map(|id| (id, 0)).collect();
+    states.extend(offsets.iter().map(|(id, offset)| (id, *offset)));
+    for (id, offset) in states {
         let Ok(index) = tasks.binary_search_by(|task| task.id.cmp(id)) else { continue };
+        let candidate =
+            Candidate { is_standby: Reverse(assigned.standby.contains(id)), offset: Reverse(offset), member };
         if assigned.active.contains(id) {
-            tasks[index].previous_active = Some(member);
+            tasks[index].previous_active = Some(candidate);
         } else {
-            tasks[index].previous_standbys.push(member);
+            tasks[index].previous_standbys.push(candidate);
         }
     }
 }
@@ -291,7 +309,8 @@ mod tests {
 
     #[track_caller]
     fn check(configured: &ConfiguredTopology, replicas: usize, members: &[(&str, &str)], expected: &[&str]) {
-        let targets: Vec<_> = assign(&group_of(members), configured, replicas).into_values().collect();
+        let targets: Vec<_> =
+            assign(&group_of(members), configured, replicas, &TaskOffsets::default()).into_values().collect();
         assert_eq!(targets, expected.iter().copied().map(tasks).collect::<Vec<_>>());
     }
 
@@ -345,7 +364,7 @@ mod tests {
         for (index, assigned) in previous.iter().enumerate().take(members.len()) {
             set_tasks(&mut group, index, assigned.clone());
         }
-        assign(&group, configured, replicas).into_values().collect()
+        assign(&group, configured, replicas, &TaskOffsets::default()).into_values().collect()
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Heartbeats of streams group members (KIP-1071). A member joins (epoch 0), stays, or leaves (-1).
+//! Heartbeats of streams group members (KIP-1071). A member joins (epoch 0), stays, or leaves (-1, or -2 to keep its tasks).
 //!
 //! Differences from Kafka's `GroupMetadataManager`:
 //!
@@ -16,11 +16,12 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::streams_group_heartbeat::{
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     RequestTaskIds, ResponseTaskIds, Status, StreamsGroupHeartbeatRequest as Request,
     StreamsGroupHeartbeatResponse as Response,
 };
 
+use super::Member;
 use super::configure::ConfiguredTopology;
 use super::endpoints::endpoints;
 use super::pending_changes::PendingChanges;
@@ -29,18 +30,20 @@ use super::request::{StreamsHeartbeat, StreamsMembership, StreamsStatus};
 use super::tasks::{TaskSet, Tasks, by_subtopology, task_ids};
 use super::topology::Topology;
 use super::validate::{JOIN_EPOCH, check_request, check_tasks};
-use super::{Member, StreamsGroup};
 use crate::controller::Rejection;
 use crate::group::StepContext;
 use crate::group::deadlines::Timer;
 use crate::group::member::owned;
 use crate::group::modern::{MemberState, put};
-use crate::group::settings::{STREAMS_MEMBERS_MAX, WAITING_INTERVAL_MS};
+use crate::group::settings::{StreamsSettings, WAITING_INTERVAL_MS};
 use crate::group::table::Groups;
 
 pub(super) mod session;
 
 use session::{Acknowledgement, MemberSession};
+
+/// The maximum length of the list of missing tags in a status, which must fit in a protocol string.
+const LISTED_TAGS_CHARS_MAX: usize = 4_000;
 
 pub(in crate::group) fn heartbeat(
     groups: &mut Groups,
@@ -56,7 +59,15 @@ pub(in crate::group) fn heartbeat(
         _ if groups.contains(group) => return leave(groups, context, request),
         _ => return Err(Rejection::new(ErrorCode::GroupIdNotFound, format!("Group {group} not found."))),
     };
-    let membership = join_or_renew(&mut pending, context, heartbeat, topology)?;
+    let settings = pending.group.settings(context);
+    let mut membership = join_or_renew(&mut pending, context, &settings, heartbeat, topology)?;
+    if heartbeat.version >= 1 {
+        let (member, response) = (pending.group.member(&request.member_id)?, &mut membership.response);
+        response.status.get_or_insert_default().extend(missing_tags(member, &settings));
+        response.topology_description_required = context.settings.stores_topology_descriptions
+            && groups.topology_descriptions.needs_description(&pending.group, member)
+            && pending.transient.description_backoff.try_request(context.now);
+    }
     // The tombstone of a replaced classic group cancels the session timers of its pending member ids.
     if let Some(classic) = groups.classic_mut(group) {
         classic.pending.remove(&request.member_id);
@@ -75,9 +86,9 @@ pub(in crate::group) fn initial_delay_ended(
     let Ok(mut pending) = PendingChanges::open(groups, group) else { return };
     let settings = pending.group.settings(context);
     if !pending.group.is_empty()
-        && let Ok(configured) = pending.update_epoch(context, settings, false)
+        && let Ok(configured) = pending.update_epoch(context, &settings, false)
     {
-        pending.update_target(context, settings, &configured);
+        pending.update_target(context, &settings, &configured);
         pending.finish(groups, context);
     }
 }
@@ -85,22 +96,21 @@ pub(in crate::group) fn initial_delay_ended(
 fn join_or_renew(
     pending: &mut PendingChanges,
     context: &mut StepContext<'_>,
+    settings: &StreamsSettings,
     heartbeat: &StreamsHeartbeat,
     topology: Option<Topology>,
 ) -> Result<StreamsMembership, Rejection> {
     let (request, id) = (&heartbeat.request, &heartbeat.request.member_id);
-    let (settings, was_empty) = (pending.group.settings(context), pending.group.is_empty());
+    let was_empty = pending.group.is_empty();
     let reported = reported_tasks(request);
-    let before = match request.member_epoch {
-        JOIN_EPOCH => joining_member(&pending.group, context, id)?,
-        _ => known_member(&pending.group, request, reported.as_ref())?,
-    };
+    let before = pending.admit(context, request, reported.as_ref())?;
     let is_member_changed = pending.update_member(&before, heartbeat);
     if let Some(topology) = topology {
         pending.initialize_topology(topology, was_empty)?;
     }
     let configured = pending.update_epoch(context, settings, is_member_changed)?;
     check_tasks(request, &configured)?;
+    pending.transient.task_offsets.update(&pending.group, request)?;
 
     // A rejection does not undo timers, but a join is not rejected after this point.
     if was_empty && settings.initial_delay_ms > 0 {
@@ -137,6 +147,8 @@ fn join_or_renew(
         member_id: id.clone(),
         member_epoch: member.current.epoch,
         heartbeat_interval_ms: next_heartbeat_ms(pending, context, &configured, is_waiting, interval_ms),
+        task_offset_interval_ms: settings.task_offset_interval_ms,
+        acceptable_recovery_lag: settings.acceptable_recovery_lag,
         status: Some(statuses(pending, &member, delay.filter(|_| assigned.is_empty()), &configured)),
         active_tasks: needs_tasks.then(|| response_tasks(&assigned.active)),
         standby_tasks: needs_tasks.then(|| response_tasks(&assigned.standby)),
@@ -201,7 +213,7 @@ fn leave(
     let mut pending = PendingChanges::open(groups, &request.group_id)?;
     // As in Kafka, a member that has already been removed can still shut the application down.
     store_shutdown_request(&mut pending, request);
-    let removed = pending.fence(context, &request.member_id);
+    let removed = pending.leave(context, request);
     pending.finish(groups, context);
     let response = Response {
         member_id: request.member_id.clone(),
@@ -216,44 +228,6 @@ fn store_shutdown_request(pending: &mut PendingChanges, request: &Request) {
     if request.shutdown_application && pending.transient.shutdown_by.is_none() {
         pending.transient.shutdown_by = Some(owned(&request.member_id));
     }
-}
-
-/// Returns the stored member, or a new one if the group is not full.
-fn joining_member(
-    group: &StreamsGroup,
-    context: &StepContext<'_>,
-    id: &ByteString,
-) -> Result<Member, Rejection> {
-    let max = context.settings.group_streams_max_size.min(STREAMS_MEMBERS_MAX);
-    let member = group.members.get(id);
-    if member.is_some() || group.len() < max {
-        return Ok(member.cloned().unwrap_or_default());
-    }
-    let message = format!("The streams group has reached its maximum capacity of {max} members.");
-    Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message))
-}
-
-/// Returns the stored member, unless the request's epoch is fenced.
-fn known_member(
-    group: &StreamsGroup,
-    request: &Request,
-    reported: Option<&Tasks>,
-) -> Result<Member, Rejection> {
-    let member = group.member(&request.member_id)?;
-    let (epoch, current) = (request.member_epoch, &member.current);
-    let has_missed_response = epoch < current.epoch
-        && epoch == current.previous_epoch
-        && reported.is_some_and(|reported| reported.are_kept_in(&current.assigned.union(&current.revoking)));
-    if epoch == current.epoch || has_missed_response {
-        return Ok(member.clone());
-    }
-    let relation = if epoch > current.epoch { "greater" } else { "smaller" };
-    let message = format!(
-        "The streams group member has a {relation} member epoch ({epoch}) than the one known by the group coordinator ({}). The \
-         member must abandon all its partitions and rejoin.",
-        current.epoch
-    );
-    Err(Rejection::new(ErrorCode::FencedMemberEpoch, message))
 }
 
 /// Returns the tasks that the member says it runs. Clients omit them if they have not changed.
@@ -321,4 +295,18 @@ fn statuses(
         ))
     });
     [stale, delay, configured.status.clone(), shutdown].into_iter().flatten().collect()
+}
+
+fn missing_tags(member: &Member, settings: &StreamsSettings) -> Option<Status> {
+    let mut missing: Vec<&str> = settings.rack_aware_tags.iter().map(String::as_str).collect();
+    missing.retain(|&key| !member.metadata.client_tags.iter().any(|tag| tag.key == key));
+    if missing.is_empty() {
+        return None;
+    }
+    let keys: String = missing.join(", ").chars().take(LISTED_TAGS_CHARS_MAX).collect();
+    let detail = format!(
+        "Missing required client tags for rack-aware standby assignment: [{keys}]. Configure them via 'client.tag.<tagKey>' in \
+         your Streams config."
+    );
+    Some(StreamsStatus::MissingClientTags.with_detail(detail))
 }

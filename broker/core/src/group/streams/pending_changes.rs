@@ -77,6 +77,8 @@ impl PendingChanges {
         self.write(Change::Current(id.clone(), None));
         self.write(Change::Target(id.clone(), None));
         self.write(Change::Member(id.clone(), None));
+        self.transient.sessions.remove(id);
+        self.transient.task_offsets.remove(id);
     }
 
     /// Returns the metadata hash of the topology's topics, and the topology configured for them. Both are cached. Fails if the

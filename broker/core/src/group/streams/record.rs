@@ -18,10 +18,11 @@ use bytestring::ByteString;
 use milena_protocol::messages::group_records::{
     StreamsGroupCurrentMemberAssignmentKey as CurrentKey, StreamsGroupMemberMetadataKey as MemberKey,
     StreamsGroupMemberMetadataValue as MemberMetadataValue, StreamsGroupMetadataKey as EpochKey,
-    StreamsGroupMetadataValue as MetadataValue, StreamsGroupTargetAssignmentMemberKey as TargetKey,
+    StreamsGroupTargetAssignmentMemberKey as TargetKey,
     StreamsGroupTargetAssignmentMetadataKey as TargetEpochKey,
     StreamsGroupTargetAssignmentMetadataValue as TargetEpochValue, StreamsGroupTopologyKey as TopologyKey,
 };
+use milena_protocol::messages::kafka_4_4::StreamsGroupMetadataValue as MetadataValue;
 use milena_protocol::{DecodeError, Decoder, Message, Record, Timestamp};
 
 use super::reconcile::CurrentAssignment;

@@ -35,7 +35,6 @@ impl PendingChanges {
     fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a ByteString>) {
         for id in ids {
             self.remove(id);
-            self.transient.sessions.remove(id);
         }
         self.bump_epoch((*self.group.metadata).clone());
         if self.group.is_empty() {
@@ -125,6 +124,9 @@ pub(in crate::group) fn rebalance_ended(
     id: &ByteString,
 ) {
     let member = groups.streams(group).and_then(|group| group.members.get(id));
+    if member.is_some_and(Member::has_left) {
+        return;
+    }
     let session = groups.streams_transient.get(group).and_then(|transient| transient.sessions.get(id));
     if member.is_some_and(|member| member.current.state == MemberState::Unrevoked)
         || session.is_some_and(|session| matches!(session.acknowledgement, Acknowledgement::Pending(_)))

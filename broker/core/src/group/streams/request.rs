@@ -1,9 +1,10 @@
 //! The coordinator's requests and replies for streams groups.
 
 use bytestring::ByteString;
+use milena_protocol::messages::StreamsGroupTopologyDescriptionUpdateRequest;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::messages::streams_group_describe::DescribedGroup;
-use milena_protocol::messages::streams_group_heartbeat::{
+use milena_protocol::messages::kafka_4_4::streams_group_describe::DescribedGroup;
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     Status, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 
@@ -17,6 +18,8 @@ use crate::machine::typed_requests;
 pub struct StreamsHeartbeat {
     /// The request, in which a null field means that the value is unchanged.
     pub request: StreamsGroupHeartbeatRequest,
+    /// The version of the request.
+    pub version: i16,
     /// The client id from the request header.
     pub client_id: ByteString,
     /// The client's address.
@@ -32,9 +35,18 @@ pub struct StreamsMembership {
     pub missing_topics: Vec<CreatableTopic>,
 }
 
-/// Describes the streams group with this id.
+/// Describes a streams group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DescribeStreams(pub ByteString);
+pub struct DescribeStreams {
+    /// The group id.
+    pub group: ByteString,
+    /// Whether the reply includes the topology description.
+    pub includes_description: bool,
+}
+
+/// Stores the topology description that a member has sent.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StoreDescription(pub StreamsGroupTopologyDescriptionUpdateRequest);
 
 /// A condition that a successful heartbeat response reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +64,8 @@ pub enum StreamsStatus {
     ShutdownApplication = 4,
     /// The coordinator has postponed the next target assignment.
     AssignmentDelayed = 5,
+    /// The member lacks a client tag that the group requires. Clients of version 0 do not know this status.
+    MissingClientTags = 6,
 }
 
 impl StreamsStatus {
@@ -72,4 +86,6 @@ typed_requests! {
         Result<StreamsMembership, Rejection>;
     DescribeStreams(it) => Request::DescribeStreams(it), Reply::DescribeStreams(response) => response,
         Result<DescribedGroup, Rejection>;
+    StoreDescription(it) => Request::StoreDescription(it), Reply::StoreDescription(response) => response,
+        Result<(), Rejection>;
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | member metadata | a member joins, or sends other metadata |
 //! | topology | a member joins a new or empty group |
-//! | group epoch | the members, their metadata, the topics or the number of standby replicas change |
+//! | group epoch | the members, their metadata, the topics, the number of standby replicas or the rack-aware tags change |
 //! | target assignment | the group epoch is ahead, and the initial delay and the assignment interval have ended |
 //! | current assignment | a member that has not reached its target sends a heartbeat; see `heartbeat.rs` |
 
@@ -16,10 +16,10 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::group_records::streams_group_member_metadata::{
     Endpoint, KeyValue, StreamsGroupMemberMetadataValue as MemberMetadata,
 };
-use milena_protocol::messages::group_records::streams_group_metadata::{
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{self as wire, Status};
+use milena_protocol::messages::kafka_4_4::streams_group_metadata::{
     LastAssignmentConfig, StreamsGroupMetadataValue as GroupMetadata,
 };
-use milena_protocol::messages::streams_group_heartbeat::{self as wire, Status};
 
 use super::Member;
 use super::assignor::assign;
@@ -36,15 +36,22 @@ use crate::group::modern::detached;
 use crate::group::settings::StreamsSettings;
 
 impl PendingChanges {
-    /// Stores a member's metadata. Returns true if the member is new or its metadata changed.
+    /// Stores a member's metadata. Returns true if the group must rebalance. For a static member, only assignor inputs count.
     pub(super) fn update_member(&mut self, before: &Member, heartbeat: &StreamsHeartbeat) -> bool {
         let id = &heartbeat.request.member_id;
         let metadata = updated_metadata(&before.metadata, heartbeat);
-        let is_changed = metadata != *before.metadata || !self.group.members.contains_key(id);
-        if is_changed {
-            self.write(Change::Member(id.clone(), Some(Arc::new(detached(metadata)))));
+        let (stored, is_new) = (&*before.metadata, !self.group.members.contains_key(id));
+        if !is_new && metadata == *stored {
+            return false;
         }
-        is_changed
+        let needs_rebalance = is_new
+            || heartbeat.request.instance_id.is_none()
+            || metadata.topology_epoch != stored.topology_epoch
+            || metadata.rack_id != stored.rack_id
+            || metadata.client_tags != stored.client_tags
+            || metadata.process_id != stored.process_id;
+        self.write(Change::Member(id.clone(), Some(Arc::new(detached(metadata)))));
+        needs_rebalance
     }
 
     /// Stores the group's first topology. Later members must have the same topology, or one with an older epoch.
@@ -71,19 +78,16 @@ impl PendingChanges {
     pub(super) fn update_epoch(
         &mut self,
         context: &mut StepContext<'_>,
-        settings: StreamsSettings,
+        settings: &StreamsSettings,
         is_member_changed: bool,
     ) -> Result<Arc<ConfiguredTopology>, Rejection> {
         let (metadata_hash, configured) = self.configured(context.topics)?;
         let validated = self.group.topology.as_ref().filter(|_| configured.is_ready());
-        let standby_replicas = LastAssignmentConfig {
-            key: ByteString::from_static("num.standby.replicas"),
-            value: settings.standby_replicas.to_string().into(),
-        };
+        let stored_configs = self.group.metadata.last_assignment_configs.as_deref().unwrap_or_default();
         let metadata = GroupMetadata {
             metadata_hash,
             validated_topology_epoch: validated.map_or(-1, |topology| topology.epoch()),
-            last_assignment_configs: Some(vec![standby_replicas]),
+            last_assignment_configs: Some(assignment_configs(stored_configs, settings)),
             ..*self.group.metadata
         };
         if is_member_changed || metadata != *self.group.metadata {
@@ -102,7 +106,7 @@ impl PendingChanges {
     pub(super) fn update_target(
         &mut self,
         context: &StepContext<'_>,
-        settings: StreamsSettings,
+        settings: &StreamsSettings,
         configured: &ConfiguredTopology,
     ) -> Option<Status> {
         let delayed = |cause: &str| {
@@ -119,7 +123,9 @@ impl PendingChanges {
         if (0..interval_ms).contains(&context.now.ms_since(self.group.assigned_at)) {
             return delayed("assignment interval");
         }
-        for (id, target) in assign(&self.group, configured, settings.standby_replicas) {
+        for (id, target) in
+            assign(&self.group, configured, settings.standby_replicas, &self.transient.task_offsets)
+        {
             if self.group.targets.get(&id).is_none_or(|before| **before != target) {
                 self.write(Change::Target(id, Some(Arc::new(target))));
             }
@@ -134,11 +140,28 @@ impl PendingChanges {
     }
 }
 
+/// Returns the settings whose change causes a rebalance. Keeps the stored order, which varies in Kafka's records.
+fn assignment_configs(
+    stored: &[LastAssignmentConfig],
+    settings: &StreamsSettings,
+) -> Vec<LastAssignmentConfig> {
+    let entry = |key: &'static str, value: String| LastAssignmentConfig {
+        key: ByteString::from_static(key),
+        value: value.into(),
+    };
+    let mut configs = vec![entry("num.standby.replicas", settings.standby_replicas.to_string())];
+    if !settings.rack_aware_tags.is_empty() {
+        configs.push(entry("rack.aware.assignment.tags", settings.rack_aware_tags.join(",")));
+    }
+    configs.sort_by_key(|config| stored.iter().position(|it| it.key == config.key).unwrap_or(usize::MAX));
+    configs
+}
+
 /// A null field keeps its stored value, except for the endpoint of a joining member.
 fn updated_metadata(before: &MemberMetadata, heartbeat: &StreamsHeartbeat) -> MemberMetadata {
     let request = &heartbeat.request;
     MemberMetadata {
-        instance_id: before.instance_id.clone(),
+        instance_id: request.instance_id.as_ref().or(before.instance_id.as_ref()).cloned(),
         rack_id: request.rack_id.as_ref().or(before.rack_id.as_ref()).cloned(),
         client_id: heartbeat.client_id.clone(),
         client_host: heartbeat.client_host.clone(),

@@ -3,7 +3,7 @@
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::streams_group_heartbeat::{
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     RequestTaskIds, StreamsGroupHeartbeatRequest as Request,
 };
 
@@ -14,7 +14,7 @@ use crate::group::settings::{
 };
 
 pub(super) const JOIN_EPOCH: i32 = 0;
-const STATIC_LEAVE_EPOCH: i32 = -2;
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 /// The size that a client tag counts for, in addition to its key and value.
 const TAG_OVERHEAD_BYTES: usize = 64;
 
@@ -44,15 +44,7 @@ fn task_lists(request: &Request) -> impl Iterator<Item = &Vec<RequestTaskIds>> {
 fn unsupported_feature(request: &Request) -> Option<&'static str> {
     let mut subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     let has_regex = subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty());
-    let has_warmup = request.warmup_tasks.as_ref().is_some_and(|tasks| !tasks.is_empty());
-    let features = [
-        (request.instance_id.is_some(), "Static membership is not yet supported."),
-        (request.task_offsets.is_some(), "TaskOffsets are not supported yet."),
-        (request.task_end_offsets.is_some(), "TaskEndOffsets are not supported yet."),
-        (has_warmup, "WarmupTasks are not supported yet."),
-        (has_regex, "Regular expressions for source topics are not supported yet."),
-    ];
-    features.into_iter().find_map(|(is_used, message)| is_used.then_some(message))
+    has_regex.then_some("Regular expressions for source topics are not supported yet.")
 }
 
 fn invalid_field(request: &Request) -> Option<String> {
@@ -62,6 +54,7 @@ fn invalid_field(request: &Request) -> Option<String> {
     let message = match epoch {
         _ if is_blank(&request.member_id) => "MemberId can't be empty.",
         _ if is_blank(&request.group_id) => "GroupId can't be empty.",
+        _ if request.instance_id.as_ref().is_some_and(is_blank) => "InstanceId can't be empty.",
         _ if request.rack_id.as_ref().is_some_and(is_blank) => "RackId can't be empty.",
         JOIN_EPOCH if request.rebalance_timeout_ms == -1 => {
             "RebalanceTimeoutMs must be provided in first request."
@@ -71,7 +64,7 @@ fn invalid_field(request: &Request) -> Option<String> {
         JOIN_EPOCH if !is_empty(&request.warmup_tasks) => "WarmupTasks must be empty when (re-)joining.",
         JOIN_EPOCH if request.topology.is_none() => "Topology must be non-null when (re-)joining.",
         JOIN_EPOCH => return None,
-        STATIC_LEAVE_EPOCH => "InstanceId can't be null.",
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => "InstanceId can't be null.",
         _ if epoch < STATIC_LEAVE_EPOCH => {
             return Some(format!("MemberEpoch is {epoch}, but must be greater than or equal to -2."));
         }
@@ -93,7 +86,7 @@ fn exceeded_limit(request: &Request) -> Option<String> {
         (
             metadata_bytes(request),
             MEMBER_METADATA_BYTES_MAX,
-            "bytes in MemberId, RackId, ProcessId, UserEndpoint and ClientTags",
+            "bytes in MemberId, InstanceId, RackId, ProcessId, UserEndpoint and ClientTags",
         ),
         (task_counts.max().unwrap_or(0), TASKS_MAX, "tasks of one type"),
         (id_lengths.max().unwrap_or(0), SUBTOPOLOGY_ID_BYTES_MAX, "bytes in a SubtopologyId"),
@@ -104,7 +97,11 @@ fn exceeded_limit(request: &Request) -> Option<String> {
 
 fn metadata_bytes(request: &Request) -> usize {
     let host = request.user_endpoint.iter().map(|endpoint| &endpoint.host);
-    let texts = host.chain([&request.member_id]).chain(&request.rack_id).chain(&request.process_id);
+    let texts = host
+        .chain([&request.member_id])
+        .chain(&request.instance_id)
+        .chain(&request.rack_id)
+        .chain(&request.process_id);
     let tags = request.client_tags.iter().flatten();
     let tag_bytes = tags.map(|tag| tag.key.len() + tag.value.len() + TAG_OVERHEAD_BYTES);
     texts.map(|text| text.len()).chain(tag_bytes).sum()

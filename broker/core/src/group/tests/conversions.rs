@@ -1,7 +1,7 @@
 //! Tests of conversions and removals of consumer groups and streams groups whose records reached the log only in part.
 //! `Fixture::apply` checks that no record of such a group follows a classic record.
 
-use milena_protocol::messages::StreamsGroupHeartbeatRequest;
+use milena_protocol::messages::kafka_4_4::StreamsGroupHeartbeatRequest;
 
 use super::streams::{assert_converted, check_retention, deleted, join_error, join_streams, modern_join};
 use super::streams_records::{LogRecord, MEMBER, empty_group, listed, loaded, stable_group};
@@ -144,7 +144,8 @@ fn initial_delay_ends_with_its_own_group_and_not_with_a_replaced_one() {
             member_epoch: -1,
             ..Default::default()
         };
-        let leave = StreamsHeartbeat { request, client_id: "client".into(), client_host: "/host".into() };
+        let leave =
+            StreamsHeartbeat { request, version: 1, client_id: "client".into(), client_host: "/host".into() };
         fixture.call(Request::StreamsMember(Box::new(leave)));
         assert_eq!(deleted(&mut fixture), ErrorCode::None);
         assert_eq!(fixture.coordinator.deadlines.at(&timer), None);

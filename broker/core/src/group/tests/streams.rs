@@ -1,7 +1,9 @@
 //! Tests of the offsets of streams groups, their deletion, and changes of the group type.
 
-use milena_protocol::messages::streams_group_heartbeat::{Subtopology, Topology};
-use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, StreamsGroupHeartbeatRequest};
+use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, Subtopology, Topology,
+};
 
 use super::streams_records::{
     EPOCH, LogRecord, MEMBER, empty_group, listed, loaded, offset, revoking_group, stable_group, tombstone,
@@ -39,7 +41,8 @@ pub(super) fn join_streams(fixture: &mut Fixture) -> Option<Result<(), ErrorCode
         process_id: Some("process".into()),
         ..Default::default()
     };
-    let beat = StreamsHeartbeat { request, client_id: "client".into(), client_host: "/host".into() };
+    let beat =
+        StreamsHeartbeat { request, version: 1, client_id: "client".into(), client_host: "/host".into() };
     let call_id = fixture.send(Request::StreamsMember(Box::new(beat)));
     let Reply::StreamsMember(result) = fixture.poll(call_id)? else { panic!("no heartbeat") };
     Some(result.map(drop).map_err(|rejection| rejection.code))

@@ -1,21 +1,25 @@
 //! Tests of the heartbeats of streams group members, and the client that sends them.
 
-use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
-use milena_protocol::messages::streams_group_describe::DescribedGroup;
-use milena_protocol::messages::streams_group_heartbeat::{
+use milena_protocol::messages::kafka_4_4::StreamsGroupMetadataValue;
+use milena_protocol::messages::kafka_4_4::streams_group_describe::DescribedGroup;
+use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     KeyValue, RequestEndpoint, RequestTaskIds, ResponseTaskIds,
     StreamsGroupHeartbeatRequest as HeartbeatRequest, StreamsGroupHeartbeatResponse as HeartbeatResponse,
     Subtopology, TopicInfo, Topology,
 };
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 
 use super::*;
 use crate::config::Properties;
 use crate::controller::Rejection;
 use crate::group::settings::WAITING_INTERVAL_MS;
 
+mod descriptions;
 mod faults;
 mod rejections;
 mod reports;
+mod static_members;
+mod task_offsets;
 
 const SOURCE: &str = "truck_gps";
 const CHANGELOG: &str = "trucks-changelog";
@@ -30,6 +34,7 @@ const REVOKE_MS: i32 = 20_000;
 #[derive(Debug, Clone, Default)]
 struct Client {
     id: ByteString,
+    instance: Option<ByteString>,
     epoch: i32,
     endpoint_epoch: i32,
     has_endpoint: bool,
@@ -57,6 +62,7 @@ impl Client {
             group_id: GROUP.into(),
             member_id: self.id.clone(),
             member_epoch: self.epoch,
+            instance_id: self.instance.clone(),
             endpoint_information_epoch: self.endpoint_epoch,
             rebalance_timeout_ms: if is_joining { REVOKE_MS } else { -1 },
             topology: is_joining.then(|| topology(0, SOURCE)),
@@ -150,7 +156,8 @@ fn add_partitions(fixture: &mut Fixture, topics: &[&str], count: i32) {
 
 /// Returns `None` if the append was rejected.
 fn send(fixture: &mut Fixture, request: HeartbeatRequest) -> Option<Result<StreamsMembership, Rejection>> {
-    let heartbeat = StreamsHeartbeat { request, client_id: "client".into(), client_host: "/host".into() };
+    let heartbeat =
+        StreamsHeartbeat { request, version: 1, client_id: "client".into(), client_host: "/host".into() };
     let call_id = fixture.send(Request::StreamsMember(Box::new(heartbeat)));
     let Reply::StreamsMember(result) = fixture.poll(call_id)? else { panic!("not a heartbeat") };
     Some(result)
@@ -176,7 +183,8 @@ fn written(fixture: &mut Fixture, request: HeartbeatRequest) -> Vec<u8> {
 }
 
 fn described(fixture: &mut Fixture) -> DescribedGroup {
-    match fixture.call(Request::DescribeStreams(DescribeStreams(GROUP.into()))) {
+    let request = DescribeStreams { group: GROUP.into(), includes_description: true };
+    match fixture.call(Request::DescribeStreams(request)) {
         Reply::DescribeStreams(Ok(group)) => group,
         other => panic!("not described: {other:?}"),
     }
@@ -404,4 +412,34 @@ fn member_that_rejoins_an_empty_group_receives_the_endpoints() {
     fixture.pass_ms(TIMEOUT_MS);
     let mut member = Client { endpoint_epoch: member.endpoint_epoch, ..Client::with_endpoint("a") };
     assert_eq!(endpoint_count(&member.beat(&mut fixture)), Some(1));
+}
+
+#[test]
+fn rack_aware_tags_cause_a_rebalance_and_a_status_for_members_without_them() {
+    let mut fixture = with_topics(&[]);
+    let client_tags = Some(vec![KeyValue { key: "cell".into(), value: "1".into() }]);
+    let request = HeartbeatRequest { client_tags, ..joining("a") };
+    assert_eq!(accepted(&mut fixture, request.clone()).member_epoch, 2);
+    fixture.coordinator.settings = streams_settings(&[("rack.aware.assignment.tags", "zone, cell,row")]);
+    let response = accepted(&mut fixture, request);
+    assert_eq!((response.member_epoch, status_codes(&response)), (3, vec![6]));
+    assert!(response.status.unwrap()[0].status_detail.contains("[zone, row]"));
+}
+
+#[test]
+fn kafkas_order_of_configs_and_its_description_epochs_are_kept() {
+    fn last_metadata(fixture: &mut Fixture) -> (StreamsGroupMetadataValue, &mut Bytes) {
+        let bytes = fixture.log.iter_mut().rfind(|(key, _)| key[1] == 17).unwrap().1.as_mut().unwrap();
+        (StreamsGroupMetadataValue::from_versioned_bytes(bytes.clone()).unwrap(), bytes)
+    }
+    let mut fixture = with_topics(&[("rack.aware.assignment.tags", "zone")]);
+    let [member] = settled(&mut fixture, [Client::new("a")]);
+    let (mut value, bytes) = last_metadata(&mut fixture);
+    value.last_assignment_configs.as_mut().unwrap().swap(0, 1);
+    (value.stored_description_topology_epoch, value.failed_description_topology_epoch) = (7, 8);
+    *bytes = value.to_versioned_bytes(0);
+    fixture.fail_over();
+    assert!(written(&mut fixture, member.request()).is_empty());
+    accepted(&mut fixture, joining("b"));
+    assert_eq!(last_metadata(&mut fixture).0, StreamsGroupMetadataValue { epoch: 3, ..value });
 }

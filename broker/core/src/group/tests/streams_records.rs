@@ -5,7 +5,7 @@ use milena_protocol::messages::group_records::{
     streams_group_member_metadata as metadata, streams_group_target_assignment_member as target,
     streams_group_topology as topology,
 };
-use milena_protocol::messages::streams_group_describe as describe;
+use milena_protocol::messages::kafka_4_4::streams_group_describe as describe;
 
 use super::*;
 use crate::controller::Rejection;
@@ -117,7 +117,8 @@ pub(super) fn offset(fixture: &mut Fixture) -> Option<i64> {
 }
 
 fn described(fixture: &mut Fixture) -> Result<describe::DescribedGroup, Rejection> {
-    match fixture.call(Request::DescribeStreams(DescribeStreams(GROUP.into()))) {
+    let request = DescribeStreams { group: GROUP.into(), includes_description: true };
+    match fixture.call(Request::DescribeStreams(request)) {
         Reply::DescribeStreams(result) => result,
         other => panic!("not described: {other:?}"),
     }
@@ -141,7 +142,7 @@ fn unknown_tags_and_the_type_without_a_schema_are_ignored() {
     let (key, value) = group_epoch(EPOCH, -1);
     let mut tagged = value.as_ref().unwrap().to_vec();
     assert_eq!(tagged.pop(), Some(0), "the number of tags");
-    tagged.extend([2, 2, 4, 0, 0, 0, 7, 3, 4, 0, 0, 0, 8]);
+    tagged.extend([2, 8, 4, 0, 0, 0, 7, 9, 4, 0, 0, 0, 8]);
     let record = GroupRecord::decode(key.clone(), Some(tagged.into())).unwrap().unwrap();
     assert_eq!(record.encode(), (key, value));
     assert_eq!(GroupRecord::decode(tombstone(18).0, Some(Bytes::from_static(b"opaque"))).unwrap(), None);

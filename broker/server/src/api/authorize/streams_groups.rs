@@ -3,9 +3,12 @@
 
 use bytestring::ByteString;
 use milena_core::acl::{Kind, Operation};
-use milena_protocol::messages::streams_group_describe::DescribedGroup;
-use milena_protocol::messages::{
+use milena_protocol::messages::kafka_4_4::streams_group_describe::DescribedGroup;
+use milena_protocol::messages::kafka_4_4::{
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+};
+use milena_protocol::messages::{
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
 
 use super::{Access, GROUP_DENIED, Guard, GuardOutcome, TOPIC_DENIED, message, remove_denied};
@@ -28,6 +31,19 @@ impl Guard for StreamsGroupHeartbeatRequest {
         GuardOutcome::Rejected(StreamsGroupHeartbeatResponse {
             error_code,
             error_message,
+            ..Default::default()
+        })
+    }
+}
+
+impl Guard for StreamsGroupTopologyDescriptionUpdateRequest {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<Self::Response> {
+        if access.authorize_group(Operation::Read, &self.group_id) {
+            return GuardOutcome::Proceed(None);
+        }
+        GuardOutcome::Rejected(StreamsGroupTopologyDescriptionUpdateResponse {
+            error_code: GROUP_DENIED,
+            error_message: message(GROUP_DENIED),
             ..Default::default()
         })
     }

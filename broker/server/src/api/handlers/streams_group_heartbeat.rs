@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat (key 88, version 0): join, stay in or leave a streams group, and get tasks (KIP-1071).
+//! StreamsGroupHeartbeat (key 88, versions 0-1): join, stay in or leave a streams group, and get tasks (KIP-1071).
 //!
 //! - A null field means "unchanged", in the request and in the response.
 //! - Missing repartition and changelog topics are created with the client's principal, regardless of `auto.create.topics.enable`.
@@ -8,6 +8,8 @@
 //! - The status MISSING_INTERNAL_TOPICS reports denials and the errors of earlier attempts.
 //! - Topics that do not fit in one request to the controller are left for later heartbeats. Apache Kafka sends all at once, and
 //!   the controller rejects them.
+//!
+//! Version 1 adds the status MISSING_CLIENT_TAGS, the acceptable recovery lag, and the request for a topology description.
 
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ use milena_core::group::{StreamsHeartbeat, StreamsMembership, StreamsStatus};
 use milena_core::mirror::is_mirror_key;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::messages::{
+use milena_protocol::messages::kafka_4_4::{
     StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response,
 };
 use tokio::time::Instant;
@@ -52,6 +54,7 @@ async fn heartbeat(
     let group = request.group_id.clone();
     let command = StreamsHeartbeat {
         request,
+        version: context.version,
         client_id: context.client_id.clone(),
         client_host: context.client_host(),
     };

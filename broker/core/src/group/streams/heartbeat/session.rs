@@ -31,11 +31,9 @@ pub(in crate::group::streams) struct MemberSession {
 }
 
 impl MemberSession {
-    /// Ignores warm-up tasks, because a valid request has none.
     pub(super) fn record_report(&mut self, reported: &Tasks, assigned: &Tasks, now: Timestamp) {
-        let is_assigned = reported.active == assigned.active && reported.standby == assigned.standby;
         self.acknowledgement = match self.acknowledgement {
-            _ if is_assigned => Acknowledgement::Received,
+            _ if reported == assigned => Acknowledgement::Received,
             // The request may be an old one that arrives after its retry.
             Acknowledgement::Received => Acknowledgement::Unknown,
             _ => Acknowledgement::Pending(now),

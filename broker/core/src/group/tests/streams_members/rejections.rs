@@ -33,16 +33,15 @@ fn unsupported_features_are_rejected() {
     check(0, |it| it.topology = Some(with_regex), "Regular expressions");
     check(0, |it| it.topology = Some(topology(0, "other")), "Topology updates");
     check(0, |it| it.topology = Some(topology(1, SOURCE)), "Topology updates");
-    check(0, |it| it.instance_id = Some("i".into()), "Static membership");
-    check(2, |it| it.task_offsets = Some(vec![]), "TaskOffsets");
-    check(2, |it| it.task_end_offsets = Some(vec![]), "TaskEndOffsets");
-    check(2, |it| it.warmup_tasks = Some(task_list(&[0])), "WarmupTasks are not");
 }
 
 #[test]
 fn invalid_fields_are_rejected() {
     check(0, |it| it.member_id = " ".into(), "MemberId can't");
     check(0, |it| it.group_id = "".into(), "GroupId can't");
+    check(0, |it| it.instance_id = Some("".into()), "InstanceId can't be empty");
+    check(2, |it| it.task_end_offsets = Some(vec![Default::default(); 2]), "duplicate entry");
+    check(2, |it| it.warmup_tasks = Some(task_list(&[2])), "Task 2 for subtopology 0");
     check(0, |it| it.rack_id = Some("".into()), "RackId can't");
     check(0, |it| it.rebalance_timeout_ms = -1, "RebalanceTimeoutMs");
     check(0, |it| it.active_tasks = Some(task_list(&[0])), "ActiveTasks must");
@@ -63,6 +62,7 @@ fn requests_above_the_limits_are_rejected() {
     let (long_id, partitions) = (text(SUBTOPOLOGY_ID_BYTES_MAX + 1), vec![0; TASKS_MAX + 1]);
     check(0, |it| it.group_id = text(NAME_BYTES_MAX + 1), "bytes in GroupId");
     check(2, |it| it.rack_id = Some(text(MEMBER_METADATA_BYTES_MAX)), "bytes in MemberId");
+    check(0, |it| it.instance_id = Some(text(MEMBER_METADATA_BYTES_MAX)), "bytes in MemberId");
     check(0, |it| it.client_tags = Some(vec![KeyValue::default(); 200]), "bytes in MemberId");
     check(2, |it| it.active_tasks = Some(task_list(&partitions)), "tasks of one type");
     check(
