@@ -3,7 +3,7 @@
 //!
 //! The server's coordinator task calls [`Coordinator`]. `classic.rs` lists the states of a classic group. A request that waits
 //! for other members (JoinGroup for the rebalance, SyncGroup for the leader) stores its call id in the member, and a later step
-//! sends the response. The behaviour matches Apache Kafka 4.3's `GroupMetadataManager` and `OffsetMetadataManager`, except:
+//! sends the response. The behaviour matches Apache Kafka 4.4's `GroupMetadataManager` and `OffsetMetadataManager`, except:
 //!
 //! - If a request is repeated while the first is still pending, the first gets REBALANCE_IN_PROGRESS. Kafka never responds to the
 //!   first request.

@@ -292,8 +292,8 @@ pub struct CommitOffsets {
     pub caller: Caller,
     /// The retention time that the client requested (request versions 2 to 4), or -1 to use the broker's setting.
     pub retention_time_ms: i64,
-    /// True if the request has version 9 or later. Members of consumer and streams groups may then commit, and an unknown group
-    /// fails with GROUP_ID_NOT_FOUND.
+    /// True for OffsetCommit 9+ and TxnOffsetCommit 6+. A stale member then gets STALE_MEMBER_EPOCH, and an unknown group
+    /// GROUP_ID_NOT_FOUND. Members of consumer and streams groups cannot use older versions of OffsetCommit.
     pub knows_member_epochs: bool,
     /// The offsets by topic.
     pub topics: Vec<TopicCommit>,
