@@ -350,6 +350,10 @@ fn states(fixture: &Fixture) {
         show!(write_share_group_state::{WriteShareGroupStateRequest, WriteStateData},
             state_epoch, leader_epoch, start_offset: 3, delivery_complete_count: 6, state_batches: vec![batch]);
     }
+    for (start_offset, delivery_complete_count) in [(2, 7), (3, 5)] {
+        show!(write_share_group_state::{WriteShareGroupStateRequest, WriteStateData},
+            state_epoch: 5, leader_epoch: 3, start_offset, delivery_complete_count, state_batches: Vec::new());
+    }
     read(3);
     for _ in 0..2 {
         show!(read_share_group_state_summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, leader_epoch: 0);

@@ -4,7 +4,7 @@
 //! - The topic is not compacted. Instead, [`Snapshots`] writes a new snapshot of every share partition. All earlier records can
 //!   then be deleted.
 //! - A delayed Write never moves the start offset back or makes a finished record available again. Kafka's
-//!   `ShareCoordinatorShard` allows both.
+//!   `ShareCoordinatorShard` allows the latter.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -235,13 +235,16 @@ impl ShareStates {
             }
             (Operation::Write(write), Some(state)) => {
                 state.check(write.leader_epoch, write.state_epoch)?;
-                let Stored { snapshot_epoch, leader_epoch, start_offset, .. } = state.summary;
-                let start_offset = start_offset.max(write.start_offset);
+                let Stored { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, .. } =
+                    state.summary;
+                // A delayed Write does not lower the count either.
+                let (start_offset, delivery_complete_count) = (start_offset, delivery_complete_count)
+                    .max((write.start_offset, write.delivery_complete_count));
                 records.push(self.update(
                     now,
                     key,
                     state,
-                    Stored { snapshot_epoch, leader_epoch, start_offset, ..write },
+                    Stored { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, ..write },
                 )?);
             }
         }
