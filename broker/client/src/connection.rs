@@ -246,7 +246,7 @@ impl Connection {
 
     fn version<R: Request>(&self, newest: i16) -> Result<i16, ClientError> {
         self.versions()
-            .highest(R::KEY, *R::VERSIONS.start()..=newest)
+            .highest(R::KEY, *R::VERSIONS.start()..=newest.min(*R::VERSIONS.end()))
             .ok_or_else(|| ClientError::Version { address: self.inner.address.clone(), api: R::NAME })
     }
 
