@@ -36,8 +36,11 @@ fn assert_recodes<M: Message>(version_max: i16) {
                 && vector.filling == Filling::Full
                 && vector.versions.contains(&version)
         };
-        let bytes = &ALL.iter().find(is_wanted).unwrap().bytes;
-        assert_eq!(M::decode(&mut Decoder::new(bytes.clone()), version).unwrap().to_bytes(version), bytes);
+        let bytes = &ALL.iter().find(is_wanted).expect("a vector").bytes;
+        assert_eq!(
+            M::decode(&mut Decoder::new(bytes.clone()), version).expect("a valid message").to_bytes(version),
+            bytes
+        );
     }
 }
 

@@ -21,9 +21,11 @@ use crate::config::Properties;
 use crate::machine::{CallId, Machine};
 use crate::metadata::{ConfigResource, MetadataImage, MetadataLoader, ResourceType};
 
+mod acls;
 mod balance;
 mod brokers;
 mod client_quotas;
+mod controllers;
 mod features;
 mod lost;
 mod mirrors;

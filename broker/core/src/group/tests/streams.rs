@@ -126,7 +126,11 @@ fn older_epoch_commits_only_for_tasks_that_were_active_since_then() {
         for (transaction, error) in
             [(None, ErrorCode::StaleMemberEpoch), (Some(TRANSACTION), ErrorCode::IllegalGeneration)]
         {
-            let request = CommitOffsets { transaction, ..commit_of(MEMBER, epoch, topic, &indexes) };
+            let request = CommitOffsets {
+                transaction,
+                knows_member_epochs: transaction.is_none(),
+                ..commit_of(MEMBER, epoch, topic, &indexes)
+            };
             let before = fixture.log.len();
             let result = committed(&mut fixture, request);
             let expected = if is_accepted { (Ok(()), indexes.len()) } else { (Err(error), 0) };
