@@ -147,7 +147,7 @@ fn new_topic(name: &str) -> CreatableTopic {
 /// Copies keys and values into `letters`, which are in offset order. `source` is a read of the log at the first letter's offset.
 ///
 /// Returns the letters that `source` covers, and stops when it has copied [`BATCH_BYTES_MAX`]. A letter gets no key and value if
-/// its record was compacted, cannot be decoded, or exceeds `bytes_max`.
+/// its record was compacted, is in a damaged batch, or exceeds `bytes_max`.
 pub fn copy_records(mut letters: Vec<DeadLetter>, source: Bytes, bytes_max: usize) -> Vec<DeadLetter> {
     let (mut covered, mut copied_bytes) = (0, 0);
     for batch in batches(source).map_while(Result::ok) {
@@ -156,7 +156,8 @@ pub fn copy_records(mut letters: Vec<DeadLetter>, source: Bytes, bytes_max: usiz
             continue;
         }
         covered = end;
-        let Ok(records) = Excerpts::of(&batch, bytes_max) else { continue };
+        // A consumer rejects a batch with a wrong CRC. A copy would give the damaged records a valid CRC.
+        let Ok(records) = batch.check_crc().and_then(|()| Excerpts::of(&batch, bytes_max)) else { continue };
         for record in records.map_while(Result::ok) {
             let Ok(index) = letters.binary_search_by_key(&record.offset, |letter| letter.offset) else {
                 continue;
@@ -249,6 +250,16 @@ mod tests {
     #[test]
     fn compacted_and_oversized_records_are_not_copied() {
         assert_eq!(copy(&[9, 10, 12, 13], &[1, 2, 101, 100], 100), [0, 1, 0, 100]);
+    }
+
+    #[test]
+    fn damaged_records_are_not_copied() {
+        let mut batch = BatchBuilder::new(Offset(10));
+        batch.push(NewRecord { value: Some(b"value".as_slice()), ..NewRecord::default() });
+        let mut source = batch.build().into_bytes().to_vec();
+        let in_value = source.len() - 2;
+        source[in_value] ^= 1;
+        assert_eq!(copy_records(vec![letter(10)], source.into(), 100), [letter(10)]);
     }
 
     #[test]
