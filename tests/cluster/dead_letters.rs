@@ -1,8 +1,12 @@
 //! Dead-letter topics of share groups (KIP-1191). The delivery limit is 2.
 
+use milena_protocol::messages::initialize_share_group_state::{
+    InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
+};
 use milena_protocol::records::Compression;
 use milena_tests::{Flavor, ReadRecord, Role, TestCluster};
 
+use crate::retried::send;
 use crate::tiered::fixture::Tiered;
 
 mod fixture;
@@ -122,6 +126,25 @@ fn new_leader_writes_the_dead_letters_that_lacked_replicas() {
     // A retry may write a dead letter again.
     letters.dedup();
     assert_eq!(letters, [source.letter(0, 1, REJECTED), source.letter(1, 2, EXHAUSTED)]);
+}
+
+/// The new state has the old state epoch, as it can in a group that was deleted and created again.
+#[test]
+fn waiting_dead_letters_do_not_hide_a_reset_from_the_next_member() {
+    let cluster = start(Flavor::Milena, 1);
+    // The broker cannot create `dlq.jobs`, because the names collide.
+    create_topic(&cluster, "dlq_jobs", 1, &[1], &[]);
+    let source = Source::without_target(&cluster, "jobs", &[]);
+    source.append(&cluster, 0..3, Compression::None);
+    source.reject(&cluster, 3);
+    assert_eq!(source.state(&cluster, 0), Some(ARCHIVING));
+
+    let state_epoch = source.stored(&cluster).state_epoch;
+    let partitions = vec![PartitionData { partition: 0, state_epoch, start_offset: 1 }];
+    let topics = vec![InitializeStateData { topic_id: source.topic_id, partitions }];
+    let request = InitializeShareGroupStateRequest { group_id: source.name.into(), topics };
+    send(&cluster, 0, &request, |response| response.results[0].partitions[0].error_code);
+    source.member(&cluster).acquire(1..3, 1);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //!
 //! The first fetch loads a share partition from its coordinator. The share partition is unloaded when the leadership ends or the
 //! group's last session closes. The next member then loads it again, and sees any start offset that an administrator has set in
-//! the meantime. Unwritten dead letters keep a share partition loaded after the last session.
+//! the meantime. Unwritten dead letters keep a share partition loaded after the last session, until the next fetch.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -134,8 +134,7 @@ impl<'a> Writer<'a> {
             sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
             // The retries keep the share partition loaded without members, when an administrator can reset or delete its state.
-            let summary = self.shares.persister.summary(key).await;
-            if summary.is_ok_and(|stored| stored.state_epoch != self.state_epoch || stored.start_offset < 0) {
+            if self.source.was_reset(self.shares, self.state_epoch).await == Ok(true) {
                 return Err(ErrorCode::FencedStateEpoch);
             }
         }

@@ -152,6 +152,7 @@ impl Fetch {
                 // The group has not initialized this partition.
                 Some(ErrorCode::InvalidRequest) => Some(Err(ErrorCode::UnknownServerError)),
                 Some(_) => Some(Err(ErrorCode::NotLeaderOrFollower)),
+                None if share_partition.stop_if_stale() => None,
                 None if self.demand.records_max <= 0 || self.bytes_max == 0 => None,
                 None => self.acquire(shares, share_partition, is_first, loads).await.transpose(),
             };

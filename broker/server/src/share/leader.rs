@@ -4,6 +4,7 @@
 //! One write is in flight at a time, and it contains all changes since the previous write. If a write fails, the share partition
 //! stops as if the leader had changed: its callers get an error, and the next fetch loads the persisted state.
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ pub(super) struct LeaderSharePartition {
     pub(super) log: Arc<Partition>,
     pub(super) availability: watch::Sender<Availability>,
     /// The average record size in the last read. Used to size the next read.
-    pub(super) record_bytes: std::sync::atomic::AtomicUsize,
+    pub(super) record_bytes: AtomicUsize,
     /// Held from a read until its records are acquired, so that concurrent fetches do not read the same records.
     pub(super) fetching: tokio::sync::Mutex<()>,
     /// The state of the log when the share partition was created.
@@ -45,6 +46,10 @@ pub(super) struct LeaderSharePartition {
     state: Mutex<Option<SharePartition>>,
     /// The number of persisted changes, and the error for all other changes. The error is set when the share partition stops.
     stored: watch::Sender<(u64, Option<ErrorCode>)>,
+    /// Set when only unwritten dead letters keep the state loaded. An administrator may then reset or delete the stored state.
+    may_be_stale: AtomicBool,
+    /// Set when a fetch has found `may_be_stale`.
+    must_reload: AtomicBool,
     wake: Notify,
     started: Instant,
     quorum: QuorumHandle,
@@ -61,6 +66,8 @@ impl LeaderSharePartition {
             fetching: tokio::sync::Mutex::default(),
             state: Mutex::default(),
             stored: watch::Sender::default(),
+            may_be_stale: false.into(),
+            must_reload: false.into(),
             wake: Notify::new(),
             started: Instant::now(),
             quorum,
@@ -91,6 +98,22 @@ impl LeaderSharePartition {
     pub(super) fn release(&self, member: &ByteString) {
         self.change(|state, _| state.release(member));
         self.wake.notify_one();
+    }
+
+    /// Returns true if the state may be stale. The share partition then stops, and the member's next fetch loads it again.
+    pub(super) fn stop_if_stale(&self) -> bool {
+        let may_be_stale = self.may_be_stale.load(Ordering::Relaxed);
+        if may_be_stale {
+            self.must_reload.store(true, Ordering::Relaxed);
+            self.wake.notify_one();
+        }
+        may_be_stale
+    }
+
+    /// Returns true if the coordinator's state was reset or deleted after it was loaded with `state_epoch`.
+    pub(super) async fn was_reset(&self, shares: &Shares, state_epoch: i32) -> Result<bool, ErrorCode> {
+        let stored = shares.persister.summary(&self.key).await?;
+        Ok(stored.state_epoch != state_epoch || stored.start_offset < 0)
     }
 
     /// Waits until the first `changes` changes are persisted.
@@ -147,7 +170,8 @@ impl LeaderSharePartition {
     async fn persist(&self, shares: &Shares, state_epoch: i32) -> Result<(), ErrorCode> {
         let leader_epoch = self.leadership.leader_epoch.0;
         loop {
-            let mut is_used = shares.table().sessions.has_group(&self.key.group);
+            let has_session = shares.table().sessions.has_group(&self.key.group);
+            let mut is_used = has_session;
             let step = self.change(|state, now| {
                 // Pause for at most `lock_ms`, so that an acquisition lock that is taken during the pause cannot expire before
                 // the pause ends.
@@ -160,12 +184,17 @@ impl LeaderSharePartition {
             });
             let Some((changes, update, pause)) = step else { return Ok(()) };
             if changes > self.stored.borrow().0 {
+                // A group that was created again can have a lower state epoch, which does not fence this write.
+                if self.may_be_stale.load(Ordering::Relaxed) && self.was_reset(shares, state_epoch).await? {
+                    return Err(ErrorCode::FencedStateEpoch);
+                }
                 shares.persister.write(&self.key, &Stored { state_epoch, leader_epoch, ..update }).await?;
                 self.stored.send_replace((changes, None));
-            } else if is_used {
-                let _ = timeout(pause, self.wake.notified()).await;
-            } else {
+            } else if !is_used || (self.must_reload.swap(false, Ordering::Relaxed) && has_session) {
                 return Ok(());
+            } else {
+                self.may_be_stale.fetch_or(!has_session, Ordering::Relaxed);
+                let _ = timeout(pause, self.wake.notified()).await;
             }
         }
     }
