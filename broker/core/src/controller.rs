@@ -107,6 +107,8 @@ pub struct Controller {
     mutations: Mutations,
     /// Brokers that have registered but are still fenced. Some of them may still be in an ISR.
     returning: BTreeSet<NodeId>,
+    /// See [`Controller::set_observers`].
+    observers: BTreeSet<NodeId>,
     /// The time of the next check for expired delegation tokens.
     next_token_sweep_at: Timestamp,
     /// When the last record was written.
@@ -131,6 +133,7 @@ impl Controller {
             rounds,
             mutations,
             returning,
+            observers: BTreeSet::new(),
             next_token_sweep_at: tokens_swept_next,
             last_write_at: now,
             random,
@@ -147,6 +150,11 @@ impl Controller {
         self.settings.voters = voters;
         self.settings.kraft_version = kraft_version;
         self.settings.kraft_version_max = kraft_version;
+    }
+
+    /// Sets the nodes that fetch the metadata log and are not voters. Call it before an [`UpdateFeatures`] request.
+    pub fn set_observers(&mut self, observers: BTreeSet<NodeId>) {
+        self.observers = observers;
     }
 
     /// Sets the highest level of `kraft.version` that all voters are known to support.

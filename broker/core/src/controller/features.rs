@@ -1,8 +1,10 @@
 //! UpdateFeatures. A feature level changes only if this controller and every registered broker support it. If one update is
 //! rejected, the whole request fails.
 //!
-//! All other registered controllers must also support the level, and every voter must have registered. The cluster may have
-//! finalized a feature that Milena does not implement. Such a feature can be lowered to level 0.
+//! All other current controllers must also support the level, and every voter must have registered. Kafka's
+//! `FeatureControlManager` also checks removed controllers, which can then block the level that UnregisterController needs.
+//!
+//! The cluster may have finalized a feature that Milena does not implement. Such a feature can be lowered to level 0.
 //!
 //! `metadata.version` cannot be lowered across a level that changed a record format. For `kraft.version`, the controller returns
 //! a feature level record as usual. The Raft layer replaces that record with control records, which store the level and list the
@@ -206,7 +208,7 @@ impl Controller {
             check_range(&format!("Broker {}", broker.id), range, level)?;
         }
         let others = self.image.controllers().filter(|other| other.controller_id != self.settings.node_id.0);
-        for other in others {
+        for other in others.filter(|other| self.is_current_controller(NodeId(other.controller_id))) {
             let range = other.features.iter().find(|feature| *feature.name == *name);
             let range = range.map(|feature| (feature.min_supported_version, feature.max_supported_version));
             check_range(&format!("Controller {}", other.controller_id), range, level)?;
@@ -218,6 +220,12 @@ impl Controller {
             Some(voter) => Err(SupportError::UnregisteredVoter(*voter)),
             None => Ok(()),
         }
+    }
+
+    /// An observer that is a broker may have lost the controller role. Its broker registration has the levels that it supports.
+    fn is_current_controller(&self, id: NodeId) -> bool {
+        self.settings.voters.contains(&id)
+            || (self.observers.contains(&id) && self.image.broker(id).is_none())
     }
 }
 

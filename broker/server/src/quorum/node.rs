@@ -201,6 +201,10 @@ impl Node {
         if let Some((level, _)) = self.raft.next_kraft_version() {
             controller.set_kraft_version_max(level);
         }
+        if matches!(request, ControllerRequest::UpdateFeatures(_)) {
+            let observers = self.raft.view(now).into_iter().flat_map(|view| view.observers);
+            controller.set_observers(observers.map(|observer| observer.key.id).collect());
+        }
         let outcome = controller.handle(now, call_id, request);
         self.take_outcome(outcome, now)
     }

@@ -111,6 +111,16 @@ fn every_controller_supports_a_level_before_it_is_finalized() {
 }
 
 #[test]
+fn broker_that_was_a_controller_does_not_block_a_level() {
+    let mut cluster = Cluster::new(2);
+    let record = RegisterControllerRecord { controller_id: 2, ..Default::default() };
+    cluster.send(ControllerRequest::RegisterController(record));
+    cluster.quorum.0.set_observers([NodeId(2)].into());
+    let (_, reply) = cluster.send(raise("eligible.leader.replicas.version", 1, 1));
+    assert_eq!(reply, ControllerReply::Done(Ok(())));
+}
+
+#[test]
 fn eligible_leader_replicas_need_one_minimum_for_all_brokers() {
     let (elr, key) = ("eligible.leader.replicas.version", "min.insync.replicas");
     let mut cluster = Cluster::new(1);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use milena_core::controller::UpdateFeatures;
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::metadata_records::{
-    FeatureLevelRecord, RegisterBrokerRecord, ZkMigrationStateRecord,
+    FeatureLevelRecord, RegisterBrokerRecord, RegisterControllerRecord, ZkMigrationStateRecord,
 };
 use milena_protocol::messages::update_features::FeatureUpdateKey;
 
@@ -95,6 +95,29 @@ async fn lowered_level_is_followed_by_a_snapshot() {
         snapshot_of_all(&quorum, &disk).await;
         quorum.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_controller_blocks_a_level_only_if_it_fetches() {
+    let disk = Arc::new(MemDisk::new());
+    formatted(&disk, &[("metadata.version", 30)]);
+    let quorum = start(&config(&[]), &disk).await;
+    let raise = |max_version_level| {
+        let update =
+            FeatureUpdateKey { feature: "metadata.version".into(), max_version_level, ..Default::default() };
+        UpdateFeatures { updates: vec![update], validate_only: false }
+    };
+    quorum
+        .submit(RegisterControllerRecord { controller_id: 2, ..Default::default() })
+        .await
+        .unwrap()
+        .unwrap();
+    quorum.submit(raise(31)).await.unwrap().unwrap();
+    // This fetches the log as node 2.
+    observed(&quorum).await;
+    let rejection = quorum.submit(raise(33)).await.unwrap().unwrap_err();
+    assert!(rejection.text().ends_with("Controller 2 does not support this feature."), "{rejection:?}");
+    quorum.stop().await;
 }
 
 #[test]
