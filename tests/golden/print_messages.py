@@ -47,6 +47,7 @@ OF_CLIENTS = {
         "SnapshotHeaderRecord", "VotersRecord"]),
     "client_data": ("What clients put into byte fields of messages.", [
         "ConsumerProtocolAssignment", "ConsumerProtocolSubscription", "DefaultPrincipalData"]),
+    "index_entries": ("The entries of the index files of a segment.", ["AbortedTxn"]),
 }
 TYPES = {
     "string": "ByteString", "bytes": "Bytes", "records": "Records", "uuid": "Uuid", "bool": "bool", "int8": "i8",

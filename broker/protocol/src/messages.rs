@@ -63,6 +63,7 @@ pub mod group_records;
 pub mod header;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
+pub mod index_entries;
 pub mod init_producer_id;
 pub mod initialize_share_group_state;
 pub mod join_group;
@@ -320,6 +321,7 @@ crate::catalogue::catalogue! {
         client_data::ConsumerProtocolAssignment,
         client_data::ConsumerProtocolSubscription,
         client_data::DefaultPrincipalData,
+        index_entries::AbortedTxn,
         metadata_records::AbortTransactionRecord,
         metadata_records::AccessControlEntryRecord,
         metadata_records::BeginTransactionRecord,
