@@ -128,7 +128,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let action = options.one_of(&["list", "add", "remove"])?;
     check(&options)?;
-    let cluster = Cluster::from_server_or_controller(&options, "kafka-acls")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-acls").await?;
     let done = match action {
         "add" => add(&options, &cluster, out).await,
         "remove" => remove(&options, &cluster, out).await,

@@ -31,7 +31,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         _ => argument,
     };
     let options = Options::parse(arguments.into_iter().map(short).collect(), ABOUT, SPECS)?;
-    let cluster = Cluster::from_server_or_controller(&options, "kafka-cluster")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-cluster").await?;
     match options.rest.first().map(String::as_str) {
         Some("cluster-id") => Ok(writeln!(out, "Cluster ID: {}", cluster.describe(false).await?.cluster_id)?),
         Some("unregister") => {

@@ -170,7 +170,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         return Err(Failure::Usage(message.to_owned()));
     }
     let entities = entities(&options, action)?;
-    let cluster = Cluster::from_server_or_controller(&options, "kafka-configs")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-configs").await?;
     if action == "alter" {
         alter(&options, &cluster, &entities, out).await
     } else {
@@ -294,16 +294,7 @@ fn additions(text: &str) -> Result<Vec<(String, String)>, Failure> {
 /// Returns the connection to use. A broker's configuration must be requested from that broker.
 async fn connection_for(cluster: &Cluster, entity: &Entity, name: &str) -> Result<Connection, Failure> {
     let broker = name.parse().ok().filter(|_| entity.kind.starts_with("broker")).map(NodeId);
-    if let Some(id) = broker.filter(|_| entity.is_controller) {
-        let node = cluster.describe(false).await?.brokers.into_iter().find(|node| node.broker_id == id.0);
-        let node = node.ok_or_else(|| Failure::Failed(format!("Controller {id} is not registered.")))?;
-        return Ok(cluster.retry(async || cluster.connect(&node).await).await?);
-    }
-    let connection = cluster.retry(async || match broker {
-        Some(broker) => cluster.admin.broker(broker).await,
-        None => cluster.admin.connection().await,
-    });
-    Ok(connection.await?)
+    Ok(cluster.retry(async || cluster.node(broker).await).await?)
 }
 
 async fn describe(
@@ -367,6 +358,15 @@ async fn existing(cluster: &Cluster, entity: &Entity) -> Result<BTreeSet<String>
             }
             let request = ListConfigResourcesRequest { resource_types: vec![entity.code()] };
             let response = cluster.admin.connection().await?.send(&request).await?;
+            match ErrorCode::from(response.error_code) {
+                // The named group may have configs, and the user may be allowed to describe them.
+                ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion
+                    if entity.kind == "groups" =>
+                {
+                    names.extend(entity.name.clone());
+                }
+                _ => check(response.error_code, None)?,
+            }
             names.extend(response.config_resources.into_iter().map(|it| it.resource_name.to_string()));
         }
     }

@@ -108,15 +108,30 @@ impl Cluster {
         Self::new(options.required("bootstrap-server")?, &properties(options)?, client_id)
     }
 
-    /// Creates a client for `--bootstrap-server` or `--bootstrap-controller`.
-    pub(crate) fn from_server_or_controller(options: &Options, client_id: &str) -> Result<Self, Failure> {
+    /// Creates a client for `--bootstrap-server` or `--bootstrap-controller`. Controllers do not forward requests, so the client
+    /// tries the active controller before the given ones.
+    pub(crate) async fn from_server_or_controller(
+        options: &Options,
+        client_id: &str,
+    ) -> Result<Self, Failure> {
         options.exclude("bootstrap-server", &["bootstrap-controller"])?;
         let controllers = options.value("bootstrap-controller");
         let missing = "You must specify either --bootstrap-controller or --bootstrap-server.";
         let servers = options.value("bootstrap-server").or(controllers);
         let servers = servers.ok_or_else(|| Failure::Usage(missing.to_owned()))?;
-        let cluster = Self::new(servers, &properties(options)?, client_id)?;
-        Ok(Self { uses_controllers: controllers.is_some(), ..cluster })
+        let (properties, uses_controllers) = (properties(options)?, controllers.is_some());
+        let client = |servers: &str| {
+            Self::new(servers, &properties, client_id).map(|it| Self { uses_controllers, ..it })
+        };
+        let cluster = client(servers)?;
+        // Some commands work without an active controller. The others report the error of their own request.
+        if uses_controllers
+            && let Ok(active) = cluster.find_active_controller().await
+            && let Ok(port) = u16::try_from(active.port)
+        {
+            return client(&format!("{},{servers}", milena_client::address(&active.host, port)));
+        }
+        Ok(cluster)
     }
 
     pub(crate) fn new(bootstrap: &str, properties: &Properties, client_id: &str) -> Result<Self, Failure> {
@@ -192,9 +207,24 @@ impl Cluster {
         if !self.uses_controllers {
             return self.admin.connection().await;
         }
-        let described = self.describe_once(false).await?;
-        let active = described.brokers.iter().find(|node| node.broker_id == described.controller_id);
-        self.connect(active.ok_or(Refused { code: ErrorCode::NotController, message: None })?).await
+        self.connect(&self.find_active_controller().await?).await
+    }
+
+    async fn find_active_controller(&self) -> Result<DescribeClusterBroker, ClientError> {
+        let DescribeClusterResponse { brokers, controller_id, .. } = self.describe_once(false).await?;
+        let active = brokers.into_iter().find(|node| node.broker_id == controller_id);
+        Ok(active.ok_or(Refused { code: ErrorCode::NotController, message: None })?)
+    }
+
+    /// Returns a connection to the node `id`, or to any node. The id names a controller if the client connects to controllers.
+    pub(crate) async fn node(&self, id: Option<NodeId>) -> Result<Connection, ClientError> {
+        let Some(id) = id else { return self.admin.connection().await };
+        if !self.uses_controllers {
+            return self.admin.broker(id).await;
+        }
+        let node = self.describe_once(false).await?.brokers.into_iter().find(|node| node.broker_id == id.0);
+        let message = Some(format!("Controller {id} is not registered."));
+        self.connect(&node.ok_or(Refused { code: ErrorCode::ControllerIdNotRegistered, message })?).await
     }
 
     /// Runs a call and retries it after retriable errors, because brokers may still be starting.

@@ -37,7 +37,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         "describe" | "upgrade" | "downgrade" | "disable" => {}
         _ => return Err(Failure::Usage(ABOUT.to_owned())),
     }
-    let cluster = Cluster::from_server_or_controller(&options, "kafka-features")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-features").await?;
     if command == "describe" {
         return describe(&options, &cluster, out).await;
     }
@@ -52,10 +52,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let node: Option<i32> = options.number("node-id")?;
     let response = cluster.retry(async || {
-        let connection = match node {
-            Some(node) => cluster.admin.broker(NodeId(node)).await?,
-            None => cluster.admin.connection().await?,
-        };
+        let connection = cluster.node(node.map(NodeId)).await?;
         connection.send(&connect::api_versions()).await
     });
     let response = response.await?;

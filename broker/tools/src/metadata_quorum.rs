@@ -40,7 +40,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         _ => argument,
     };
     let options = Options::parse(arguments.into_iter().map(short).collect(), ABOUT, SPECS)?;
-    let cluster = Cluster::from_server_or_controller(&options, "kafka-metadata-quorum")?;
+    let cluster = Cluster::from_server_or_controller(&options, "kafka-metadata-quorum").await?;
     let properties = connect::properties(&options)?;
     let failed = |message: &str| Err(Failure::Failed(message.to_owned()));
     match options.rest.first().map(String::as_str) {

@@ -85,7 +85,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let options = Options::parse(arguments, ABOUT, SPECS)?;
     let action = options.one_of(&ACTIONS.map(|(action, _)| action))?;
     check(&options, action)?;
-    let cluster = Cluster::from_server_or_controller(&options, "reassign-partitions-tool")?;
+    let cluster = Cluster::from_server_or_controller(&options, "reassign-partitions-tool").await?;
     match action {
         "generate" => generate::run(&cluster, &options, out).await,
         "execute" => execute(&cluster, &options, out).await,

@@ -20,6 +20,9 @@ fn removed_voter_is_unregistered() {
         });
     };
     await_registered(3);
+    shell.check(&format!("kafka-metadata-quorum {controller} describe --status"), 0, "");
+    shell.check(&format!("kafka-features {controller} describe --node-id {removed}"), 0, "");
+    shell.check(&format!("kafka-features {controller} describe --node-id 9"), 1, "9 is not registered");
     let meta = std::fs::read_to_string(cluster.node(removed).dir().join("data/meta.properties")).unwrap();
     let directory = meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap();
     cluster.kill(removed);
@@ -32,6 +35,7 @@ fn removed_voter_is_unregistered() {
     await_registered(2);
     let unregister = format!("unregister-controller --id {removed}");
     shell.check(&remove, 1, &unregister);
+    shell.check(&remove.replace(&server, &controller), 1, &unregister);
     // Only the active controller returns this error.
     shell.check(&format!("kafka-cluster {unregister} {controller}"), 1, "is not currently registered");
 }

@@ -191,6 +191,26 @@ fn deletion_of_offsets_reports_missing_topics_and_denials() {
     }
 }
 
+#[test]
+fn configs_of_a_future_group_are_described_without_permission_to_list_them() {
+    let settings = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let (shell, broker) = (Shell::new(), TestBroker::start_with(Flavor::Milena, &settings).unwrap());
+    let server = format!("--bootstrap-server {}", broker.bootstrap());
+    let (configs, value) = (format!("kafka-configs {server}"), "streams.num.standby.replicas=1");
+    shell.check(&format!("{configs} --alter --group app --add-config {value}"), 0, "");
+    let allow = "--add --allow-principal User:ANONYMOUS --operation Describe --operation ClusterAction";
+    shell.check(&format!("kafka-acls {server} {allow} --cluster"), 0, "");
+    eventually("the denial", TIMEOUT, || {
+        (shell.run(&format!("{configs} --describe --entity-type client-metrics")).code == Some(1))
+            .then_some(())
+    });
+    let printed = shell.check(&format!("{configs} --describe --group app"), 0, "");
+    assert!(printed.contains(value), "{printed}");
+}
+
 /// Returns a broker whose group has a topology description with every type of node.
 fn broker_with_description(members: &[&str]) -> TestBroker {
     let mut settings = SETTINGS.to_vec();
