@@ -5,6 +5,7 @@
 
 use anyhow::{Context as _, ensure};
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use milena_protocol::messages::kafka_4_4::StreamsGroupDescribeRequest;
 use milena_protocol::messages::{IncrementalAlterConfigsRequest, ListGroupsRequest};
 use milena_tests::{Node, TestCluster};
 
@@ -25,6 +26,10 @@ const COORDINATOR_SETTINGS: &[(&str, &str)] = &[
     ("group.streams.min.heartbeat.interval.ms", "1000"),
     ("group.streams.heartbeat.interval.ms", "1000"),
 ];
+const TOPOLOGY_PLUGIN: &[(&str, &str)] = &[(
+    "group.streams.topology.description.plugin.class",
+    "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+)];
 /// The resource type of a group's configuration.
 const GROUP_RESOURCE: i8 = 32;
 
@@ -55,6 +60,22 @@ fn counts_are_exact_while_the_group_scales_and_instances_and_coordinators_are_ki
     fixture.stop_instance(3);
     kill_coordinator(&mut fixture, "streams");
     await_running_tasks(&mut fixture);
+    await_topology_description(&mut fixture);
+    fixture.finish();
+}
+
+#[test]
+fn static_instance_restarts_without_a_rebalance() {
+    let (mut fixture, settings) = (start_milena(), ["group.protocol=streams", "group.instance.id=first"]);
+    // The session must outlast the start of a JVM.
+    configure_group(&fixture.cluster, "streams.session.timeout.ms", "60000");
+    fixture.start_instance(1, &settings);
+    let group_epoch = await_assignment(&mut fixture);
+    await_commits(&mut fixture);
+    fixture.stop_instance(1);
+    fixture.start_instance(1, &settings);
+    assert_eq!(await_assignment(&mut fixture), group_epoch);
+    await_commits(&mut fixture);
     fixture.finish();
 }
 
@@ -91,8 +112,11 @@ fn instances_detect_a_second_active_owner() {
 }
 
 fn start_milena() -> Fixture {
-    let cluster =
-        TestCluster::start(BROKERS as usize, &[BROKER_SETTINGS, COORDINATOR_SETTINGS].concat()).unwrap();
+    let cluster = TestCluster::start(
+        BROKERS as usize,
+        &[BROKER_SETTINGS, COORDINATOR_SETTINGS, TOPOLOGY_PLUGIN].concat(),
+    )
+    .unwrap();
     configure_group(&cluster, "streams.num.standby.replicas", "1");
     configure_group(&cluster, "streams.session.timeout.ms", SESSION_MS);
     Fixture::new(cluster)
@@ -111,6 +135,21 @@ fn await_running_tasks(fixture: &mut Fixture) {
     await_assignment(fixture);
     await_commits(fixture);
     eprintln!("instances {:?} run all tasks: {} lines of input", fixture.instances.keys(), fixture.lines);
+}
+
+/// Waits until a member has sent its topology description to the current coordinator.
+fn await_topology_description(fixture: &mut Fixture) {
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![GROUP.into()],
+        include_topology_description: true,
+        ..Default::default()
+    };
+    let description_at = |node: &Node| node.send(1, &request).ok()?.groups.pop()?.topology_description;
+    let description = fixture.feed_until_ok("a topology description", |it| {
+        it.cluster.nodes().iter().find_map(description_at).context("no broker has it")
+    });
+    let mut nodes = description.subtopologies.iter().flat_map(|it| &it.nodes);
+    assert!(nodes.any(|node| node.sink_topic.as_deref() == Some("counts")), "{description:?}");
 }
 
 /// Waits until every task has committed more input.

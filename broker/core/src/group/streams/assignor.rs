@@ -1,11 +1,12 @@
-//! The sticky task assignor. It follows the rules of Kafka 4.4's `StickyTaskAssignor`.
+//! The sticky task assignor. It is based on the rules of Kafka 4.4's `StickyTaskAssignor`.
 //!
 //! Active tasks are assigned first, then the standby tasks of stateful subtopologies. Each goes to the first of these members:
 //!
 //! 1. The member that has it as an active task, if that member is below its quota.
-//! 2. The least loaded member that has it as a standby task or reports an offset for it, if that member is below its quota.
-//!    Among equally loaded members, a standby task comes first, and then the highest offset.
-//! 3. The least loaded member of the least loaded process.
+//! 2. The least loaded member below its quota that has it as a standby task. The higher offset decides a tie.
+//! 3. Likewise, a member that only reports an offset for it. Each thread reports the whole state directory of its process, including
+//!    outdated state and the tasks of other threads.
+//! 4. The least loaded member of the least loaded process.
 //!
 //! A process gets a task at most once, so a group with few processes has fewer standby tasks than configured. Among equally
 //! loaded processes, a standby task goes to the one with the fewest standby tasks of the same active process. If that process fails,
@@ -220,16 +221,19 @@ impl Assignor {
         self.choose(task, &task.previous_standbys)
     }
 
-    /// Returns the least loaded candidate whose process does not have the task, if that candidate is below its quota.
+    /// Returns the best candidate that is below its quota, and whose process does not have the task.
     fn choose(&self, task: &Task, candidates: &[Candidate]) -> Option<usize> {
-        let (_, task_count, best) = candidates
+        let quota = if task.processes.is_empty() { self.active_quota } else { self.total_quota };
+        let (best, _) = candidates
             .iter()
             .map(|it| (it, &self.members[it.member]))
-            .filter(|(_, member)| !task.processes.contains(&member.process))
-            .map(|(it, member)| (self.processes[member.process].load(), member.task_count(), it))
-            .min()?;
-        let quota = if task.processes.is_empty() { self.active_quota } else { self.total_quota };
-        quota.has_room(task_count).then_some(best.member)
+            .filter(|(_, member)| {
+                quota.has_room(member.task_count()) && !task.processes.contains(&member.process)
+            })
+            .min_by_key(|&(it, member)| {
+                (it.is_standby, self.processes[member.process].load(), member.task_count(), it)
+            })?;
+        Some(best.member)
     }
 
     fn least_loaded(&self, task: &Task) -> Option<usize> {
@@ -284,6 +288,9 @@ fn add_previous_member(tasks: &mut [Task], member: usize, assigned: &Tasks, offs
 
 #[cfg(test)]
 mod tests {
+    use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+        StreamsGroupHeartbeatRequest, TaskOffset,
+    };
     use proptest::prelude::*;
 
     use super::*;
@@ -331,6 +338,23 @@ mod tests {
     fn a_task_without_an_owner_goes_to_its_least_loaded_standby() {
         check(&topology(3, 0), 0, &[("p", "a0"), ("q", "a1 / a2")], &["a0", "a1 a2"]);
         check(&topology(2, 0), 0, &[("p", "a0 / a1"), ("q", ""), ("r", "/ a1")], &["a0", "", "a1"]);
+    }
+
+    #[test]
+    fn a_standby_below_its_quota_is_preferred_to_a_thread_that_reports_its_state() {
+        let (group, mut offsets) =
+            (group_of(&[("p", "a0 / a1"), ("p", ""), ("o", "")]), TaskOffsets::default());
+        let report = StreamsGroupHeartbeatRequest {
+            member_id: "1".into(),
+            task_offsets: Some(vec![TaskOffset { subtopology_id: "a".into(), partition: 1, offset: 5 }]),
+            ..Default::default()
+        };
+        offsets.update(&group, &report).unwrap();
+        let owner = |task_count| {
+            let targets = assign(&group, &topology(task_count, 0), 0, &offsets);
+            targets.values().position(|target| tasks("a1").are_kept_in(target))
+        };
+        assert_eq!([6, 3].map(owner), [Some(0), Some(1)]);
     }
 
     #[test]
