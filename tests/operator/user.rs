@@ -164,9 +164,13 @@ async fn a_user_authenticates_with_the_secret_and_has_the_acls_of_the_spec() -> 
     assert_eq!(create(&client, "b-1").await?, Some(ErrorCode::TopicAuthorizationFailed));
 
     let started_at = Instant::now();
-    fixture.apply("KafkaUser", "alice", user(json!([may_create("b-")]))).await?;
+    let mut denial = may_create("b-denied");
+    denial["type"] = json!("deny");
+    denial["host"] = json!("127.0.0.0/8");
+    fixture.apply("KafkaUser", "alice", user(json!([may_create("b-"), denial]))).await?;
     fixture.await_ready("KafkaUser", "alice").await;
     eprintln!("changed in {:?}", started_at.elapsed());
+    assert_eq!(create(&client, "b-denied").await?, Some(ErrorCode::TopicAuthorizationFailed));
     assert_eq!(create(&client, "b-2").await?, None, "the change is in effect when the resource is ready");
     assert_eq!(create(&client, "a-2").await?, Some(ErrorCode::TopicAuthorizationFailed));
     assert_eq!(create(&client, "c-1").await?, None, "allowed by an unmanaged ACL");
