@@ -120,7 +120,7 @@ async fn create_acls(
 fn check(action: &str, code: i16, message: Option<ByteString>, findings: &mut Findings) -> bool {
     use ErrorCode::{
         ClusterAuthorizationFailed, InvalidReplicationFactor, RequestTimedOut, SecurityDisabled,
-        TopicAuthorizationFailed,
+        TopicAuthorizationFailed, UnsupportedVersion,
     };
     let Err(rejection) = Refused::check(code, message.as_ref()) else { return true };
     let problem = format!("the broker cannot {action} in this cluster: {rejection}");
@@ -131,6 +131,7 @@ fn check(action: &str, code: i16, message: Option<ByteString>, findings: &mut Fi
             | RequestTimedOut
             | SecurityDisabled
             | TopicAuthorizationFailed
+            | UnsupportedVersion
     ) {
         findings.fail(&problem);
     }
@@ -143,10 +144,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_permission_of_the_broker_is_an_error_of_the_mirror() {
-        for (code, is_error) in
-            [(ErrorCode::TopicAuthorizationFailed, true), (ErrorCode::InvalidConfig, false)]
-        {
+    fn missing_permission_or_feature_level_is_an_error_of_the_mirror() {
+        for (code, is_error) in [
+            (ErrorCode::TopicAuthorizationFailed, true),
+            (ErrorCode::UnsupportedVersion, true),
+            (ErrorCode::InvalidConfig, false),
+        ] {
             let mut findings = Findings::default();
             assert!(!check("create topic a", code.code(), None, &mut findings));
             assert_eq!(findings.error.is_some(), is_error);
