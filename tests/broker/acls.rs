@@ -367,3 +367,36 @@ async fn every_request_needs_the_same_acls_as_in_kafka() {
     eprintln!("{} rejections compared", theirs.len());
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cidr_hosts_apply_to_forwarded_requests() {
+    const DENY: i8 = 2;
+    let fixture = Fixture::start(Layout::Separate).await;
+    let allow = |name: &'static str, host: &str| AclCreation {
+        host: host.into(),
+        ..allow_acl((TOPIC, CREATE, name))
+    };
+    let creations = vec![
+        allow("outside", "127.0.0.0/33"),
+        allow("outside", "127.0.1.0/24"),
+        allow("denied", "*"),
+        AclCreation { permission_type: DENY, ..allow("denied", "127.0.0.0/8") },
+        allow("inside", "127.0.0.0/24"),
+    ];
+    let results = fixture.admin.send(&CreateAclsRequest { creations }).await.unwrap().results;
+    let invalid = milena_protocol::ErrorCode::InvalidRequest.code();
+    assert_eq!(Vec::from_iter(results.iter().map(|it| it.error_code)), [invalid, 0, 0, 0, 0]);
+    // ACLs take effect in order, so the first case waits for all of them.
+    for (name, is_rejected) in [("inside", false), ("outside", true), ("denied", true)] {
+        let topic = create_topics::CreatableTopic {
+            name: name.into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        };
+        let create =
+            call(&[], CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: true });
+        let response = fixture.send_until(&create, is_rejected);
+        assert_eq!(create.is_rejected(&response), is_rejected, "{response}");
+    }
+}

@@ -127,6 +127,7 @@ impl Auditor {
             if names.is_empty() {
                 return;
             }
+            self.failed(format!("{names:?} have a partition without a leader"));
             elect(&self.client.admin("admin"), UNCLEAN, Some(&names)).await;
             sleep(PAUSE).await;
         }

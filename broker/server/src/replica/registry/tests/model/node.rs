@@ -139,8 +139,10 @@ impl Node {
         if let Some(bytes) = self.topic.local_retention_bytes {
             self.configure("remote.storage.enable", "true");
             self.configure("local.retention.bytes", &bytes.to_string());
-            // Unless `bytes` is 0, full chunks wait as long as local retention keeps their segments.
-            self.configure("remote.copy.lag.ms", "-1");
+            if bytes % 2 == 1 {
+                // Full chunks wait as long as local retention keeps their segments.
+                self.configure("remote.copy.lag.ms", "-1");
+            }
         }
         if self.topic.mirror_gap.is_some() {
             self.configure("mirror.name", "old");
