@@ -18,6 +18,7 @@
 //! - records at or after the end of the cleaned range,
 //! - the last batch of each producer and of the cleaned range (possibly emptied), to preserve sequences and offsets,
 //! - the first batch of each leader epoch above 0 (possibly emptied), unlike Kafka,
+//! - all batches of those epochs below the log start offset (possibly emptied), because any of them may be the first,
 //! - markers of transactions that still have records,
 //! - tombstones and other markers, until their delete horizon.
 //!

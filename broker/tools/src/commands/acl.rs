@@ -46,7 +46,7 @@ pub(super) struct Selection {
     /// Deny the operations instead of allowing them
     #[arg(long)]
     deny: bool,
-    /// IP address of the client
+    /// IP address or CIDR range of the client
     #[arg(long, default_value = "*")]
     host: String,
 }
