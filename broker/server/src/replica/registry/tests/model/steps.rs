@@ -204,7 +204,7 @@ pub(super) fn tiered_case(length: Range<usize>) -> impl Strategy<Value = Case> {
         disturbance: Some(Disturbance::Concurrent { call, operation: Box::new(Operation::Offload) }),
     });
     let steps = vec(prop_oneof![20 => step, 1 => offload_during_read], length);
-    (topic(), prop_oneof![Just(0_u64), Just(200_u64)], steps).prop_map(|(topic, bytes, steps)| Case {
+    (topic(), prop_oneof![Just(0_u64), 200..=201_u64], steps).prop_map(|(topic, bytes, steps)| Case {
         topic: Topic { compact: false, delete: true, local_retention_bytes: Some(bytes), ..topic },
         steps,
     })
