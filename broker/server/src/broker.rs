@@ -120,8 +120,9 @@ impl Broker {
         let remote = bucket.map(|it| Remote::new(it, &live, cluster_id.clone(), quorum.bucket_metrics()));
         let remote = remote.inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
-            let local = LocalChannel::controller(broker.clone(), &config);
-            let controller = ControllerChannel::new(local, quorum.leader(), &config);
+            let local_controller = || LocalChannel::controller(broker.clone(), &config);
+            let local_broker = || LocalChannel::broker(broker.clone(), &config);
+            let controller = ControllerChannel::new(local_controller(), quorum.leader(), &config);
             let images = quorum.clone();
             let context = coordinator::CoordinatorContext {
                 node_id: config.node_id,
@@ -129,8 +130,6 @@ impl Broker {
                 applied: quorum.applied_ends(),
                 partitions: partitions.clone(),
             };
-            let connect =
-                || BrokerChannel::new(LocalChannel::broker(broker.clone(), &config), quorum.clone(), &config);
             Self {
                 forwarding: controller.with_separate_connection(),
                 controller,
@@ -139,8 +138,8 @@ impl Broker {
                 coordinators: Coordinators::for_groups(context.clone(), &config.properties),
                 share_states: Coordinators::for_shares(context.clone(), &config.properties),
                 shares: Shares::new(
-                    LocalChannel::broker(broker.clone(), &config),
-                    LocalChannel::controller(broker.clone(), &config),
+                    local_broker(),
+                    local_controller(),
                     quorum.clone(),
                     partitions.clone(),
                     config.clone(),
@@ -151,8 +150,8 @@ impl Broker {
                     &config.properties,
                     effect_executor(broker.clone()),
                 ),
-                channel: connect(),
-                marker_channel: connect(),
+                channel: BrokerChannel::new(local_broker(), quorum.clone(), &config),
+                marker_channel: BrokerChannel::new(local_broker(), quorum.clone(), &config),
                 lifecycle: Arc::new(Lifecycle::new(config.node_id)),
                 failure_detector: FailureDetector::new(),
                 leader_liveness: Arc::default(),
