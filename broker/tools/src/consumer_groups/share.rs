@@ -187,8 +187,16 @@ async fn new_offsets(
     let selected = if options.has("topic") {
         partitions(options, cluster).await?
     } else {
-        let starts = cluster.retry(async || admin.share_group_offsets(group).await).await;
-        starts.map_err(java_failure)?.into_keys().collect()
+        let starts = cluster.retry(async || admin.describe_share_group_offsets(group).await).await;
+        let mut starts = starts.map_err(java_failure)?;
+        starts.retain(|(topic, index), start| {
+            if let Err(rejection) = start {
+                let reason = java::message(rejection);
+                eprintln!("WARN: Skipping {topic}-{index}: cannot read its start offset: {reason}");
+            }
+            start.is_ok()
+        });
+        starts.into_keys().collect()
     };
     let mut current = Offsets::new();
     if target == "to-current" {
