@@ -7,7 +7,7 @@ use milena_protocol::messages::{
     ControllerRegistrationRequest, CreateTopicsRequest, DescribeClusterRequest, EnvelopeRequest,
     EnvelopeResponse, MetadataRequest, UnregisterControllerRequest,
 };
-use milena_protocol::{ErrorCode, Message as _, frames};
+use milena_protocol::{ErrorCode, ExtendedErrorCode, Message as _, frames};
 use milena_tests::{TestBroker, eventually, frame};
 
 use crate::TIMEOUT;
@@ -103,12 +103,12 @@ fn an_unregistered_controller_stays_unregistered_after_a_restart() {
     let unregister = |address: &str, controller_id| {
         let request = UnregisterControllerRequest { controller_id };
         let response = frame::exchange(&mut frame::connect(address).unwrap(), 0, &request).unwrap();
-        ErrorCode::from(response.error_code)
+        response.error_code
     };
-    assert_eq!(unregister(&client, 1), ErrorCode::InvalidRequest);
-    assert_eq!(unregister(&client, 7), ErrorCode::None);
+    assert_eq!(unregister(&client, 1), ErrorCode::InvalidRequest.code());
+    assert_eq!(unregister(&client, 7), 0);
     broker.stop();
     broker.restart().unwrap();
-    assert_eq!(unregister(&controller, 7), ErrorCode::ControllerIdNotRegistered);
-    assert_eq!(unregister(&controller, 8), ErrorCode::None);
+    assert_eq!(unregister(&controller, 7), ExtendedErrorCode::ControllerIdNotRegistered.code());
+    assert_eq!(unregister(&controller, 8), 0);
 }

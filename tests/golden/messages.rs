@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use milena_protocol::messages::{self, CATALOGUE};
-use milena_protocol::{Decoder, ErrorCode, Message, MetadataRecord, Request};
+use milena_protocol::{Decoder, ErrorCode, ExtendedErrorCode, Message, MetadataRecord, Request};
 
 use crate::vector::{self, ALL, Filling, Vector};
 
@@ -106,10 +106,11 @@ fn records_of_the_metadata_log_have_kafkas_frame() {
 #[test]
 fn error_codes_are_kafkas() {
     let ours = ErrorCode::ALL.iter().map(|code| (code.code(), code.name().to_owned(), code.retriable()));
+    let extended = ExtendedErrorCode::ALL.iter().map(|it| (it.code(), it.name().to_owned(), it.retriable()));
     let kafka_values = vector::lines("errors").into_iter().map(|line| {
         (line[0].parse().expect("a code"), line[1].clone(), line[2].parse().expect("true or false"))
     });
-    assert!(ours.eq(kafka_values));
+    assert!(ours.chain(extended).eq(kafka_values));
 }
 
 #[test]

@@ -224,7 +224,7 @@ impl Cluster {
         }
         let node = self.describe_once(false).await?.brokers.into_iter().find(|node| node.broker_id == id.0);
         let message = Some(format!("Controller {id} is not registered."));
-        self.connect(&node.ok_or(Refused { code: ErrorCode::ControllerIdNotRegistered, message })?).await
+        self.connect(&node.ok_or(Refused { code: ErrorCode::UnknownControllerId, message })?).await
     }
 
     /// Runs a call and retries it after retriable errors, because brokers may still be starting.

@@ -10,7 +10,7 @@ use milena_protocol::{ErrorCode, Timestamp};
 use crate::failure::Failure;
 
 /// The default message of each exception, used if the broker sent none. Source: `Errors` of Apache Kafka.
-const MESSAGES: [(ErrorCode, &str); 38] = [
+const MESSAGES: [(ErrorCode, &str); 37] = [
     (
         ErrorCode::UnknownServerError,
         "The server experienced an unexpected error when processing the request.",
@@ -67,7 +67,6 @@ const MESSAGES: [(ErrorCode, &str); 38] = [
     ),
     (ErrorCode::BrokerIdNotRegistered, "The given broker ID was not registered."),
     (ErrorCode::VoterNotFound, "The voter is not part of the set of voters."),
-    (ErrorCode::ControllerIdNotRegistered, "The given controller ID was not registered."),
 ];
 
 /// Returns the current wall-clock time.

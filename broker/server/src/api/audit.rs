@@ -7,7 +7,7 @@
 
 use bytestring::ByteString;
 use milena_core::acl::Operation;
-use milena_protocol::ErrorCode;
+use milena_protocol::error_code::error_name;
 use serde::Serialize;
 
 use crate::logging::AuditLog;
@@ -111,5 +111,5 @@ fn operation_name(operation: Operation) -> String {
 
 /// Returns the names of the error codes in a response.
 fn error_names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
-    errors.map(|code| ErrorCode::from(code).name()).collect()
+    errors.map(error_name).collect()
 }

@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use milena_protocol::ErrorCode;
+use milena_protocol::error_code::error_name;
 
 use super::Histogram;
 use super::page::{Family, Page, family};
@@ -53,9 +53,9 @@ impl Api {
 }
 
 impl Api {
-    fn errors(&self) -> Vec<(&'static str, ErrorCode, u64)> {
+    fn errors(&self) -> Vec<(&'static str, i16, u64)> {
         let counted = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
-        counted.iter().map(|(code, count)| (self.name, ErrorCode::from(*code), *count)).collect()
+        counted.iter().map(|(code, count)| (self.name, *code, *count)).collect()
     }
 }
 
@@ -161,8 +161,8 @@ impl Requests {
             )?;
         }
         let errors: Vec<_> = used_apis().flat_map(Api::errors).collect();
-        let series = |(api, code, count): &(&'static str, ErrorCode, u64)| {
-            ([("api", *api), ("error", code.name())], *count)
+        let series = |(api, code, count): &(&'static str, i16, u64)| {
+            ([("api", *api), ("error", error_name(*code))], *count)
         };
         page.counters(ERRORS, errors.iter().map(series))?;
         let totals = self.totals(|_| true);

@@ -1,11 +1,11 @@
 //! Topology descriptions and the other additions of version 1, on a broker with Kafka's in-memory plugin.
 
-use milena_protocol::Message as _;
 use milena_protocol::messages::streams_group_topology_description_update::{
     StreamsGroupTopologyDescriptionUpdateRequest as Update, TopologyDescription,
     TopologyDescriptionGlobalStore as GlobalStore, TopologyDescriptionNode as Node,
     TopologyDescriptionSubtopology,
 };
+use milena_protocol::{ExtendedErrorCode, Message as _};
 
 use super::*;
 
@@ -78,6 +78,13 @@ fn store_and_describe(flavor: Flavor) -> Vec<String> {
         let node_count = group.topology_description.as_ref().map(|it| it.subtopologies[0].nodes.len());
         assert_eq!((group.topology_description_status, node_count), expected);
         seen.push(format!("{:?}", group.topology_description));
+    }
+    // Kafka's plugin has no size limit.
+    if matches!(flavor, Flavor::Milena) {
+        let mut oversized = update([1, 2, 3]);
+        oversized.topology_description.subtopologies[0].nodes[1].stores = vec!["s".repeat(1024).into(); 1024];
+        let failed = ExtendedErrorCode::StreamsTopologyDescriptionUpdateFailed;
+        assert_eq!(fixture.call(&oversized).error_code, failed.code());
     }
     seen
 }

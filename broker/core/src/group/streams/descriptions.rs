@@ -142,7 +142,8 @@ fn check_size(subject: &str, bytes: usize, max: usize) -> Result<(), Rejection> 
         return Ok(());
     }
     let message = format!("{subject} would need {bytes} bytes, but the limit is {max}.");
-    Err(Rejection::new(ErrorCode::StreamsTopologyDescriptionUpdateFailed, message))
+    // The handler sends this as STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED, which is not in `ErrorCode`.
+    Err(Rejection::new(ErrorCode::PolicyViolation, message))
 }
 
 fn described_topology(sent: update::TopologyDescription) -> Result<TopologyDescription, Rejection> {

@@ -12,6 +12,7 @@ use milena_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request,
     StreamsGroupTopologyDescriptionUpdateResponse as Response,
 };
+use milena_protocol::{ErrorCode, ExtendedErrorCode};
 
 use crate::api::handlers::modern_groups::{check_streams_enabled, rejected};
 use crate::broker::Broker;
@@ -20,6 +21,10 @@ use crate::request::RequestContext;
 pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
     match store(broker, request).await {
         Ok(()) => Response::default(),
+        Err(rejection) if rejection.code == ErrorCode::PolicyViolation => Response {
+            error_code: ExtendedErrorCode::StreamsTopologyDescriptionUpdateFailed.code(),
+            ..rejected!(Response, rejection)
+        },
         Err(rejection) => rejected!(Response, rejection),
     }
 }

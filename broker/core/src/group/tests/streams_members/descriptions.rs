@@ -60,7 +60,7 @@ fn description_is_requested_with_backoff_while_the_coordinator_has_none() {
 #[test]
 fn descriptions_are_limited_and_are_removed_with_their_groups() {
     let (mut fixture, fitting) = (with_plugin(), DESCRIPTION_BYTES_MAX / NODE_BYTES - 1);
-    let failed = Err(ErrorCode::StreamsTopologyDescriptionUpdateFailed);
+    let failed = Err(ErrorCode::PolicyViolation);
     accepted(&mut fixture, joining("a"));
     assert_eq!(store(&mut fixture, GROUP, fitting + 1), failed);
     for number in 0..ALL_DESCRIPTIONS_BYTES_MAX / DESCRIPTION_BYTES_MAX {
