@@ -181,7 +181,7 @@ async fn reconcile_in_kafka(
     let prepared: Vec<(Work<'_>, _, _)> = prepared.collect().await;
     let mut batch = Batch::default();
     for (work, change, _) in &prepared {
-        batch.add(&work.member.name, &work.plan, change.clone());
+        batch.add(&work.member.name, &work.plan, &work.observed, change.clone());
     }
     let mut rejections = batch.run(admin).await?;
     let mut attempts = Vec::new();

@@ -164,6 +164,11 @@ impl Host {
     }
 }
 
+/// Returns true if an ACL with `host` applies to a client at `address`.
+pub fn host_matches(host: &ByteString, address: IpAddr) -> bool {
+    Host::new(host).matches(address.to_canonical())
+}
+
 /// The ACLs of the cluster. Clones share the data.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Acls {

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{AccessRule, PasswordChange};
 use milena_client::{Admin, ClientError, Refused};
+use milena_core::acl::host_matches;
 use milena_core::metadata::features::{CIDR_ACL_LEVEL, METADATA_VERSION};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::ApiVersionsRequest;
 
-use super::plan::Plan;
+use super::plan::{ObservedUser, Plan};
 use super::validate::principal;
 use crate::crd::AclType;
 
@@ -16,6 +17,8 @@ use crate::crd::AclType;
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     passwords: BTreeMap<String, PasswordChange>,
+    /// The users that have no password in Kafka yet.
+    without_password: BTreeSet<String>,
     create: Vec<AccessRule>,
     delete: Vec<AccessRule>,
     quotas: BTreeMap<String, BTreeMap<String, Option<f64>>>,
@@ -25,7 +28,16 @@ pub(super) struct Batch {
 pub(super) type Rejections = BTreeMap<String, Refused>;
 
 impl Batch {
-    pub(super) fn add(&mut self, name: &str, plan: &Plan, password: Option<PasswordChange>) {
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        plan: &Plan,
+        observed: &ObservedUser,
+        password: Option<PasswordChange>,
+    ) {
+        if observed.password.is_none() {
+            self.without_password.insert(name.to_owned());
+        }
         self.passwords.extend(password.map(|change| (name.to_owned(), change)));
         self.create.extend(plan.create.iter().cloned());
         self.delete.extend(plan.delete.iter().cloned());
@@ -75,16 +87,29 @@ impl Batch {
         }
         let ranges: Vec<_> = self.create.extract_if(.., |acl| has_range(acl)).collect();
         self.withhold_access(ranges.iter().filter(|acl| is_denial(acl)));
+        self.keep_replaced(&ranges);
         let message = Some("a CIDR range in acls[].host needs metadata.version 4.4-IV1 or higher".to_owned());
         let results = vec![Err(Refused { code: ErrorCode::UnsupportedVersion, message }); ranges.len()];
         collect(rejections, "created ACL", by_principal(&ranges, results));
     }
 
-    /// Drops the ACL changes that give more access to the principals of the `rejected` deny ACLs.
+    /// Keeps the allow ACLs that the `rejected` ranges replace, so that the clients in these ranges keep their access. The deny
+    /// ACLs of the same principals stay too, because they may restrict the kept ACLs.
+    fn keep_replaced(&mut self, rejected: &[AccessRule]) {
+        let kept = self.delete.extract_if(.., |old| rejected.iter().any(|range| replaces(range, old)));
+        let principals: BTreeSet<_> = kept.map(|acl| acl.principal).collect();
+        self.delete.retain(|acl| !(is_denial(acl) && principals.contains(&acl.principal)));
+    }
+
+    /// Drops the changes that give more access to the principals of the `rejected` deny ACLs. An existing password can still
+    /// change, because it may have leaked.
     fn withhold_access<'a>(&mut self, rejected: impl Iterator<Item = &'a AccessRule>) {
         let principals: BTreeSet<&str> = rejected.map(|acl| &*acl.principal).collect();
         self.create.retain(|acl| is_denial(acl) || !principals.contains(&*acl.principal));
         self.delete.retain(|acl| !(is_denial(acl) && principals.contains(&*acl.principal)));
+        self.passwords.retain(|name, _| {
+            !(self.without_password.contains(name) && principals.contains(&*principal(name)))
+        });
     }
 }
 
@@ -98,6 +123,13 @@ async fn metadata_version(admin: &Admin) -> Result<i16, ClientError> {
     Refused::check(response.error_code, None)?;
     let feature = response.finalized_features.iter().find(|it| *it.name == *METADATA_VERSION);
     Ok(feature.map_or(0, |it| it.max_version_level))
+}
+
+/// Returns true if the ACLs differ only in their hosts, and a client can match both.
+fn replaces(range: &AccessRule, old: &AccessRule) -> bool {
+    let hosts_overlap =
+        &*old.host == "*" || old.host.parse().is_ok_and(|address| host_matches(&range.host, address));
+    hosts_overlap && *range == AccessRule { host: range.host.clone(), ..old.clone() }
 }
 
 fn has_range(acl: &AccessRule) -> bool {
@@ -136,11 +168,12 @@ fn collect(
 
 #[cfg(test)]
 mod tests {
+    use milena_client::security::scram::{Hash, SaltedPassword};
+
     use super::*;
 
-    #[test]
-    fn user_with_a_rejected_deny_acl_gains_no_access() {
-        let allow = |principal: &str| AccessRule {
+    fn allow(principal: &str) -> AccessRule {
+        AccessRule {
             principal: principal.into(),
             resource: 2,
             pattern: 3,
@@ -148,9 +181,42 @@ mod tests {
             host: "*".into(),
             operation: 3,
             permission: AclType::Allow as i8,
-        };
-        let deny = |principal: &str| AccessRule { permission: AclType::Deny as i8, ..allow(principal) };
-        let range = |acl: AccessRule| AccessRule { host: "10.0.0.0/8".into(), ..acl };
+        }
+    }
+
+    fn deny(principal: &str) -> AccessRule {
+        AccessRule { permission: AclType::Deny as i8, ..allow(principal) }
+    }
+
+    fn range(acl: AccessRule) -> AccessRule {
+        AccessRule { host: "10.0.0.0/8".into(), ..acl }
+    }
+
+    #[test]
+    fn rejected_range_keeps_only_the_access_that_it_replaces() {
+        let from = |host: &str| AccessRule { host: host.into(), ..allow("User:a") };
+        let kept = [from("*"), from("10.0.0.1"), deny("User:a")];
+        let deleted = [from("11.0.0.1"), AccessRule { operation: 4, ..from("*") }, allow("User:b")];
+        let delete = [kept, deleted.clone()].concat();
+        let mut batch = Batch { create: vec![range(allow("User:a"))], delete, ..Batch::default() };
+        batch.reject_unsupported_ranges(CIDR_ACL_LEVEL - 1, &mut Rejections::new());
+        assert_eq!(batch.delete, deleted);
+    }
+
+    #[test]
+    fn user_with_a_rejected_deny_acl_gets_no_first_password() {
+        let change = PasswordChange::Set(SaltedPassword::new(Hash::Sha512, "secret", 1));
+        let mut batch = Batch::default();
+        for (name, password) in [("new", None), ("old", Some(1)), ("other", None)] {
+            let observed = ObservedUser { password, ..ObservedUser::default() };
+            batch.add(name, &Plan::default(), &observed, Some(change.clone()));
+        }
+        batch.withhold_access([deny("User:new"), deny("User:old")].iter());
+        assert_eq!(Vec::from_iter(batch.passwords.into_keys()), ["old", "other"]);
+    }
+
+    #[test]
+    fn user_with_a_rejected_deny_acl_gains_no_access() {
         let address = AccessRule { host: "10.0.0.1".into(), ..deny("User:a") };
         let mut batch = Batch {
             create: vec![
