@@ -11,7 +11,7 @@ use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
 
 use super::{Findings, SourceTopics, copies, has_ended};
-use crate::acl::{ANY, DENY, Kind, LITERAL, WILDCARD_PRINCIPAL};
+use crate::acl::{ANY, DENY, Kind, LITERAL, Subnet, WILDCARD_PRINCIPAL};
 use crate::metadata::MetadataImage;
 use crate::mirror::MirrorSettings;
 
@@ -26,11 +26,27 @@ pub struct AclPlan {
     pub deny: Vec<AclCreation>,
     /// The ALLOW ACLs.
     pub allow: Vec<AclCreation>,
-    /// The ALLOW ACLs that must not be created, because a DENY ACL that may restrict them is missing.
+    /// The ACLs that must not be created: those with an invalid range, and ALLOW ACLs that a missing DENY ACL may restrict.
     pub withheld: Vec<AclCreation>,
 }
 
 impl AclPlan {
+    /// Kafka 4.3 and older store a host such as `/10.0.0.1`, which the controller rejects. It matches no client, so it restricts
+    /// no other ACL. That is not certain for IPv6, for which Java accepts more forms.
+    fn withhold_invalid_ranges(&mut self, findings: &mut Findings) {
+        let is_invalid =
+            |host: &str| host.contains('/') && !host.contains(':') && Subnet::parse(host).is_err();
+        for acls in [&mut self.deny, &mut self.allow] {
+            for acl in acls.extract_if(.., |acl| is_invalid(&acl.host)) {
+                findings.warn(format!(
+                    "an ACL for {} on {} is skipped: its host {} is not a valid CIDR range",
+                    acl.principal, acl.resource_name, acl.host
+                ));
+                self.withheld.push(acl);
+            }
+        }
+    }
+
     /// Withholds the ALLOW ACLs that one of the `missing` DENY ACLs may restrict.
     pub fn withhold(&mut self, missing: &[AclCreation], findings: &mut Findings) {
         for allow in std::mem::take(&mut self.allow) {
@@ -119,6 +135,7 @@ pub fn plan(
             }
         }
     }
+    plan.withhold_invalid_ranges(findings);
     plan.withhold(&skipped, findings);
     plan
 }

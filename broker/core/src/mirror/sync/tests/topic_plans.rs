@@ -232,3 +232,21 @@ fn missing_acls_are_copied_without_widening_access() {
     );
     assert!(fixture.warns("ACLs of the cluster"));
 }
+
+#[test]
+fn deny_acl_with_an_invalid_range_is_skipped_and_withholds_no_other_acl() {
+    let mut fixture = Fixture::new(&[("a", "following")]);
+    let entries = [("/10.0.0.1", DENY), ("10.0.0.0/8", DENY), ("*", ALLOW)].map(|(host, permission_type)| {
+        AclDescription { principal: "User:u".into(), host: host.into(), operation: 3, permission_type }
+    });
+    let resource = DescribeAclsResource {
+        resource_type: 2,
+        resource_name: "a".into(),
+        pattern_type: 3,
+        acls: entries.into(),
+    };
+    let plan =
+        acls::plan(&fixture.settings(), &fixture.image, &fixture.source, &[resource], &mut fixture.findings);
+    assert_eq!((plan.deny.len(), plan.allow.len(), plan.withheld.len()), (1, 1, 1));
+    assert!(fixture.warns("/10.0.0.1 is not a valid CIDR range"));
+}
