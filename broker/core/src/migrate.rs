@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+mod acls;
 mod groups;
 mod keys;
 mod levels;
@@ -38,6 +39,8 @@ pub enum Code {
     Feature,
     /// Milena rejects a setting, or would work incorrectly without it.
     ConfigKey,
+    /// An ACL with a CIDR range may start or stop matching clients.
+    AclRange,
     /// A group exceeds a limit that Apache Kafka does not have.
     GroupLimit,
     /// A log has records in format v0 or v1.
@@ -66,6 +69,7 @@ impl Code {
             Self::MetadataVersion => "metadata-version",
             Self::Feature => "feature",
             Self::ConfigKey => "config-key",
+            Self::AclRange => "acl-range",
             Self::GroupLimit => "group-limit",
             Self::OldRecordFormat => "old-record-format",
             Self::UnderReplicated => "under-replicated",
@@ -108,6 +112,7 @@ pub struct Finding {
 #[derive(Debug)]
 pub struct Report {
     target: Target,
+    release: Option<KafkaRelease>,
     /// Each finding with its partition indexes, if its subject is a topic.
     findings: BTreeMap<Finding, BTreeSet<i32>>,
 }
@@ -115,7 +120,12 @@ pub struct Report {
 impl Report {
     /// Creates an empty report.
     pub fn new(target: Target) -> Self {
-        Self { target, findings: BTreeMap::new() }
+        Self::for_release(target, None)
+    }
+
+    /// Creates an empty report. `release` is the release to which the cluster returns, if the user has named it.
+    pub fn for_release(target: Target, release: Option<KafkaRelease>) -> Self {
+        Self { target, release, findings: BTreeMap::new() }
     }
 
     /// Returns the direction of the move.

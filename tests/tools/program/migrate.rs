@@ -246,6 +246,7 @@ fn missing_permissions_are_warnings_for_check_and_errors_for_wait() {
         "configuration of broker 1",
         "cluster-wide",
         "groups that ACLs hide",
+        "hosts of ACLs",
     ]);
     run("migrate wait --node 1", 1, "CLUSTER_AUTHORIZATION_FAILED");
     run("migrate check --config missing.properties", 1, "missing.properties");

@@ -2,7 +2,7 @@
 
 use milena_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 
-use super::{Code, Report, Target};
+use super::{Code, KafkaRelease, Report, Target};
 use crate::config::broker::tier;
 use crate::config::effect::{self, Effect};
 use crate::config::effective::Source;
@@ -25,6 +25,15 @@ const OPTIONAL_OWN_KEYS: [&str; 7] = [
 ];
 /// Keys that are dynamic in Apache Kafka, and that Milena reads only at startup.
 const STARTUP_KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
+/// Prefixes of the broker keys and topic keys that enable features of Kafka 4.4.
+const KAFKA_4_4_KEYS: [&str; 6] = [
+    "errors.deadletterqueue.",
+    "group.streams.rack.aware.assignment.tags",
+    "group.streams.topology.description.",
+    "log.remote.copy.lag.",
+    "max.decompressed.message.bytes",
+    "remote.copy.lag.",
+];
 const AUTHORIZER_KEY: &str = "authorizer.class.name";
 /// Kafka 4 lowered the default of this key from unlimited to one hour.
 const FUTURE_TIMESTAMPS_KEY: &str = "log.message.timestamp.after.max.ms";
@@ -57,6 +66,11 @@ impl Report {
             _ if is_state_key(setting.name) => None,
             Target::Kafka if enables_tier(setting) => Some((Code::MilenaOnly, TIERED_BY_MILENA.to_owned())),
             Target::Milena if enables_tier(setting) => Some((Code::ConfigKey, TIERED_BY_KAFKA.to_owned())),
+            Target::Kafka if self.release.is_some_and(|release| lacks_key(release, setting.name)) => {
+                let remedy =
+                    "This key needs Kafka 4.4. Make sure that you do not depend on it, and remove it.";
+                Some((Code::IgnoredKey, remedy.to_owned()))
+            }
             Target::Kafka => for_kafka(setting),
             Target::Milena if setting.source == Source::Topic => for_topic(setting),
             Target::Milena => for_broker(setting),
@@ -98,7 +112,7 @@ impl Report {
             }
             return;
         }
-        for listener in kerberos_listeners(configs) {
+        for listener in sasl_listeners(configs, "GSSAPI") {
             let remedy =
                 "Milena does not support GSSAPI. Move the clients to another mechanism, and remove GSSAPI.";
             self.add(
@@ -134,36 +148,37 @@ fn value_of<'a>(configs: &'a [DescribeConfigsResourceResult], name: &str) -> Opt
     configs.iter().find(|config| *config.name == *name)?.value.as_deref()
 }
 
-/// Returns true if the broker accepts signed tokens with any value of `claim`, and no key allows that explicitly.
+/// Returns true if a listener accepts signed tokens without an expected `claim`, and no key allows that explicitly.
 fn is_unverified(configs: &[DescribeConfigsResourceResult], claim: &str) -> bool {
-    // Returns the listener prefixes with which a key is set. The broker-wide key has the empty prefix.
-    let prefixes = |key: &str| {
-        let name = format!("sasl.oauthbearer.{key}");
-        let set = configs.iter().filter(|it| !matches!(it.value.as_deref(), None | Some("" | "false")));
-        set.filter_map(|it| it.name.strip_suffix(name.as_str())).collect::<Vec<_>>()
-    };
-    let covered =
-        [prefixes(&format!("expected.{claim}")), prefixes(&format!("allow.unverified.{claim}"))].concat();
-    let is_covered =
-        |prefix: &str| covered.iter().any(|it| prefix.starts_with(*it) || it.starts_with(prefix));
-    !prefixes("jwks.endpoint.url").into_iter().all(is_covered)
+    sasl_listeners(configs, "OAUTHBEARER").into_iter().any(|listener| {
+        let own = format!("listener.name.{}.", listener.to_lowercase());
+        let prefixes = [format!("{own}oauthbearer."), own, String::new()];
+        let is_set = |key: &str| {
+            let value =
+                prefixes.iter().find_map(|it| value_of(configs, &format!("{it}sasl.oauthbearer.{key}")));
+            value.map(str::trim).is_some_and(|it| !it.is_empty() && !it.eq_ignore_ascii_case("false"))
+        };
+        is_set("jwks.endpoint.url")
+            && !is_set(&format!("expected.{claim}"))
+            && !is_set(&format!("allow.unverified.{claim}"))
+    })
 }
 
-/// GSSAPI is the default mechanism, so it counts only for the listeners that use SASL.
-fn kerberos_listeners(configs: &[DescribeConfigsResourceResult]) -> Vec<&str> {
+/// Returns the listeners that use SASL and enable `mechanism`.
+fn sasl_listeners<'a>(configs: &'a [DescribeConfigsResourceResult], mechanism: &str) -> Vec<&'a str> {
     let pairs = |name: &str| {
         list(value_of(configs, name).unwrap_or_default()).filter_map(|entry| entry.split_once(':'))
     };
-    let has_kerberos = |listener: &&str| {
+    let has_mechanism = |listener: &&str| {
         let own =
             value_of(configs, &format!("listener.name.{}.sasl.enabled.mechanisms", listener.to_lowercase()));
         let mechanisms = own.or(value_of(configs, "sasl.enabled.mechanisms")).unwrap_or_default();
-        list(mechanisms).any(|mechanism| mechanism == "GSSAPI")
+        list(mechanisms).any(|it| it == mechanism)
             && pairs("listener.security.protocol.map").any(|(name, protocol)| {
                 name.eq_ignore_ascii_case(listener) && protocol.to_uppercase().contains("SASL")
             })
     };
-    pairs("listeners").map(|(listener, _)| listener).filter(has_kerberos).collect()
+    pairs("listeners").map(|(listener, _)| listener).filter(has_mechanism).collect()
 }
 
 fn broker_key(name: &str) -> Option<&'static Key> {
@@ -173,6 +188,10 @@ fn broker_key(name: &str) -> Option<&'static Key> {
 fn enables_tier(Setting { name, value, .. }: Setting<'_>) -> bool {
     [topic::REMOTE_STORAGE_ENABLE.name, tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name].contains(&name)
         && value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+fn lacks_key(release: KafkaRelease, name: &str) -> bool {
+    release < KafkaRelease::V4_4 && KAFKA_4_4_KEYS.iter().any(|prefix| name.starts_with(*prefix))
 }
 
 fn for_kafka(Setting { name, value, source }: Setting<'_>) -> Verdict {

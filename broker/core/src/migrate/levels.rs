@@ -40,6 +40,8 @@ const RELEASES: [(&str, &[(&str, i16)]); 6] = [
 pub struct KafkaRelease(usize);
 
 impl KafkaRelease {
+    pub(super) const V4_4: Self = Self(5);
+
     fn name(self) -> &'static str {
         RELEASES[self.0].0
     }

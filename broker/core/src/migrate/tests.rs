@@ -7,6 +7,7 @@ use milena_protocol::messages::metadata::{
 };
 
 use super::*;
+use crate::acl::AclText;
 use crate::config::effective::Source::{self, DynamicBroker, DynamicDefaultBroker, StaticBroker, Topic};
 
 fn findings(target: Target, check: impl FnOnce(&mut Report)) -> Vec<Finding> {
@@ -117,19 +118,66 @@ fn overridden_values_and_defaults_of_a_broker_are_checked() {
 
 #[test]
 fn return_names_the_token_claims_that_are_not_verified() {
-    let configs = [
-        ("listener.name.a.sasl.oauthbearer.jwks.endpoint.url", "file:///keys"),
-        ("sasl.oauthbearer.expected.audience", "kafka"),
-        ("sasl.oauthbearer.allow.unverified.issuer", "false"),
-        ("listener.name.b.sasl.oauthbearer.expected.issuer", "other"),
-    ]
-    .map(|(name, value)| DescribeConfigsResourceResult {
-        name: name.into(),
-        value: Some(value.into()),
-        ..Default::default()
-    });
-    let found = findings(Target::Kafka, |report| report.check_broker_configs(1, &configs));
-    assert!(found.len() == 1 && found[0].subject.ends_with("expected.issuer"), "{found:?}");
+    for url_key in
+        ["listener.name.a.sasl.oauthbearer.jwks.endpoint.url", "sasl.oauthbearer.jwks.endpoint.url"]
+    {
+        let configs = [
+            ("listeners", "A://:1,B://:2"),
+            ("listener.security.protocol.map", "A:SASL_SSL,B:SASL_SSL"),
+            ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+            (url_key, "file:///keys"),
+            ("sasl.oauthbearer.expected.audience", "kafka"),
+            ("sasl.oauthbearer.allow.unverified.issuer", "false"),
+            ("listener.name.b.sasl.oauthbearer.expected.issuer", "other"),
+        ]
+        .map(|(name, value)| DescribeConfigsResourceResult {
+            name: name.into(),
+            value: Some(value.into()),
+            ..Default::default()
+        });
+        let found = findings(Target::Kafka, |report| report.check_broker_configs(1, &configs));
+        assert!(found.len() == 1 && found[0].subject.ends_with("expected.issuer"), "{found:?}");
+    }
+}
+
+#[test]
+fn keys_of_kafka_4_4_are_reported_for_an_older_release() {
+    for (release, name, count) in [
+        ("4.3", "max.decompressed.message.bytes", 1),
+        ("4.4", "max.decompressed.message.bytes", 0),
+        ("4.3", "max.message.bytes", 0),
+    ] {
+        let mut report = Report::for_release(Target::Kafka, release.parse().ok());
+        report.check_setting("owner", Setting { name, value: Some("1"), source: Topic });
+        assert_eq!(report.into_findings().len(), count, "{name} for {release}");
+    }
+}
+
+#[test]
+fn cidr_range_blocks_a_move_if_kafka_may_ignore_it() {
+    for (target, release, level, host, is_blocked) in [
+        (Target::Milena, "", 31, "10.0.0.0/8", true),
+        (Target::Milena, "", 32, "10.0.0.0/8", false),
+        (Target::Milena, "", 30, "10.0.0.1", false),
+        (Target::Milena, "", 30, "/10.0.0.1", false),
+        (Target::Kafka, "", 30, "10.0.0.0/8", true),
+        (Target::Kafka, "4.3", 30, "10.0.0.0/8", true),
+        (Target::Kafka, "4.4", 30, "10.0.0.0/8", false),
+    ] {
+        let acl = AclText {
+            permission: 2,
+            principal: "User:a",
+            host,
+            operation: 3,
+            kind: 2,
+            pattern: 3,
+            name: "t",
+        };
+        let mut report = Report::for_release(target, release.parse().ok());
+        report.check_acl(acl, &Levels::from([("metadata.version".to_owned(), level)]));
+        let has_blocker = report.into_findings().iter().any(|it| it.code.is_blocker());
+        assert_eq!(has_blocker, is_blocked, "{host} at {level} to {target:?} {release}");
+    }
 }
 
 #[test]

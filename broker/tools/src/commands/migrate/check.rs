@@ -8,10 +8,12 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use milena_broker::Config;
 use milena_client::{ClientError, Refused};
+use milena_core::acl::AclText;
 use milena_core::config::effective::Source;
 use milena_core::config::topic::MIN_INSYNC_REPLICAS;
 use milena_core::metadata::ResourceType;
 use milena_core::migrate::{Code, KafkaRelease, Levels, QuorumProgress, Report, Target};
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs::DescribeConfigsResult;
 use milena_protocol::messages::metadata::{MetadataResponse, MetadataResponseBroker, MetadataResponseTopic};
 use tokio::time::{Instant, sleep};
@@ -41,18 +43,18 @@ pub(super) async fn run(
         ))
     });
     let (metadata, levels, has_quorum) = first_responses.await?;
-    let mut report = Report::new(target);
+    let mut report = Report::for_release(target, release);
     report.check_levels(&levels, has_quorum);
     if target == Target::Kafka {
         report.check_release(&levels, release);
     }
     report.add_point_of_no_return(&levels);
     let local_node = check_file(file, metadata.cluster_id.as_deref(), &mut report)?;
-    let check = Check { cluster, target, metadata, levels };
+    let check = Check { cluster, target, release, metadata, levels };
     let brokers = stream::iter(&check.metadata.brokers).map(|broker| check.broker(broker));
     let brokers = brokers.buffer_unordered(CONCURRENT_BROKERS_MAX).collect::<Vec<_>>();
-    // These two share a connection, which a quorum without a leader would block.
-    let shared = async { [check.topics().await, check.quorum(local_node).await] };
+    // These share a connection, which a quorum without a leader would block.
+    let shared = async { [check.topics().await, check.acls().await, check.quorum(local_node).await] };
     let (brokers, shared) = tokio::join!(brokers, shared);
     brokers.into_iter().chain(shared).for_each(|part| report.merge(part));
     Ok(report)
@@ -81,13 +83,18 @@ fn check_file(
 struct Check<'a> {
     cluster: &'a Cluster,
     target: Target,
+    release: Option<KafkaRelease>,
     metadata: MetadataResponse,
     levels: Levels,
 }
 
 impl Check<'_> {
+    fn new_report(&self) -> Report {
+        Report::for_release(self.target, self.release)
+    }
+
     async fn broker(&self, broker: &MetadataResponseBroker) -> Report {
-        let (mut report, id) = (Report::new(self.target), broker.node_id);
+        let (mut report, id) = (self.new_report(), broker.node_id);
         let connection = requests::connect(&self.cluster.admin, broker).await;
         let Some(connection) = report.observed(format!("broker {id}"), connection) else { return report };
         if let Some(levels) =
@@ -127,7 +134,7 @@ impl Check<'_> {
 
     /// Checks the topics and the cluster-wide configuration.
     async fn topics(&self) -> Report {
-        let (mut report, cluster) = (Report::new(self.target), self.cluster);
+        let (mut report, cluster) = (self.new_report(), self.cluster);
         let configs = cluster
             .retry(async || requests::broker_configs(&cluster.admin.connection().await?, "").await)
             .await;
@@ -153,8 +160,29 @@ impl Check<'_> {
         report
     }
 
+    async fn acls(&self) -> Report {
+        let (mut report, cluster) = (self.new_report(), self.cluster);
+        let acls = match cluster.retry(|| cluster.admin.describe_access_rules()).await {
+            Err(ClientError::Refused(it)) if it.code == ErrorCode::SecurityDisabled => return report,
+            acls => report.observed("hosts of ACLs", acls).unwrap_or_default(),
+        };
+        for acl in &acls {
+            let text = AclText {
+                permission: acl.permission,
+                principal: &acl.principal,
+                host: &acl.host,
+                operation: acl.operation,
+                kind: acl.resource,
+                pattern: acl.pattern,
+                name: &acl.name,
+            };
+            report.check_acl(text, &self.levels);
+        }
+        report
+    }
+
     async fn quorum(&self, local_node: Option<i32>) -> Report {
-        let mut report = Report::new(self.target);
+        let mut report = self.new_report();
         let brokers: BTreeSet<i32> = self.metadata.brokers.iter().map(|broker| broker.node_id).collect();
         match self.quorum_progress(&brokers).await {
             Ok(progress) => {
