@@ -202,11 +202,20 @@ fn become_initial_voter(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(meta),
         files => files.with_context(|| format!("list {}", metadata.display()))?,
     };
-    let holds_metadata = |name: &str| name.ends_with(".log") || name.ends_with(".checkpoint");
+    let holds_metadata =
+        |name: &str| name.ends_with(".log") || (name.ends_with(".checkpoint") && name != FIRST_SNAPSHOT);
     if files.iter().any(|file| file.size_bytes > 0 && holds_metadata(&file.name)) {
         return Ok(meta);
     }
-    // After a crash between the two writes, `voters::first` takes the voters from the configuration.
+    let first = snapshot::read(disk, &metadata.join(FIRST_SNAPSHOT))?.unwrap_or_default();
+    if first.voters.is_some() {
+        return Ok(meta);
+    }
+    // Kafka 4.4 stores the bootstrap records in the first snapshot, which is replaced below.
+    if !first.records.is_empty() {
+        replace(disk, &config.metadata_dir.join(BOOTSTRAP), &snapshot::bootstrap(&first.records, now))?;
+    }
+    // After a crash between the next two writes, `voters::first` takes the voters from the configuration.
     let meta = MetaProperties { directory_id, ..meta };
     meta.write(disk, &config.metadata_dir)?;
     let record = voters::to_record(&voters::initial(config, &meta.cluster_id, directory_id));

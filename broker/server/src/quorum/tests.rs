@@ -184,6 +184,29 @@ fn formatted_node_becomes_an_initial_voter_only_without_metadata() {
     }
 }
 
+#[test]
+fn first_snapshot_without_voters_does_not_count_as_metadata() {
+    let (disk, now): (Arc<dyn Disk>, _) = (Arc::new(MemDisk::new()), milena_protocol::Timestamp(0));
+    let joining = [
+        "cluster.id=MkU3OEVBNTcwNTJENDM2Qk",
+        "controller.quorum.bootstrap.servers=localhost:9093,other:9093",
+        "object.storage.url=file:///memory/bucket",
+    ];
+    let open = |keys: &[&str]| {
+        super::format::LogDir::open(&config(&[&joining[..], keys].concat()), &disk, now).unwrap()
+    };
+    let records = Vec::from_iter(milena_core::controller::feature_records().take(1));
+    let first = open(&[]).metadata.join("00000000000000000000-0000000000.checkpoint");
+    disk.replace(&first, &super::snapshot::bootstrap(&records, now), true).unwrap();
+    // The second start finds voters in the snapshot, so the directory keeps its id.
+    for directory in ["", ":MkU3OEVBNTcwNTJENDM2Qg"] {
+        let key = format!("initial.controllers=1@localhost:9093{directory},2@other:9093");
+        let dir = open(&[key.as_str()]);
+        assert_eq!(dir.meta.directory_id, super::format::derived_id(&dir.meta.cluster_id, 1));
+        assert_eq!(super::snapshot::read(&*disk, &dir.bootstrap).unwrap().unwrap().records, records);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn initial_controllers_of_a_given_cluster_derive_their_directory_ids() {
     let identity = async |overrides: &[&str]| {
