@@ -1,20 +1,26 @@
 //! Dead-letter topics of share groups (KIP-1191). The delivery limit is 2.
 
+use std::cmp::Ordering;
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use milena_protocol::TopicId;
 use milena_protocol::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeStateData, PartitionData,
 };
 use milena_protocol::records::Compression;
-use milena_tests::{Flavor, ReadRecord, Role, TestCluster};
+use milena_tests::{Flavor, ReadRecord, Role, TestCluster, eventually};
 
+use crate::TIMEOUT;
 use crate::retried::send;
-use crate::tiered::fixture::Tiered;
+use crate::tiered::fixture::{Tiered, recent};
 
 mod fixture;
 mod scripts;
 
 use fixture::{
     ACCEPT, ARCHIVING, COPY, ENABLED, EXHAUSTED, REJECT, REJECTED, RELEASE, Source, configure_group,
-    create_topic,
+    create_topic, metric,
 };
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -147,8 +153,44 @@ fn waiting_dead_letters_do_not_hide_a_reset_from_the_next_member() {
     source.member(&cluster).acquire(1..3, 1);
 }
 
+/// The coordinator fences neither group's old state epoch.
 #[test]
-fn records_are_copied_from_the_bucket() {
+fn late_dead_letters_do_not_move_the_start_offset_of_a_recreated_group() {
+    let cluster = start(Flavor::Milena, 2);
+    // Only the dead letters need node 2.
+    for name in ["__consumer_offsets", "__share_group_state"] {
+        create_topic(&cluster, name, 1, &[1], &[]);
+    }
+    let sources = ["equal", "lower"].map(|name| {
+        create_topic(&cluster, &format!("dlq.{name}"), 1, &[1, 2], &[ENABLED, ("min.insync.replicas", "2")]);
+        let source = Source::without_target(&cluster, name, &[]);
+        source.append(&cluster, 0..3, Compression::None);
+        source
+    });
+    // Each reset raises the state epoch, and `open` may have needed several.
+    sources[0].recreate_group(&cluster);
+    Source::open(&cluster, "lower", 0);
+
+    let follower = cluster.node(2).process().unwrap();
+    follower.signal("STOP");
+    for (source, order) in sources.into_iter().zip([Ordering::Equal, Ordering::Less]) {
+        let mut member = source.member(&cluster);
+        member.acquire(0..3, 1);
+        member.acknowledge(0..3, &[REJECT]);
+        member.close();
+        let old_epoch = source.stored(&cluster).state_epoch;
+        source.recreate_group(&cluster);
+        assert_eq!(source.stored(&cluster).state_epoch.cmp(&old_epoch), order);
+    }
+    follower.signal("CONT");
+    eventually("no loaded share partition", TIMEOUT, || {
+        metric(&cluster, "milena_share_archiving_records").is_none().then_some(())
+    });
+    assert_eq!(sources.map(|source| source.stored(&cluster).start_offset), [0, 0]);
+}
+
+/// Starts one node with a source whose ten records are only in the bucket.
+fn start_tiered() -> (Tiered, Source) {
     let settings = [
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
@@ -159,7 +201,36 @@ fn records_are_copied_from_the_bucket() {
     configure_group(cluster, "remote", &[COPY]);
     tiered.create_offloaded("remote", 10);
     let source = Source::open(cluster, "remote", 0);
+    (tiered, source)
+}
+
+#[test]
+fn records_are_copied_from_the_bucket() {
+    let (tiered, source) = start_tiered();
+    let cluster = &tiered.cluster;
     source.reject(cluster, 10);
+    let expected = (0..10).map(|offset| ReadRecord { key: None, ..source.letter(offset, 1, REJECTED) });
+    assert_eq!(source.letters(cluster, 10), Vec::from_iter(expected));
+}
+
+#[test]
+fn failed_bucket_reads_count_as_retries() {
+    let (tiered, source) = start_tiered();
+    let cluster = &tiered.cluster;
+    let (_, chunk) = tiered.await_chunks(TopicId(source.topic_id), &[0]).remove(0);
+    let original = fs::read(&chunk).unwrap();
+    // A link to itself is unreadable, but is neither missing nor damaged.
+    fs::remove_file(&chunk).unwrap();
+    symlink(&chunk, &chunk).unwrap();
+    source.store_archiving(cluster, &[1; 10]);
+    tiered.append((source.name, 0), 10..20, recent);
+    source.member(cluster).acquire(10..20, 1);
+    eventually("a retry in the metrics", TIMEOUT, || {
+        metric(cluster, "milena_share_dead_letter_retries_total").filter(|count| *count > 0.0)
+    });
+
+    fs::remove_file(&chunk).unwrap();
+    fs::write(&chunk, original).unwrap();
     let expected = (0..10).map(|offset| ReadRecord { key: None, ..source.letter(offset, 1, REJECTED) });
     assert_eq!(source.letters(cluster, 10), Vec::from_iter(expected));
 }

@@ -7,7 +7,8 @@ use std::ops::Range;
 use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource};
 use milena_protocol::messages::{
     CreateTopicsRequest, ProduceRequest, ReadShareGroupStateRequest, ShareAcknowledgeRequest,
-    ShareFetchRequest, create_topics, produce, read_share_group_state, share_acknowledge, share_fetch,
+    ShareFetchRequest, WriteShareGroupStateRequest, alter_share_group_offsets, create_topics, delete_groups,
+    produce, read_share_group_state, share_acknowledge, share_fetch, write_share_group_state,
 };
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord};
 use milena_protocol::{PartitionIndex, Records, Timestamp, Uuid};
@@ -72,6 +73,13 @@ pub(super) fn configure_group(cluster: &TestCluster, group: &str, configs: &[(&s
     });
 }
 
+/// Returns the sum of a metric of node 1 over its labels, or `None` if it has no series.
+pub(super) fn metric(cluster: &TestCluster, name: &str) -> Option<f64> {
+    let (_, page) = eventually("the metrics", TIMEOUT, || cluster.node(1).page("/metrics").ok());
+    let series = page.lines().filter(|line| line.starts_with(name));
+    series.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap()).reduce(|a, b| a + b)
+}
+
 /// Reads a partition, sorted by headers and with all offsets set to 0, because the order of dead letters is not defined.
 pub(super) fn read_letters(cluster: &TestCluster, partition: (&str, i32)) -> Vec<ReadRecord> {
     let records =
@@ -118,6 +126,44 @@ impl Source {
             only(cluster.admin().alter_share_group_offsets(name, &starts).await?)
         });
         Self { name, index, topic_id: cluster.node(1).metadata(&[name]).unwrap().topics[0].topic_id }
+    }
+
+    /// Deletes the group and starts it again at offset 0. Unlike the admin client, this tries node 1 first.
+    pub(super) fn recreate_group(self, cluster: &TestCluster) {
+        let request = delete_groups::DeleteGroupsRequest { groups_names: vec![self.name.into()] };
+        send(cluster, 2, &request, |response| response.results[0].error_code);
+        let partitions = vec![alter_share_group_offsets::AlterShareGroupOffsetsRequestPartition {
+            partition_index: self.index,
+            start_offset: 0,
+        }];
+        let topics = vec![alter_share_group_offsets::AlterShareGroupOffsetsRequestTopic {
+            topic_name: self.name.into(),
+            partitions,
+        }];
+        let request =
+            alter_share_group_offsets::AlterShareGroupOffsetsRequest { group_id: self.name.into(), topics };
+        send(cluster, 0, &request, |response| response.error_code);
+    }
+
+    /// Stores the state ARCHIVING for the first records, with these delivery counts.
+    pub(super) fn store_archiving(self, cluster: &TestCluster, deliveries: &[i16]) {
+        let batches =
+            (0..).zip(deliveries).map(|(offset, &delivery_count)| write_share_group_state::StateBatch {
+                first_offset: offset,
+                last_offset: offset,
+                delivery_state: ARCHIVING,
+                delivery_count,
+            });
+        let partitions = vec![write_share_group_state::PartitionData {
+            partition: self.index,
+            state_epoch: self.stored(cluster).state_epoch,
+            delivery_complete_count: 0,
+            state_batches: batches.collect(),
+            ..Default::default()
+        }];
+        let topics = vec![write_share_group_state::WriteStateData { topic_id: self.topic_id, partitions }];
+        let request = WriteShareGroupStateRequest { group_id: self.name.into(), topics };
+        send(cluster, 1, &request, |response| response.results[0].partitions[0].error_code);
     }
 
     /// Appends one batch. The value of a record is its offset. Each record has a header, which its dead letter does not get.
@@ -241,6 +287,12 @@ impl Member {
             acquired.contains_key(&(offsets.end - 1)).then_some(())
         });
         assert_eq!(acquired, BTreeMap::from_iter(offsets.map(|offset| (offset, deliveries))));
+    }
+
+    /// Closes the session and waits for the response.
+    pub(super) fn close(mut self) {
+        self.epoch = -1;
+        self.fetch();
     }
 
     fn fetch(&mut self) -> Vec<share_fetch::AcquiredRecords> {

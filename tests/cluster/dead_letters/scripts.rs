@@ -1,14 +1,12 @@
 //! Scripts for one node. Apache Kafka and Milena must both write exactly the expected keys, values and headers.
 
-use milena_protocol::messages::{
-    UpdateFeaturesRequest, WriteShareGroupStateRequest, update_features, write_share_group_state,
-};
+use milena_protocol::messages::{UpdateFeaturesRequest, update_features};
 use milena_protocol::records::Compression;
 use milena_tests::{ReadRecord, TestCluster, java};
 
 use super::fixture::{
-    ACCEPT, ARCHIVING, COPY, ENABLED, EXHAUSTED, GAP, REJECT, REJECTED, RELEASE, SOURCE_TIME, Source,
-    TOPIC_NAME, configure_group, create_topic, read_letters,
+    ACCEPT, COPY, ENABLED, EXHAUSTED, GAP, REJECT, REJECTED, RELEASE, SOURCE_TIME, Source, TOPIC_NAME,
+    configure_group, create_topic, read_letters,
 };
 use crate::retried::{open_transaction, send};
 
@@ -165,21 +163,7 @@ fn unusable_topics(cluster: &TestCluster) {
 fn stored_archiving_state(cluster: &TestCluster) {
     let source = Source::create(cluster, "resumed", &[COPY]);
     source.append(cluster, 0..3, Compression::None);
-    let batches = [(0, 1), (1, 2)].map(|(offset, delivery_count)| write_share_group_state::StateBatch {
-        first_offset: offset,
-        last_offset: offset,
-        delivery_state: ARCHIVING,
-        delivery_count,
-    });
-    let partitions = vec![write_share_group_state::PartitionData {
-        state_epoch: source.stored(cluster).state_epoch,
-        delivery_complete_count: 0,
-        state_batches: batches.into(),
-        ..Default::default()
-    }];
-    let topics = vec![write_share_group_state::WriteStateData { topic_id: source.topic_id, partitions }];
-    let request = WriteShareGroupStateRequest { group_id: source.name.into(), topics };
-    send(cluster, 1, &request, |response| response.results[0].partitions[0].error_code);
+    source.store_archiving(cluster, &[1, 2]);
     let mut member = source.member(cluster);
     member.acquire(2..3, 1);
     assert_eq!(source.letters(cluster, 2), [source.letter(0, 1, REJECTED), source.letter(1, 2, EXHAUSTED)]);

@@ -14,7 +14,7 @@ use milena_core::share::dead_letter::{self, BATCH_BYTES_MAX, DeadLetter, Destina
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::{ErrorCode, LeaderEpoch, Records};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Shares;
@@ -25,8 +25,17 @@ use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task::spawn_blocking;
 
-/// Maximum number of share partitions that hold dead letters and their source batches in memory at the same time.
-const WRITERS_MAX: usize = 8;
+/// Maximum memory that all attempts on this broker reserve. A source batch or a single record can exceed its reservation.
+const RESERVED_BYTES_MAX: usize = 16 << 20;
+/// The reservation of an attempt until it has read its source records.
+const READ_BYTES: u32 = 2 << 20;
+/// The smallest reservation, which limits the number of concurrent requests.
+const SEND_BYTES_MIN: usize = 64 << 10;
+/// The estimated memory of a dead letter without its key and value.
+const LETTER_BYTES: usize = 512;
+/// This many consecutive loads without records count as a failure, because a load does not report bucket errors. A read needs
+/// up to four: a listing, the size of a footer, the footer, and a block.
+const LOADS_MAX: u32 = 6;
 /// Maximum number of dead letters in one attempt.
 const LETTERS_MAX: usize = 2000;
 /// Time limit of a request. It is shorter than the default of `request.timeout.ms`, which limits the whole connection.
@@ -41,7 +50,8 @@ const ACKS_ALL: i16 = -1;
 pub(crate) struct DeadLetters {
     brokers: BrokerChannel,
     controller: ControllerChannel,
-    writers: Semaphore,
+    /// One permit for each byte.
+    memory: Semaphore,
     pub(crate) written: AtomicU64,
     pub(crate) dropped: AtomicU64,
     pub(crate) retries: AtomicU64,
@@ -52,6 +62,8 @@ pub(crate) struct DeadLetters {
 enum Failure {
     #[error("read source records: {0}")]
     Read(ErrorCode),
+    #[error("load source records: the bucket is unavailable, or reads are throttled")]
+    Load,
     #[error("create topic: {0}")]
     Create(ErrorCode),
     #[error("produce: {0}")]
@@ -62,8 +74,8 @@ enum Failure {
 
 impl DeadLetters {
     pub(super) fn new(brokers: BrokerChannel, controller: ControllerChannel) -> Self {
-        let writers = Semaphore::new(WRITERS_MAX);
-        Self { brokers, controller, writers, written: 0.into(), dropped: 0.into(), retries: 0.into() }
+        let memory = Semaphore::new(RESERVED_BYTES_MAX);
+        Self { brokers, controller, memory, written: 0.into(), dropped: 0.into(), retries: 0.into() }
     }
 
     async fn create(&self, topic: CreatableTopic) -> Result<(), Failure> {
@@ -96,13 +108,15 @@ pub(super) struct Writer<'a> {
     shares: &'a Shares,
     source: &'a LeaderSharePartition,
     state_epoch: i32,
+    /// The number of consecutive loads without records, modulo [`LOADS_MAX`].
+    loads: u32,
     last_retry_warning: Option<Instant>,
     last_drop_warning: Option<Instant>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(shares: &'a Shares, source: &'a LeaderSharePartition, state_epoch: i32) -> Self {
-        Self { shares, source, state_epoch, last_retry_warning: None, last_drop_warning: None }
+        Self { shares, source, state_epoch, loads: 0, last_retry_warning: None, last_drop_warning: None }
     }
 
     /// Returns only when the share partition must stop.
@@ -154,12 +168,18 @@ impl<'a> Writer<'a> {
                 sleep(FIRST_PAUSE).await;
             }
             Destination::Ready(target) => {
-                let permit = dead_letters.writers.acquire().await;
-                let loading = self.copy(&target, &mut letters).await.map_err(Failure::Read)?;
-                let Some(loading) = loading else { return self.send(&target, &mut letters).await };
-                drop(permit);
-                let waited = timeout(clamp::millis(TIMEOUT_MS), loading).await;
-                waited.map_err(|_| Failure::Read(ErrorCode::RequestTimedOut))?;
+                let reserved = dead_letters.memory.acquire_many(READ_BYTES).await;
+                let mut reserved = reserved.expect("the semaphore is never closed");
+                let Some(loading) = self.copy(&target, &mut letters).await.map_err(Failure::Read)? else {
+                    self.loads = 0;
+                    release_unused(&mut reserved, &letters);
+                    return self.send(&target, &mut letters).await;
+                };
+                drop(reserved);
+                self.loads = (self.loads + 1) % LOADS_MAX;
+                if timeout(clamp::millis(TIMEOUT_MS), loading).await.is_err() || self.loads == 0 {
+                    return Err(Failure::Load);
+                }
             }
         }
         Ok(())
@@ -246,6 +266,14 @@ impl<'a> Writer<'a> {
     }
 }
 
+/// Reduces a reservation to the size of `letters`, so that other attempts can run while this one waits for a stalled topic.
+fn release_unused(reserved: &mut SemaphorePermit<'_>, letters: &[DeadLetter]) {
+    // The key and value are in the letter and in the request.
+    let used_bytes: usize = letters.iter().map(|letter| LETTER_BYTES + 2 * letter.copied_bytes()).sum();
+    let unused_bytes = reserved.num_permits().saturating_sub(used_bytes.max(SEND_BYTES_MIN));
+    drop(reserved.split(unused_bytes));
+}
+
 /// Returns true, and updates `last`, at most once per [`WARNING_INTERVAL`].
 fn should_warn(last: &mut Option<Instant>) -> bool {
     let is_due = last.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
@@ -253,4 +281,33 @@ fn should_warn(last: &mut Option<Instant>) -> bool {
         *last = Some(Instant::now());
     }
     is_due
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_core::share::dead_letter::Cause;
+    use milena_protocol::Offset;
+
+    use super::*;
+
+    #[test]
+    fn the_size_of_waiting_letters_limits_the_number_of_attempts() {
+        for (value_bytes, attempts) in [(100, 225), (BATCH_BYTES_MAX, 8)] {
+            let value = Some(vec![0; value_bytes]);
+            let letters = [DeadLetter {
+                offset: Offset::ZERO,
+                delivery_count: 1,
+                cause: Cause::Rejected,
+                key: None,
+                value,
+            }];
+            let memory = Semaphore::new(RESERVED_BYTES_MAX);
+            let mut waiting = Vec::new();
+            while let Ok(mut reserved) = memory.try_acquire_many(READ_BYTES) {
+                release_unused(&mut reserved, &letters);
+                waiting.push(reserved);
+            }
+            assert_eq!(waiting.len(), attempts);
+        }
+    }
 }

@@ -110,10 +110,15 @@ impl LeaderSharePartition {
         may_be_stale
     }
 
-    /// Returns true if the coordinator's state was reset or deleted after it was loaded with `state_epoch`.
+    /// Returns true if the coordinator's state was reset or deleted after it was loaded with `state_epoch`. Call this only while
+    /// an archiving record is stored. A group that was created again can have the same epoch, but its state has no batches.
     pub(super) async fn was_reset(&self, shares: &Shares, state_epoch: i32) -> Result<bool, ErrorCode> {
-        let stored = shares.persister.summary(&self.key).await?;
-        Ok(stored.state_epoch != state_epoch || stored.start_offset < 0)
+        match shares.persister.read(&self.key, self.leadership.leader_epoch).await {
+            Ok(stored) => Ok(stored.state_epoch != state_epoch || stored.state_batches.is_empty()),
+            // The state does not exist.
+            Err(ErrorCode::InvalidRequest) => Ok(true),
+            Err(code) => Err(code),
+        }
     }
 
     /// Waits until the first `changes` changes are persisted.
@@ -184,7 +189,7 @@ impl LeaderSharePartition {
             });
             let Some((changes, update, pause)) = step else { return Ok(()) };
             if changes > self.stored.borrow().0 {
-                // A group that was created again can have a lower state epoch, which does not fence this write.
+                // A group that was created again can have the same or a lower state epoch, which does not fence this write.
                 if self.may_be_stale.load(Ordering::Relaxed) && self.was_reset(shares, state_epoch).await? {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
