@@ -1,6 +1,8 @@
 //! The share coordinator of one `__share_group_state` partition: the stored state of share partitions.
 //!
 //! - Initialize sets the state epoch, Read sets the leader epoch, and Write sets neither. Older epochs are fenced.
+//! - Unlike in Kafka, a Write between Initialize and the first Read is fenced, because its sender has loaded an earlier state.
+//!   The state epoch does not show this if the group was deleted and created again.
 //! - The topic is not compacted. Instead, [`Snapshots`] writes a new snapshot of every share partition. All earlier records can
 //!   then be deleted.
 //! - A delayed Write never moves the start offset back or makes a finished record available again. Kafka's
@@ -24,6 +26,8 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 const STATES_MAX: usize = 200_000;
 /// The maximum number of ranges per share partition, so that its snapshot fits into a batch of one megabyte.
 pub(super) const RANGES_MAX: usize = 48_000;
+/// The stored leader epoch until the first Read. Summary reports 0 instead, as Kafka does.
+const UNREAD: i32 = -1;
 
 /// A request to the share coordinator.
 #[derive(Debug, Clone, PartialEq)]
@@ -202,7 +206,10 @@ impl ShareStates {
         match (operation, self.states.get(&key)) {
             (Operation::Read(_) | Operation::Write(_), None) => return Err(ErrorCode::InvalidRequest),
             _ if !self.exists(&key) => return Err(ErrorCode::UnknownTopicOrPartition),
-            (Operation::Summary, state) => return Ok(state.map_or(nothing, |state| state.summary.clone())),
+            (Operation::Summary, None) => {}
+            (Operation::Summary, Some(State { summary, .. })) => {
+                return Ok(Stored { leader_epoch: summary.leader_epoch.max(0), ..summary.clone() });
+            }
             (Operation::Delete, state) => records.extend(state.map(|_| ShareRecord::Snapshot(key, None))),
             (Operation::Initialize(..), None) if self.states.len() >= STATES_MAX => {
                 return Err(ErrorCode::GroupMaxSizeReached);
@@ -212,7 +219,7 @@ impl ShareStates {
                 let first = Stored {
                     snapshot_epoch: state.map_or(0, |state| state.summary.snapshot_epoch.wrapping_add(1)),
                     state_epoch,
-                    leader_epoch: 0,
+                    leader_epoch: UNREAD,
                     start_offset: start.0.max(-1),
                     delivery_complete_count: if start.0 < 0 { -1 } else { 0 },
                     create_timestamp: now.0,
@@ -232,6 +239,9 @@ impl ShareStates {
                     )?);
                 }
                 return Ok(state.whole());
+            }
+            (Operation::Write(_), Some(state)) if state.summary.leader_epoch == UNREAD => {
+                return Err(ErrorCode::FencedStateEpoch);
             }
             (Operation::Write(write), Some(state)) => {
                 state.check(write.leader_epoch, write.state_epoch)?;

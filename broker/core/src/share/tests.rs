@@ -53,6 +53,7 @@ impl Fixture {
         let mut fixture =
             Self { leader, leader_epoch: 0, coordinator: coordinator(), log: Vec::new(), now: Timestamp(0) };
         fixture.step(Operation::Initialize(0, Offset::ZERO)).unwrap();
+        fixture.step(Operation::Read(LeaderEpoch(0))).unwrap();
         fixture
     }
 
@@ -148,6 +149,23 @@ fn late_write_undoes_nothing() {
     fixture.fail_over();
     assert_eq!(fixture.step(Operation::Write(late)), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(fixture.acquire("a", 3), [(1, 2), (3, 1), (4, 1)]);
+}
+
+#[test]
+fn late_write_does_not_change_a_recreated_group() {
+    let mut fixture = Fixture::new();
+    fixture.acquire("a", 3);
+    fixture.acknowledge("a", 0..3, 3).unwrap();
+    let late = fixture.store();
+    fixture.step(Operation::Delete).unwrap();
+    fixture.step(Operation::Initialize(0, Offset::ZERO)).unwrap();
+    assert_eq!(fixture.step(Operation::Summary).unwrap().leader_epoch, 0);
+    for state_epoch in [0, 1] {
+        let write = Operation::Write(Stored { state_epoch, ..late.clone() });
+        assert_eq!(fixture.step(write), Err(ErrorCode::FencedStateEpoch));
+    }
+    fixture.fail_over();
+    assert_eq!(fixture.acquire("a", 1), [(0, 1)]);
 }
 
 #[test]

@@ -140,6 +140,11 @@ impl<'a> Writer<'a> {
             self.source.change(|state, _| (state.changes(), state.dead_letters(LETTERS_MAX)))
         {
             self.source.stored(changes).await?;
+            // The retries keep the share partition loaded without members, when an administrator can reset or delete its state.
+            // This read must follow the pending write, because the coordinator accepts writes to a new state once it is read.
+            if pause > FIRST_PAUSE && self.source.was_reset(self.shares, self.state_epoch).await == Ok(true) {
+                return Err(ErrorCode::FencedStateEpoch);
+            }
             let Err(error) = self.attempt(letters).await else { break };
             self.shares.dead_letters.retries.fetch_add(1, Ordering::Relaxed);
             if should_warn(&mut self.last_retry_warning) {
@@ -147,10 +152,6 @@ impl<'a> Writer<'a> {
             }
             sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
-            // The retries keep the share partition loaded without members, when an administrator can reset or delete its state.
-            if self.source.was_reset(self.shares, self.state_epoch).await == Ok(true) {
-                return Err(ErrorCode::FencedStateEpoch);
-            }
         }
         Ok(())
     }

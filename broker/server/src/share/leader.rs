@@ -189,7 +189,8 @@ impl LeaderSharePartition {
             });
             let Some((changes, update, pause)) = step else { return Ok(()) };
             if changes > self.stored.borrow().0 {
-                // A group that was created again can have the same or a lower state epoch, which does not fence this write.
+                // A group that was created again can have the same or a lower state epoch, so the coordinator fences this
+                // write only until the new state is read.
                 if self.may_be_stale.load(Ordering::Relaxed) && self.was_reset(shares, state_epoch).await? {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
