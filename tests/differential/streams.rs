@@ -7,7 +7,7 @@
 //! | a member that waits for tasks gets a shorter heartbeat interval | masked with the two statuses that cause this |
 //! | a member that reports an old epoch or other tasks gets its tasks again | masked for these requests |
 //! | the endpoint epoch rises on other events | masked; each request asks for the endpoints |
-//! | a static member can rejoin with its own member id | it leaves first |
+//! | a static member can rejoin with its own member id, and gets its tasks | it rejoins with another id |
 //! | a member with an endpoint gets the status of an unusable topology, not an error | such members have no endpoint |
 //! | Describe has the partition counts of internal topics after the first join | a second write comes first |
 //! | the state filter of ListGroups also accepts `NotReady` | the filter is `not_ready` |
@@ -168,11 +168,11 @@ impl Client<'_> {
         self.heartbeat_with(requests::change_rack);
     }
 
-    /// A member becomes static, rejoins, and is replaced. The requests of the other member id are rejected each time.
+    /// A member becomes static, leaves, and is replaced. The requests of the other member id are rejected each time.
     fn restart_static_member(&mut self) {
         self.join();
-        let first = [(MEMBER, 0), ("next", 0), ("next", -2), (MEMBER, -2), (MEMBER, 1), (MEMBER, 0)];
-        let second = [(MEMBER, -2), ("next", 0), (MEMBER, 1), (MEMBER, -1), ("next", -1), ("next", -2)];
+        let first = [(MEMBER, 0), ("next", 0), ("next", -2), (MEMBER, -2), (MEMBER, 1)];
+        let second = [("next", 0), (MEMBER, 1), (MEMBER, -1), ("next", -1), ("next", -2)];
         for (id, epoch) in first.into_iter().chain(second) {
             let request = if epoch == 0 { requests::join() } else { requests::heartbeat(epoch) };
             self.heartbeat(Heartbeat {

@@ -76,6 +76,8 @@ pub(super) fn run_phase(fixture: &Fixture, phase: usize) {
     }
     let response = next_heartbeat(fixture);
     fixture.record((missing_topics(&response), response.member_epoch, response.active_tasks));
+    // Kafka describes the partition counts that a heartbeat has derived only after the coordinator's next write.
+    fixture.commit(9, (GROUP, &response.member_id, response.member_epoch), 0);
     fixture.record(describe(fixture, GROUP));
 }
 
