@@ -452,6 +452,20 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 #[test]
+fn too_many_additional_partitions_fail_every_topic_of_the_request() {
+    let mut quorum = Quorum::new();
+    let topics = [("a", 2), ("b", 20_000)].map(|(name, count)| {
+        quorum.create(mk_topic(name, 1, 1)).unwrap();
+        CreatePartitionsTopic { name: name.into(), count, assignments: None }
+    });
+    let request = CreatePartitions { topics: topics.into(), validate_only: false };
+    let (records, reply) = quorum.send(ControllerRequest::CreatePartitions(request));
+    let ControllerReply::PartitionsCreated(results) = reply else { panic!("{reply:?}") };
+    let codes = Vec::from_iter(results.into_iter().map(|(_, result)| result.unwrap_err().code));
+    assert_eq!((records.len(), codes), (0, vec![ErrorCode::PolicyViolation; 2]));
+}
+
+#[test]
 fn configurations_change_by_increments() {
     let mut quorum = Quorum::new();
     quorum.create(mk_topic("t", 1, 1)).unwrap();

@@ -488,17 +488,3 @@ fn partition_that_is_listed_twice_is_altered_once() {
     assert_eq!(topics[1].1[0].1, Err(ErrorCode::InvalidUpdateVersion));
     assert_eq!((records.len(), cluster.state(0)), (1, (1, vec![1, 2], vec![])));
 }
-
-#[test]
-fn too_many_additional_partitions_fail_every_topic_of_the_request() {
-    let mut quorum = Quorum::new();
-    let topics = [("a", 2), ("b", 20_000)].map(|(name, count)| {
-        quorum.create(mk_topic(name, 1, 1)).unwrap();
-        CreatePartitionsTopic { name: name.into(), count, assignments: None }
-    });
-    let request = CreatePartitions { topics: topics.into(), validate_only: false };
-    let (records, reply) = quorum.send(ControllerRequest::CreatePartitions(request));
-    let ControllerReply::PartitionsCreated(results) = reply else { panic!("{reply:?}") };
-    let codes = Vec::from_iter(results.into_iter().map(|(_, result)| result.unwrap_err().code));
-    assert_eq!((records.len(), codes), (0, vec![ErrorCode::PolicyViolation; 2]));
-}

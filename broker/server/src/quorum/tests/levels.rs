@@ -116,7 +116,10 @@ async fn removed_controller_blocks_a_level_only_if_it_fetches() {
     // This fetches the log as node 2.
     observed(&quorum).await;
     let rejection = quorum.submit(raise(33)).await.unwrap().unwrap_err();
-    assert!(rejection.clone().text().ends_with("Controller 2 does not support this feature."), "{rejection:?}");
+    assert!(
+        rejection.clone().text().ends_with("Controller 2 does not support this feature."),
+        "{rejection:?}"
+    );
     quorum.stop().await;
 }
 

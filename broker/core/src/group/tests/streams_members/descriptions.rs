@@ -52,9 +52,17 @@ fn description_is_requested_with_backoff_while_the_coordinator_has_none() {
     assert_eq!(described(&mut fixture).topology_description_status, 3);
     fixture.fail_over();
     assert_eq!(described(&mut fixture).topology_description_status, 1);
-    let stale = HeartbeatRequest { topology: Some(topology(-1, SOURCE)), ..joining("b") };
-    assert!(!accepted(&mut fixture, stale).topology_description_required);
     assert!(is_requested(&mut fixture, 0));
+}
+
+#[test]
+fn description_is_not_requested_from_a_member_with_a_stale_topology() {
+    let mut fixture = with_plugin();
+    let newer = HeartbeatRequest { topology: Some(topology(1, SOURCE)), ..joining("b") };
+    accepted(&mut fixture, newer.clone());
+    fixture.fail_over();
+    assert!(!is_requested(&mut fixture, 0));
+    assert!(accepted(&mut fixture, newer).topology_description_required);
 }
 
 #[test]
