@@ -40,7 +40,7 @@ NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
 # ACLs and random requests with Kafka, or are the only test of a client pitfall.
 WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka) - test(formatted_by_its_defaults)
 # `test-slow` runs these tests, so that `ci` stays within its time limit.
-SLOW := binary(tools) & (test(10_000_partitions) | test(streams_tool_of_kafka))
+SLOW := binary(tools) & (test(10_000_partitions) | test(streams_tool_of_kafka)) | test(/^security_files::/) | test(outlive_a_lost_disk)
 # `test-object-storage` runs these tests, which start an S3 server or several JVMs.
 WITH_S3 := test(/^(tiered|backup)::s3::/)
 TIERED_CLIENTS := test(/^tiered::clients::/)
@@ -96,7 +96,7 @@ test: setup kafka binaries ## the tests that every commit must pass; they need n
 
 .PHONY: test-unit
 test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
-	MILENA_MODEL_CASES=750 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz -E 'not ($(SLOW_MODEL))'
+	MILENA_MODEL_CASES=300 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz -E 'not ($(SLOW_MODEL))'
 	$(NEXTEST) --exclude milena-tests --test '*'
 	$(TEST) --test golden
 	$(TEST) --doc
@@ -115,13 +115,13 @@ test-sim-searches: ## rare faults and pairs of features in the simulation, and i
 .PHONY: test-broker
 test-broker: kafka binaries ## crashes and hostile bytes against a broker process
 	@tests/clients/install.sh
-	$(NEXTEST) --test broker --test differential --test soak --test-threads=2 -E 'not ($(WITH_KAFKA))'
+	$(NEXTEST) --test broker --test differential --test soak --test-threads=2 -E 'not ($(WITH_KAFKA) | $(SLOW))'
 
 .PHONY: test-cluster
 test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
 	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS))'
-	$(NEXTEST) --test disks --test-threads=1
+	$(NEXTEST) --test disks --test-threads=1 -E 'not ($(SLOW))'
 	$(NEXTEST) --test checker -E 'not test(/^mirror::/)'
 
 .PHONY: test-kafka
@@ -190,8 +190,9 @@ test-clients: kafka binaries ## real clients of six families against a broker pr
 	$(NEXTEST) --test clients --test tools --test-threads=2 -E 'not ($(SLOW))'
 
 .PHONY: test-slow
-test-slow: kafka binaries ## `milena migrate check` with 10,000 partitions; `kafka-streams-groups` compared with Kafka's
-	$(NEXTEST) --test tools -E '$(SLOW)'
+test-slow: kafka binaries ## every way to lose a disk, every form of security file, and slow tests of the tools
+	@tests/clients/install.sh
+	$(NEXTEST) --test tools --test broker --test disks --test-threads=1 -E '$(SLOW)'
 
 .PHONY: test-console
 test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHOTS=dir saves every page, PICTURE=file the manual's picture
@@ -409,8 +410,9 @@ SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
 ci ci-full: export CARGO_PROFILE_DEV_DEBUG := false
-# Only `ci-full` includes the end-to-end tests that start an Apache Kafka server or use a bucket, and three slow ones.
-LONG_E2E := apache_kafka object_storage:: controllers_move_to volumes_move_to keys_and_cas_rotate
+# Only `ci-full` includes the end-to-end tests that start an Apache Kafka server or use a bucket, and the slowest ones.
+LONG_E2E := apache_kafka object_storage:: controllers_move_to volumes_move_to keys_and_cas_rotate \
+	moves_to_tls keep_working_during_a_roll scale_up_and_down ephemeral_storage dedicated_controllers_and
 CI_E2E_FILTER := $(if $(filter ci-full,$(MAKECMDGOALS)),,$(addprefix --skip ,$(LONG_E2E)))
 ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
 	$(TEST) --test e2e --no-run

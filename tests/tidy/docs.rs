@@ -40,10 +40,12 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn pages_that_the_code_names_exist() {
+    let pages = Regex::new(r"\bdocs/[\w/-]+\.md").unwrap();
     let mut broken = Vec::new();
     for path in tracked(&["rs", "sh", "py", "yaml", "toml", "txt", "md"]) {
-        let pages = captures(r"\b(docs/[\w/-]+\.md)", &read(&path));
-        let missing = pages.iter().filter(|page| !root().join(page).exists());
+        let text = read(&path);
+        let missing =
+            pages.find_iter(&text).map(|page| page.as_str()).filter(|page| !root().join(page).exists());
         broken.extend(missing.map(|page| format!("{}: {page}", path.display())));
     }
     assert_none(&broken);
