@@ -218,6 +218,7 @@ test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams, the calls of 
 .PHONY: test-streams
 test-streams: setup kafka binaries ## Kafka Streams counts exactly once during kills, scaling and a move from Kafka and back: KILLS=20
 	@tests/kafka/install.sh ecosystem
+	@tests/kafka/install.sh streams
 	MILENA_STREAMS_KILLS=$(or $(KILLS),20) $(TEST) --test ecosystem -- --test-threads=1 --nocapture $(LONG_STREAMS)
 
 .PHONY: test-packages

@@ -30,8 +30,13 @@ const CONVERTERS: &str = "key.converter=org.apache.kafka.connect.storage.StringC
      value.converter=org.apache.kafka.connect.storage.StringConverter\n";
 
 fn java() -> Command {
-    let libs = paths::cache().join("ecosystem/libs");
-    assert!(libs.exists(), "{} is missing: make test-ecosystem", libs.display());
+    java_with("ecosystem")
+}
+
+/// `jars` is a name of tests/kafka/install.sh.
+fn java_with(jars: &str) -> Command {
+    let libs = paths::cache().join(jars).join("libs");
+    assert!(libs.exists(), "{} is missing: make test-{jars}", libs.display());
     let mut command = Command::new("java");
     command.args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
     command.arg("-cp").arg(format!("{}/*", libs.display()));

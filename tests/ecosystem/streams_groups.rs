@@ -84,7 +84,7 @@ fn static_instance_restarts_without_a_rebalance() {
 fn stopped_application_changes_to_the_streams_protocol_and_back() {
     let mut fixture = start_milena();
     // Kafka Streams 4.3 sends version 0 of StreamsGroupHeartbeat.
-    fixture.java = crate::java;
+    fixture.jars = "ecosystem";
     fixture.start_instance(1, CLASSIC_PROTOCOL);
     await_commits(&mut fixture);
     for (from, to, settings) in

@@ -1,13 +1,12 @@
 //! Runs instances of `WordCount.java` with `exactly_once_v2` on three brokers, and writes their input.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use anyhow::Context as _;
 use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::metadata::MetadataResponsePartition;
 use milena_protocol::messages::{CreateTopicsRequest, MetadataRequest};
-use milena_tests::{Node, Process, TestCluster, java, within};
+use milena_tests::{Node, Process, TestCluster, within};
 use tempfile::TempDir;
 
 use self::counts::{await_totals, count_input, fetch_counts};
@@ -48,8 +47,8 @@ pub(crate) struct Fixture {
     pub(crate) cluster: TestCluster,
     /// The number of input lines that the brokers have acknowledged.
     pub(crate) lines: usize,
-    /// Builds the `java` command of a new instance. Its class path selects the release of Kafka Streams.
-    pub(crate) java: fn() -> Command,
+    /// The jars of a new instance, which select the release of Kafka Streams.
+    pub(crate) jars: &'static str,
     /// Contains the state directories and the lock files of the tasks.
     directory: TempDir,
 }
@@ -67,12 +66,12 @@ impl Fixture {
         let created = cluster.node(1).send(7, &request).unwrap();
         assert!(created.topics.iter().all(|topic| topic.error_code == 0), "{created:?}");
         let directory = TempDir::with_prefix("milena-streams-").unwrap();
-        Self { instances: BTreeMap::new(), cluster, lines: 0, java: java::java, directory }
+        Self { instances: BTreeMap::new(), cluster, lines: 0, jars: "streams", directory }
     }
 
     /// Starts an instance. It keeps the state directory and the process id of an earlier instance with this number.
     pub(crate) fn start_instance(&mut self, number: u16, settings: &[&str]) {
-        let (mut command, directory) = ((self.java)(), self.directory.path());
+        let (mut command, directory) = (crate::java_with(self.jars), self.directory.path());
         // A killed JVM leaves RocksDB's native library in its temporary directory.
         command.args(["task.locks", "java.io.tmpdir"].map(|key| format!("-D{key}={}", directory.display())));
         command.arg(source("WordCount.java")).arg(self.cluster.bootstrap());

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Fetches the jars of Apache Kafka by Maven coordinates (pom.xml) into the cache, once per version of the pom.
-# Usage: install.sh [kafka|kafka-3.9|kafka-4.1|ecosystem]. kafka is the broker and its tools, kafka-X.Y is an older release of
-# them, and ecosystem is the programs that use a broker.
+# Usage: install.sh [kafka|kafka-3.9|kafka-4.1|ecosystem|streams]. kafka is the broker and its tools, and kafka-X.Y is an older
+# release of them. ecosystem is the programs that use a broker. streams is only Kafka Streams, in the release of kafka.
 set -euo pipefail
 name=${1:-kafka}
-pom=$(cd "$(dirname "$0")/../${name%-*}" && cat pom.xml)
+pom=$(< "$(dirname "$0")/pom.xml")
 target=${XDG_CACHE_HOME:-$HOME/.cache}/milena/$name
 stamp=$target/pom.xml
 
@@ -13,7 +13,9 @@ with_version() {
 }
 
 case $name in
-  kafka | ecosystem) ;;
+  kafka) ;;
+  ecosystem) pom=$(< "$(dirname "$0")/../ecosystem/pom.xml") ;;
+  streams) pom=$(sed -E 's/>kafka_2.13</>kafka-streams</; />kafka-(tools|shell)</d' <<< "$pom") ;;
   kafka-3.9) pom=$(with_version 3.9.1) ;;
   kafka-4.1) pom=$(with_version 4.1.1) ;;
   *) echo "install.sh: unknown name $name" >&2; exit 2 ;;
