@@ -30,11 +30,12 @@ pub(crate) fn simulate(seed: u64) {
 }
 
 /// Wall-clock seconds allowed per CPU second. A process that needs more is deadlocked, even on a busy machine.
-const REAL_SECONDS_PER_SECOND: u32 = 15;
+const REAL_SECONDS_PER_SECOND: u32 = 5;
 
 /// Terminates the process after `seconds` of CPU time, in case virtual time stops advancing.
 pub(crate) fn limit(seconds: u32) {
-    let limit = libc::rlimit { rlim_cur: seconds.into(), rlim_max: seconds.into() };
+    // The soft limit sends SIGXCPU, which names the cause. The hard limit sends SIGKILL.
+    let limit = libc::rlimit { rlim_cur: seconds.into(), rlim_max: (seconds + 1).into() };
     // SAFETY: `setrlimit` only reads `limit` during the call, and `alarm` accesses no memory.
     unsafe {
         libc::setrlimit(libc::RLIMIT_CPU, &raw const limit);

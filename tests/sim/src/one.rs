@@ -18,8 +18,8 @@ use crate::{Flaw, blocking, clock, counters, disk_waits, scenario};
 /// Stack size of the thread in bytes. It is large because all futures are polled on this thread.
 const STACK_BYTES: usize = 64 << 20;
 
-/// Time limit for one run in seconds, about a hundred times the usual duration.
-const WORK_SECONDS_MAX: u32 = 60;
+/// CPU time after which a run counts as an endless loop. A debug build needs a minute for a run with a mirror and a backup.
+const WORK_SECONDS_MAX: u32 = 300;
 
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
