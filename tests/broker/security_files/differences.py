@@ -40,6 +40,8 @@ DIFFERENCES = {
     "providers/unresolved variable that is not allowed": FAILS,
     "providers/unresolved sibling": FAILS,
     "providers/unresolved parent": FAILS,
+    # Kafka 4.3 and 4.4 derive different passwords.
+    "providers/nested reference": FAILS,
     # Released versions of Milena accept these.
     "certificates/inter-broker serverAuth only": {"start": "starts"} | both_versions(ALICE, "valid"),
     "stores/PKCS12 with a wrong key password": STORE_WORKS,
@@ -60,6 +62,7 @@ ERRORS = {
     "providers/unresolved ${dir:secrets:missing}": ["missing"],
     "providers/unresolved ${dir:secrets:../secrets-other/password}": ["secrets-other"],
     "providers/unresolved variable that is not allowed": ["PASSWORD", "allowlist.pattern"],
+    "providers/nested reference": ["secrets/all", "another reference"],
     "providers/unresolved sibling": ["secrets-other", "allowed.paths"],
     "providers/unresolved parent": ["secrets-other", "allowed.paths"],
 }

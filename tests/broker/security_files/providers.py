@@ -37,8 +37,9 @@ def rows():
         Path(path).parent.mkdir(exist_ok=True)
         Path(path).write_bytes(text.encode())
     os.symlink("password", "secrets/link")
-    values = {"password": [], "escaped": [], "space": ["secret "], "utf8": ["pä€"], "nested": ["${env:PASSWORD}"]}
+    values = {"password": [], "escaped": [], "space": ["secret "], "utf8": ["pä€"]}
     yield row("file", {f"${{file:secrets/all:{key}}}": expected for key, expected in values.items()})
+    yield row("nested reference", {"${file:secrets/all:nested}": ["${env:PASSWORD}"]})
     yield row("directory", {"${dir:secrets:password}": [], "${dir:secrets/:link}": []})
     variable = {"${env:PASSWORD}": []}
     yield row("environment", variable | {"${env::PASSWORD}": [], "a${env:PASSWORD}b${dir:secrets:password}": ["asecretbsecret"]})

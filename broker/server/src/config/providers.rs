@@ -1,10 +1,10 @@
 //! Config providers (KIP-421), which replace `${provider:path:key}` and `${provider:key}` in the values of a broker or a tool.
 //!
-//! The text of a reference stays unchanged if `config.providers` does not list its provider. Provided text is not searched for
-//! further references, and no error contains it.
+//! The text of a reference stays unchanged if `config.providers` does not list its provider. No error contains provided text.
 //!
 //! Deliberate differences: a reference that a listed provider cannot resolve is an error. Apache Kafka keeps its text, which can
-//! then become a password. A provider is validated only when a value refers to it.
+//! then become a password. A reference in provided text is an error too, because Kafka 4.3 keeps it and Kafka 4.4 can resolve it.
+//! A provider is validated only when a value refers to it.
 //!
 //! Source: `ConfigTransformer`, `AllowedPaths` and the three providers of Apache Kafka.
 
@@ -46,7 +46,7 @@ impl ConfigProviders {
     /// Returns the value of the key `name` with its references replaced.
     ///
     /// # Errors
-    /// Fails if a provider is invalid, may not read a value, or cannot find it.
+    /// Fails if a provider is invalid, may not read a value, cannot find it, or returns another reference.
     pub fn resolve(&self, name: &str, value: &str) -> anyhow::Result<String> {
         let providers = self.settings.get(CONFIG_PROVIDERS.name).map_or("", String::as_str);
         let (mut resolved, mut rest) = (String::new(), value);
@@ -57,7 +57,14 @@ impl ConfigProviders {
             let known =
                 reference.split_once(':').filter(|(provider, _)| list(providers).any(|it| it == *provider));
             let text = match known {
-                Some((provider, location)) => self.look_up(provider, location).context(written)?,
+                Some((provider, location)) => {
+                    let text = self.look_up(provider, location).with_context(|| written.clone())?;
+                    ensure!(
+                        !list(providers).any(|it| text.contains(&format!("${{{it}:"))),
+                        "{written}: the provided value contains another reference: refer to the final value directly"
+                    );
+                    text
+                }
                 None => written,
             };
             resolved.extend([before, text.as_str()]);

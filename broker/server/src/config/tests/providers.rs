@@ -11,7 +11,7 @@ fn files() -> TempDir {
     let dir = TempDir::new().unwrap();
     fs::create_dir(dir.path().join("in")).unwrap();
     for (name, text) in [
-        ("in/a", "key=sésame\nwith\\:colon=2\nnested=${env:PATH}\nphrase=open sésame\n"),
+        ("in/a", "key=sésame\nwith\\:colon=2\nnested=${env:sésame}\ntext=${a:b}\nphrase=open sésame\n"),
         ("in/windows", "\u{feff}key=sésame \r\n"),
         ("in/password", "\u{feff}sésame\r\n"),
         ("inner", "key=sésame"),
@@ -49,7 +49,7 @@ fn references_to_listed_providers_are_replaced() {
         ("${file:@/windows:key}", "sésame"),
         ("<${dir:@:password}>", "<sésame>"),
         ("${env:PATH}", path.as_str()),
-        ("${file:@/a:nested}", "${env:PATH}"),
+        ("${file:@/a:text}", "${a:b}"),
         ("${other:a}${env}${env:PATH", "${other:a}${env}${env:PATH"),
     ] {
         let config = load_line(&dir, &format!("broker.rack={written}")).unwrap();
@@ -67,6 +67,7 @@ fn errors_name_the_cause_and_hide_provided_values() {
         ("broker.rack=${dir:@:../inner}", "does not have this file"),
         ("broker.rack=${file:@/none:key}", "No such file"),
         ("broker.rack=${file:@/a:none}", "does not have this key"),
+        ("broker.rack=${file:@/a:nested}", "contains another reference"),
         ("broker.rack=${file:key}", "the path is missing"),
         ("broker.rack=${env:HOME}", "HOME does not match"),
         ("broker.rack=${env:PA_UNSET}", "${env:PA_UNSET}: the variable is not set"),
