@@ -19,12 +19,13 @@ const GENERATED: &str = "broker/protocol/src/messages";
 const BANNED_FILE_STEMS: [&str; 5] = ["common", "util", "utils", "helpers", "manager"];
 
 /// The workspace crates that each crate may depend on.
-const MAY_IMPORT: [(&str, &[&str]); 13] = [
+const MAY_IMPORT: [(&str, &[&str]); 14] = [
     ("broker/protocol/derive", &[]),
     ("broker/protocol", &["milena-protocol-derive"]),
     ("broker/core", &["milena-protocol"]),
     ("broker/storage", &["milena-protocol"]),
     ("broker/bucket", &[]),
+    ("broker/backup", &["milena-protocol", "milena-core", "milena-storage", "milena-bucket"]),
     ("broker/sim-runtime", &[]),
     ("broker/client", &["milena-protocol", "milena-sim-runtime"]),
     ("broker/console", &["milena-protocol", "milena-core", "milena-client"]),
@@ -35,12 +36,23 @@ const MAY_IMPORT: [(&str, &[&str]); 13] = [
             "milena-core",
             "milena-storage",
             "milena-bucket",
+            "milena-backup",
             "milena-client",
             "milena-console",
             "milena-sim-runtime",
         ],
     ),
-    ("broker/tools", &["milena-protocol", "milena-core", "milena-bucket", "milena-client", "milena-broker"]),
+    (
+        "broker/tools",
+        &[
+            "milena-protocol",
+            "milena-core",
+            "milena-bucket",
+            "milena-backup",
+            "milena-client",
+            "milena-broker",
+        ],
+    ),
     ("operator", &["milena-protocol", "milena-core", "milena-client"]),
     ("bench", &["milena-protocol", "milena-client", "milena-storage", "milena-tests"]),
     ("tests", &["milena-protocol", "milena-core", "milena-storage", "milena-client"]),

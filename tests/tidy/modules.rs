@@ -9,14 +9,12 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 30] = [
+const ORDER: [&str; 28] = [
     "runtime",
     "logging",
     "metrics",
     "disk_io",
     "security",
-    "bucket",
-    "archive",
     "config",
     "request",
     "quorum",

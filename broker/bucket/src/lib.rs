@@ -44,6 +44,9 @@ pub enum BucketError {
 /// The result of a call. The call starts when this future is first polled.
 pub type Reply<T> = BoxFuture<'static, Result<T, BucketError>>;
 
+/// Opens another URL with the endpoint and the credentials of `object.storage.url`.
+pub type Opener = Arc<dyn Fn(&str) -> Result<Arc<dyn Bucket>, BucketError> + Send + Sync>;
+
 /// An entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {

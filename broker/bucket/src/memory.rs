@@ -41,6 +41,7 @@ struct State {
     late: Vec<(Instant, Write)>,
     faults: Faults,
     random: StdRng,
+    get_count: u64,
 }
 
 #[derive(Clone)]
@@ -53,7 +54,13 @@ impl MemoryBucket {
     /// Creates an empty bucket without faults.
     pub fn new(seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed);
-        let state = State { objects: BTreeMap::new(), late: Vec::new(), faults: Faults::default(), random };
+        let state = State {
+            objects: BTreeMap::new(),
+            late: Vec::new(),
+            faults: Faults::default(),
+            random,
+            get_count: 0,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -76,6 +83,11 @@ impl MemoryBucket {
     /// Returns all keys in ascending order.
     pub fn keys(&self) -> Vec<String> {
         self.state().objects.keys().cloned().collect()
+    }
+
+    /// Returns the number of calls of [`Bucket::get`].
+    pub fn get_count(&self) -> u64 {
+        self.state().get_count
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -130,6 +142,7 @@ impl Bucket for MemoryBucket {
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes> {
         let key = key.to_owned();
         self.call(move |state| {
+            state.get_count += 1;
             let object = state.objects.get(&key).ok_or(BucketError::NotFound)?;
             let range = range_to_read(&key, range, object.len() as u64)?;
             Ok(object.slice(range.start as usize..range.end as usize))

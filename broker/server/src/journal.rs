@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_bucket::BucketError;
 use milena_core::clamp;
 use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
@@ -27,7 +28,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
-use crate::bucket::BucketError;
 use crate::remote::Remote;
 use crate::replica::partition::now;
 use crate::runtime::task;

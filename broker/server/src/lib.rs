@@ -15,9 +15,7 @@
 #![warn(clippy::print_stderr)]
 
 mod api;
-pub mod archive;
 mod broker;
-pub mod bucket;
 mod command;
 mod config;
 mod coordinator;

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+pub(crate) mod bucket;
 mod changes;
 mod cleaner;
 mod connections;

@@ -21,6 +21,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
+use format::LogDir;
+use milena_bucket::BucketError;
 use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
 use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
@@ -31,12 +33,10 @@ use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, NodeId, Offset, Uu
 use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::bucket::BucketError;
 use crate::config::Config;
 use crate::disk_io::DirIo;
 use crate::metrics::ObjectStorageMetrics;
 use crate::runtime::{mailbox, task};
-use format::LogDir;
 pub(crate) use format::{Directory, random_id as random_directory_id};
 use node::Node;
 use peers::Peers;

@@ -21,6 +21,7 @@ use std::time::Duration;
 use anyhow::bail;
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
+use milena_bucket::{Bucket, BucketError};
 use milena_core::clamp;
 use milena_core::config::broker::tier::{
     BACKUP_ENABLE, REMOTE_LOG_MANAGER_TASK_INTERVAL_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS,
@@ -31,9 +32,9 @@ use milena_protocol::{ErrorCode, TopicId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::bucket::{Bucket, BucketError, metered};
 use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
+use crate::metrics::bucket::metered;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::now;
 use crate::replica::registry::Partitions;

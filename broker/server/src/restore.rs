@@ -14,9 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use coordinators::CoordinatorCut;
 use futures::StreamExt as _;
 use futures::future::join;
 use futures::stream::BoxStream;
+use milena_backup::ArchiveError;
+use milena_backup::source::bucket_error;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::topic_name::TRANSACTION_STATE;
@@ -24,14 +27,11 @@ use milena_core::remote::{Plan, RESTORED_KEY, Timeline, awaits_first_leader, is_
 use milena_protocol::Timestamp;
 use milena_protocol::records::RecordBatch;
 
-use crate::archive::ArchiveError;
-use crate::archive::source::bucket_error;
 use crate::quorum::QuorumHandle;
 use crate::remote::Remote;
 use crate::replica::partition::StagedLog;
 use crate::replica::registry::{Partitions, Seed, SeededLog};
 use crate::runtime::task;
-use coordinators::CoordinatorCut;
 
 mod coordinators;
 

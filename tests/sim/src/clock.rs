@@ -9,7 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-pub(crate) use milena_broker::archive::format_time as format;
+pub(crate) use milena_backup::format_time as format;
 use milena_protocol::Timestamp;
 use milena_sim_runtime::Random;
 use tokio::time::Instant;

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
+use milena_backup::RestoreSettings;
+use milena_bucket::{Bucket, BucketError, BucketSettings, Opener};
 use milena_core::config::broker::tier;
 use milena_core::config::{Key, Properties};
 use milena_core::remote::Timeline;
 use milena_protocol::{NodeId, Timestamp};
 
 use super::Config;
-use crate::archive::RestoreSettings;
-use crate::bucket::{self, Bucket, BucketError, BucketSettings, Opener};
 
 /// The buckets that a simulated node uses instead of opening a URL.
 #[cfg(feature = "simulation")]
@@ -49,7 +49,9 @@ impl Config {
         if let Some(bucket) = &self.buckets.own {
             return Ok(Some(bucket.clone()));
         }
-        bucket::open(&settings).map(Some).with_context(|| format!("open object.storage.url={}", settings.url))
+        milena_bucket::open(&settings)
+            .map(Some)
+            .with_context(|| format!("open object.storage.url={}", settings.url))
     }
 
     /// Returns the function that opens the source of a restore.
@@ -60,7 +62,7 @@ impl Config {
         }
         let own = settings(&self.properties).unwrap_or_default();
         Arc::new(move |url: &str| {
-            bucket::open(&with_url(&own, url)).map_err(|error| {
+            milena_bucket::open(&with_url(&own, url)).map_err(|error| {
                 BucketError::Unreachable(format!("cannot open the source of the restore: {error:#}"))
             })
         })

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 
 use futures::FutureExt as _;
+use milena_bucket::{Faults, MemoryBucket};
 use milena_core::config::Properties;
 use milena_core::group::EndTransaction;
 use milena_core::partition::AppendOrigin;
@@ -14,7 +15,6 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch
 use milena_storage::MemDisk;
 
 use super::*;
-use crate::bucket::{Faults, MemoryBucket};
 use crate::coordinator::{TRANSACTIONS_TOPIC, end_batch};
 use crate::disk_io::DirStatus;
 use crate::remote::Coverage;

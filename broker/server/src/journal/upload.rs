@@ -10,12 +10,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
+use milena_bucket::{Bucket, BucketError};
 use milena_protocol::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::sleep;
 
 use super::JOURNAL_BYTES_MAX;
-use crate::bucket::{Bucket, BucketError};
 
 /// Maximum number of journals from the oldest one that is not stored.
 pub(super) const UPLOADS_MAX: usize = 16;

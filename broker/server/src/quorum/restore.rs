@@ -11,6 +11,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytestring::ByteString;
 use futures::future::join;
+use milena_backup::{Archive, ArchiveError, Attempt};
+use milena_bucket::BucketError;
 use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Restoration, Timeline, restored_records};
@@ -19,10 +21,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::worker::wall_clock;
 use super::{Command, registration};
-use crate::archive::{self, Archive, ArchiveError, Attempt};
-use crate::bucket::{BucketError, metered, metered_opener};
 use crate::config::Config;
 use crate::metrics::ObjectStorageMetrics;
+use crate::metrics::bucket::{metered, metered_opener};
 use crate::runtime::task;
 
 /// The pause after a failed search doubles between these limits.
@@ -103,8 +104,10 @@ impl Restorer {
             timeline: Timeline::new(now, rand::random()),
         };
         let interval_ms = self.config.properties.long(&BACKUP_INTERVAL_MS);
-        let stopped = archive::check_stopped(&own, &settings, &self.cluster_id, interval_ms, extra_wait);
-        let (stopped, prepared) = join(stopped, Box::pin(archive::prepare(&own, &opener, &settings))).await;
+        let stopped =
+            milena_backup::check_stopped(&own, &settings, &self.cluster_id, interval_ms, extra_wait);
+        let (stopped, prepared) =
+            join(stopped, Box::pin(milena_backup::prepare(&own, &opener, &settings))).await;
         stopped?;
         let Some((attempt, plan, backup)) = prepared? else {
             tracing::info!("object storage has no backup; creating an empty cluster");

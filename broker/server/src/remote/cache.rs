@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use milena_backup::source::check_footer;
+use milena_bucket::{Bucket, BucketError};
 use milena_core::fetcher::Key;
 use milena_core::remote::Chunk;
 use milena_protocol::Offset;
@@ -18,8 +20,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Loading;
 use super::import::Import;
-use crate::archive::source::check_footer;
-use crate::bucket::{Bucket, BucketError};
 use crate::metrics::ObjectStorageMetrics;
 use crate::replica::throttle::Throttle;
 use crate::runtime::task;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::Shared;
+use milena_bucket::{BucketError, Reply};
 use milena_core::fetcher::Key;
 use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, History};
 use milena_protocol::{LeaderEpoch, Offset};
@@ -16,7 +17,6 @@ use tokio::sync::Semaphore;
 
 use super::coverage::Baseline;
 use super::{Backoff, Remote};
-use crate::bucket::{BucketError, Reply};
 use crate::replica::partition::Partition;
 use crate::runtime::task;
 

@@ -12,6 +12,8 @@
 use std::sync::Arc;
 
 use futures::future::{join3, try_join_all};
+use milena_backup::{Archive, ArchiveError, format_time};
+use milena_bucket::BucketError;
 use milena_core::clamp;
 use milena_core::config::broker::quorum::METADATA_MAX_IDLE_INTERVAL_MS;
 use milena_core::config::broker::tier::BACKUP_RETENTION_MS;
@@ -21,8 +23,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Remote;
 use super::catalogs::lock;
-use crate::archive::{Archive, ArchiveError, format_time};
-use crate::bucket::BucketError;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::now;
 

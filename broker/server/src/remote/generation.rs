@@ -6,12 +6,12 @@
 //! A generation *supersedes* the older chunks below its end. Their DELETE can take effect at any later time, also after the topic
 //! has become tiered. So no replica gives up local records because of them, until the leader has stored them under new names.
 
+use milena_bucket::{BucketError, Object};
 use milena_core::fetcher::Key;
 use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation, History, Span};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use super::Remote;
-use crate::bucket::{BucketError, Object};
 
 /// The remainder of an id by this number is that of the leader epoch, so that a deposed leader does not choose the same id.
 const ID_STEP_MS: i64 = 64;

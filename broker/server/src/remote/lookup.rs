@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use milena_bucket::BucketError;
 use milena_core::clamp;
 use milena_core::config::broker::tier;
 use milena_core::remote::{Catalog, Span};
@@ -19,7 +20,6 @@ use tokio::time::timeout;
 use super::Remote;
 use super::cache::{Miss, blocks_of, damaged};
 use super::read::require_span;
-use crate::bucket::BucketError;
 use crate::replica::partition::{ListedOffset, Partition};
 use crate::runtime::turn::Turn;
 

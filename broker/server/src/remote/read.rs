@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use milena_bucket::{BucketError, Reply};
 use milena_core::clamp;
 use milena_core::config::broker::tier;
 use milena_core::fetcher::Key;
@@ -23,7 +24,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Remote;
 use super::cache::{Cache, ChunkReader, Miss, blocks_of, damaged, pending};
-use crate::bucket::{BucketError, Reply};
 use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
 use crate::replica::partition::{Isolation, Partition, Read, ReadRequest};

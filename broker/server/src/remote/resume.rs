@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use milena_bucket::BucketError;
 use milena_core::config::broker::tier::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE;
 use milena_core::remote::{Catalog, History};
 use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::log::{ProducersAt, Resume};
 
 use super::Remote;
-use crate::bucket::BucketError;
 use crate::replica::partition::Partition;
 
 /// After this number of resumes in one leader epoch, a follower continues after the last chunk. It would never reach the local

@@ -193,9 +193,9 @@ mod tests {
     use milena_storage::MemDisk;
 
     use super::*;
-    use crate::bucket::MemoryBucket;
     use crate::remote::tests::{append_record, mk_remote};
     use crate::replica::registry::tests::{mk_image_of, open};
+    use milena_bucket::MemoryBucket;
 
     #[tokio::test]
     async fn new_leader_is_covered_before_its_turn_in_the_queue() {

@@ -6,14 +6,14 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use milena_backup::{Archive, ArchiveError, format_time};
+use milena_bucket::BucketError;
 use milena_core::remote::{MARGIN_MS_MAX, Plan, Timeline, is_importing};
 use milena_protocol::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{Backoff, Remote};
-use crate::archive::{Archive, ArchiveError, format_time};
-use crate::bucket::BucketError;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::now;
 
@@ -211,8 +211,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::bucket::MemoryBucket;
     use crate::remote::tests::mk_remote;
+    use milena_bucket::MemoryBucket;
 
     #[tokio::test]
     async fn only_a_long_wait_for_the_timeline_is_an_error() {

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use milena_bucket::{Faults, MemoryBucket};
 use milena_core::config::effective::TopicConfig;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::Chunk;
@@ -13,7 +14,6 @@ use milena_storage::{MemDisk, pack};
 
 use super::tier::{Job, Outcome, Resources, Step};
 use super::*;
-use crate::bucket::{Faults, MemoryBucket};
 use crate::config::Config;
 use crate::replica::partition::tests::{UNCHECKED, lead, mk_partition};
 use crate::replica::partition::{Partition, ProduceOptions, now};

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use milena_bucket::BucketError;
 use milena_core::config::broker::tier::BACKUP_ENABLE;
 use milena_core::config::topic::REMOTE_STORAGE_ENABLE;
 use milena_core::controller::RecordTimeline;
@@ -15,7 +16,6 @@ use milena_storage::pack;
 use tokio::time::sleep;
 
 use super::{Backoff, Remote, TaskError};
-use crate::bucket::BucketError;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::now;
 

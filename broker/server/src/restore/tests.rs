@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
+use milena_bucket::BucketError;
 use milena_core::group::{Coordinator, GroupRecord};
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_core::metadata::{ResourceType, topic_name};
@@ -17,7 +18,6 @@ use milena_storage::disk::crash_everywhere;
 use milena_storage::{Disk as _, MemDisk, Survival};
 
 use super::*;
-use crate::bucket::BucketError;
 use crate::config::{Config, LiveProperties};
 use crate::coordinator::Kind;
 use crate::quorum::Directory;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use clap::Subcommand;
 use futures::TryStreamExt as _;
-use milena_broker::archive::{Archive, ArchiveError, RestoreSettings, Source, format_time, plan_restore};
-use milena_broker::bucket::{self, Bucket, BucketError, BucketSettings, Opener};
+use milena_backup::{Archive, ArchiveError, RestoreSettings, Source, format_time, plan_restore};
+use milena_bucket::{Bucket, BucketError, BucketSettings, Opener};
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{PartitionCut, Plan, Timeline};
@@ -201,7 +201,7 @@ impl Location {
     }
 
     fn open(&self) -> Result<Arc<dyn Bucket>, Failure> {
-        bucket::open(&self.settings()).map_err(|error| Failure::Failed(format!("{error:#}")))
+        milena_bucket::open(&self.settings()).map_err(|error| Failure::Failed(format!("{error:#}")))
     }
 
     fn opener(&self) -> Opener {
@@ -209,7 +209,7 @@ impl Location {
         Arc::new(move |url: &str| {
             let endpoint = settings.endpoint.clone().filter(|_| !url.starts_with("file://"));
             let settings = BucketSettings { url: url.to_owned(), endpoint, ..settings.clone() };
-            bucket::open(&settings).map_err(|error| BucketError::Unreachable(format!("{error:#}")))
+            milena_bucket::open(&settings).map_err(|error| BucketError::Unreachable(format!("{error:#}")))
         })
     }
 }

@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use milena_broker::archive::{Archive, RestoreSettings, plan_restore};
+use milena_backup::{Archive, RestoreSettings, plan_restore};
 use milena_core::remote::Timeline;
 use milena_protocol::Timestamp;
 use milena_sim_runtime::{Random, task};

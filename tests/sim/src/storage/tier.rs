@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use milena_broker::bucket::{Bucket, BucketError, Faults, MemoryBucket, Object, Opener, Reply};
+use milena_bucket::{Bucket, BucketError, Faults, MemoryBucket, Object, Opener, Reply};
 use milena_core::remote::Timeline;
 use milena_protocol::{Offset, Timestamp, TopicId};
 use milena_sim_runtime::Random;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use milena_backup::{Archive, Attempt};
+use milena_bucket::MemoryBucket;
 use milena_core::controller::feature_records;
 use milena_core::machine::CallId;
 use milena_core::raft::{FetchRequest, Input, LogEnd, PeerRequest, PeerResponse, ReplicaKey, SnapshotChunk};
@@ -11,8 +13,6 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp, Uuid};
 use tokio::sync::{oneshot, watch};
 
 use super::*;
-use crate::archive::{Archive, Attempt};
-use crate::bucket::MemoryBucket;
 use crate::metrics::BucketOperation;
 use crate::quorum::download::Download;
 use crate::quorum::format::LogDir;

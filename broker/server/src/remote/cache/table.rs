@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_core::remote::Chunk;
 use milena_storage::pack::ChunkFooter;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::bucket::BucketError;
 
 /// Maximum number of GETs in flight. Read-ahead stops at half of it.
 const GETS_MAX: usize = 64;

@@ -1,5 +1,6 @@
 //! Tests of the read cache, and fixtures for the other tests of remote reads.
 
+use milena_bucket::MemoryBucket;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{LeaderEpoch, PartitionIndex, Timestamp, TopicId};
 use milena_storage::EpochStart;
@@ -7,7 +8,6 @@ use milena_storage::pack::ChunkInfo;
 
 use super::table::PIN_TIME;
 use super::*;
-use crate::bucket::MemoryBucket;
 
 pub(in crate::remote) const KEY: Key = Key { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
 const BASE: i64 = 10_000;

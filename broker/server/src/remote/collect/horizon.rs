@@ -5,13 +5,13 @@
 //! write of a former controller changes nothing.
 
 use bytes::Bytes;
+use milena_backup::{Archive, ArchiveError};
+use milena_bucket::BucketError;
 use milena_core::config::broker::tier::{BACKUP_INTERVAL_MS, BACKUP_RETENTION_MS};
 use milena_core::remote::{MARGIN_MS_MAX, Point};
 use milena_protocol::{NodeId, Timestamp};
 
 use super::{OBJECTS_MAX, PASS_INTERVALS, Protected, has_journals};
-use crate::archive::{Archive, ArchiveError};
-use crate::bucket::BucketError;
 use crate::remote::Remote;
 use crate::replica::partition::now;
 

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_bucket::{BucketError, Object};
 use milena_core::fetcher::Key;
 use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use tokio::time::Instant;
 
 use super::{DELETES_MAX, Protected};
-use crate::bucket::{BucketError, Object};
 use crate::remote::catalogs::Entry;
 use crate::remote::tier::Outcome;
 use crate::remote::{Remote, TaskError};

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_bucket::{Bucket, Faults, MemoryBucket, Object, Reply};
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{
@@ -15,7 +16,6 @@ use milena_storage::pack::{self, Kind};
 
 use super::leader::LeaderState;
 use super::*;
-use crate::bucket::{Bucket, Faults, MemoryBucket, Object, Reply};
 use crate::config::{Config, LiveProperties};
 use crate::replica::partition::tests::host::CLOCK_OFFSET_MS;
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_bucket::{BucketError, Object};
 use milena_core::controller::RecordTimeline;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
@@ -18,7 +19,6 @@ use milena_protocol::{ErrorCode, PartitionIndex, Timestamp, TopicId};
 
 use super::leader::GenerationObject;
 use super::{OBJECTS_MAX, Protected};
-use crate::bucket::{BucketError, Object};
 use crate::quorum::QuorumHandle;
 use crate::remote::{Remote, TaskError};
 

@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::future::try_join;
+use milena_backup::Archive;
+use milena_backup::source::{
+    Extent, LISTS_MAX, PARTITIONS_MAX, concurrently, is_damage, list_chunks, read_object, retried,
+};
+use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_core::remote::{Catalog, Chunk};
 use milena_protocol::{NodeId, Offset};
 
 use super::{Importer, merge};
-use crate::archive::Archive;
-use crate::archive::source::{
-    Extent, LISTS_MAX, PARTITIONS_MAX, concurrently, is_damage, list_chunks, read_object, retried,
-};
-use crate::bucket::BucketError;
 
 /// Limit for concurrent copies. A copy from another URL holds its chunk in memory.
 const COPIES_MAX: usize = 8;

@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use milena_backup::source::{LISTS_MAX, PARTITIONS_MAX, bucket_error, concurrently};
+use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_protocol::Offset;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Import;
-use crate::archive::source::{LISTS_MAX, PARTITIONS_MAX, bucket_error, concurrently};
-use crate::bucket::BucketError;
 use crate::remote::cache::RETRY_PAUSE;
 use crate::remote::{Loading, Remote};
 use crate::replica::partition::Partition;

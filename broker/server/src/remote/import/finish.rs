@@ -10,6 +10,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_backup::source::is_damage;
+use milena_backup::{Archive, ArchiveError};
 use milena_core::controller::FinishImport;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
@@ -19,8 +21,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{Import, Importer};
-use crate::archive::source::is_damage;
-use crate::archive::{Archive, ArchiveError};
 use crate::quorum::QuorumLeader;
 use crate::remote::Remote;
 use crate::replica::partition::now;

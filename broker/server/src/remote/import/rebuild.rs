@@ -9,6 +9,9 @@ use std::mem::take;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use milena_backup::Archive;
+use milena_backup::source::{Extent, Layout, Piece, download, is_damage, missing, retried};
+use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_core::remote::{CHUNK_BYTES, Chunk};
 use milena_protocol::{LeaderEpoch, Offset};
@@ -16,9 +19,6 @@ use milena_storage::pack::{ChunkFooter, ChunkInfo};
 use milena_storage::{AbortedTransaction, EpochStart};
 
 use super::Importer;
-use crate::archive::Archive;
-use crate::archive::source::{Extent, Layout, Piece, download, is_damage, missing, retried};
-use crate::bucket::BucketError;
 use crate::remote::cache::damaged;
 use crate::runtime::task;
 

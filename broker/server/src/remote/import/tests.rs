@@ -1,12 +1,12 @@
-//! Imports the backup that `archive::source::tests` describes.
+//! Imports the backup that `milena_backup::source::fixture` describes.
 
+use milena_backup::source::fixture::{KEYS, RESTORED, journal_name, mk_backup, open, read, replace_chunks};
+use milena_bucket::MemoryBucket;
 use milena_core::remote::Plan;
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::pack::{self, ChunkFooter};
 
 use super::*;
-use crate::archive::source::tests::{KEYS, RESTORED, journal_name, mk_backup, open, read, replace_chunks};
-use crate::bucket::MemoryBucket;
 
 /// Begins a timeline in `bucket` that restores `plan` from `holder`.
 async fn mk_importer(bucket: &Arc<dyn Bucket>, holder: &Arc<dyn Bucket>, plan: &Plan) -> Importer {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
+use milena_bucket::Reply;
 use milena_core::fetcher::Key;
 use milena_protocol::{LeaderEpoch, Offset};
 use tokio::time::{Instant, sleep};
 
-use crate::bucket::Reply;
 use crate::remote::Loading;
 use crate::remote::cache::RETRY_PAUSE;
 use crate::runtime::task;
@@ -87,8 +87,8 @@ impl Listings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bucket::BucketError;
     use crate::remote::cache::tests::KEY;
+    use milena_bucket::BucketError;
 
     #[tokio::test]
     async fn only_a_recent_successful_listing_confirms_a_failure() {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_backup::source::read_object;
 use milena_core::remote::{Catalog, Chunk, Generation};
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
 use super::{Job, Outcome};
-use crate::archive::source::read_object;
 use crate::remote::TaskError;
 use crate::remote::coverage::Baseline;
 use crate::remote::generation::{Generations, StoredGeneration};

@@ -7,13 +7,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_bucket::BucketError;
 use milena_core::remote::CHUNKS_MAX;
 use milena_protocol::{ErrorCode, Offset};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::{Job, Outcome, Resources};
-use crate::bucket::BucketError;
 use crate::remote::TaskError;
 use crate::replica::partition::{BuiltChunk, ChunkKind, Partition};
 

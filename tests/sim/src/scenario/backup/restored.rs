@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::archive::Archive;
+use milena_backup::Archive;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Timeline, is_importing};
 use milena_protocol::Timestamp;

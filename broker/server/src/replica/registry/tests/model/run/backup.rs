@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
+use milena_backup::source::fixture::open;
+use milena_bucket::{Bucket as _, MemoryBucket};
 use milena_core::remote::{Chunk, Plan, Point, Window};
 use milena_protocol::LeaderEpoch;
 use tokio::runtime::Builder;
 
 use super::Run;
-use crate::archive::source::tests::open;
-use crate::bucket::{Bucket as _, MemoryBucket};
 use crate::journal::tests::driver::JournalDriver;
 use crate::remote::Remote;
 use crate::remote::tests::driver::JobDriver;

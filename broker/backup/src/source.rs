@@ -15,26 +15,26 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use milena_bucket::{Bucket, BucketError, Opener, Reply};
 use milena_core::fetcher::Key;
 use milena_core::remote::{CHUNKS_MAX, Chunk, PartitionCut, Plan};
 use milena_protocol::Offset;
 use milena_protocol::records::RecordBatch;
 
 use super::{Archive, ArchiveError};
-use crate::bucket::{Bucket, BucketError, Opener, Reply};
 
 mod download;
 mod layout;
 
-pub(crate) use download::{Piece, check_footer, download, read_object};
-pub(crate) use layout::Layout;
+pub use download::{Piece, check_footer, download, read_object};
+pub use layout::Layout;
 
 /// Limit for a source and its ancestors. It also ends a cycle of plans.
 const LEVELS_MAX: usize = 256;
 /// Limit for the partitions whose layouts are in memory together.
-pub(crate) const PARTITIONS_MAX: usize = 1024;
+pub const PARTITIONS_MAX: usize = 1024;
 /// Limit for the concurrent listings of one call.
-pub(crate) const LISTS_MAX: usize = 64;
+pub const LISTS_MAX: usize = 64;
 /// Limit for the concurrent GETs of one call.
 const GETS_MAX: usize = 128;
 /// A listing of one partition fails above this number of objects.
@@ -58,9 +58,9 @@ struct Level {
 
 /// A range of offsets of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Extent {
-    pub(crate) key: Key,
-    pub(crate) offsets: Range<Offset>,
+pub struct Extent {
+    pub key: Key,
+    pub offsets: Range<Offset>,
 }
 
 impl Source {
@@ -146,12 +146,12 @@ impl Source {
     }
 
     /// Returns the cut of a partition whose restored records stay in the bucket.
-    pub(crate) fn remote_cut(&self, key: Key) -> Option<&PartitionCut> {
+    pub fn remote_cut(&self, key: Key) -> Option<&PartitionCut> {
         self.levels[0].remote_cut(key)
     }
 
     /// Lists the *inherited* chunks of a partition, each with its timeline. The new timeline can use them without a change.
-    pub(crate) async fn inherited(&self, key: Key) -> Result<Vec<(Chunk, &Archive)>, BucketError> {
+    pub async fn inherited(&self, key: Key) -> Result<Vec<(Chunk, &Archive)>, BucketError> {
         let mut found = BTreeMap::new();
         for (archive, end) in self.inherited_ends(key) {
             for chunk in list_chunks(&archive.bucket, &archive.timeline.partition_prefix(key)).await? {
@@ -165,7 +165,7 @@ impl Source {
     }
 
     /// Returns the timelines from which `chunk` can be inherited, the oldest first.
-    pub(crate) fn holders(&self, key: Key, chunk: Chunk) -> Vec<&Archive> {
+    pub fn holders(&self, key: Key, chunk: Chunk) -> Vec<&Archive> {
         let ends = self.inherited_ends(key).into_iter().rev();
         ends.filter(|(_, end)| chunk.end <= *end && self.is_in_history(key, chunk)).map(|it| it.0).collect()
     }
@@ -195,7 +195,7 @@ impl Level {
 }
 
 /// Lists all chunks below `prefix`.
-pub(crate) async fn list_chunks(bucket: &Arc<dyn Bucket>, prefix: &str) -> Result<Vec<Chunk>, BucketError> {
+pub async fn list_chunks(bucket: &Arc<dyn Bucket>, prefix: &str) -> Result<Vec<Chunk>, BucketError> {
     let objects = retried(|| bucket.list(prefix, None, OBJECTS_MAX + 1)).await?;
     if objects.len() > OBJECTS_MAX {
         return Err(BucketError::Damaged(format!("{prefix} has more than {OBJECTS_MAX} objects")));
@@ -204,7 +204,7 @@ pub(crate) async fn list_chunks(bucket: &Arc<dyn Bucket>, prefix: &str) -> Resul
 }
 
 /// Sends a request up to [`ATTEMPTS_MAX`] times while the bucket is unreachable.
-pub(crate) async fn retried<T>(request: impl Fn() -> Reply<T>) -> Result<T, BucketError> {
+pub async fn retried<T>(request: impl Fn() -> Reply<T>) -> Result<T, BucketError> {
     for attempt in 0..ATTEMPTS_MAX - 1 {
         match request().await {
             Err(BucketError::Unreachable(_)) => {}
@@ -216,10 +216,7 @@ pub(crate) async fn retried<T>(request: impl Fn() -> Reply<T>) -> Result<T, Buck
 }
 
 /// Runs up to `count_max` futures at a time, and yields their outputs in order.
-pub(crate) fn concurrently<'a, F>(
-    count_max: usize,
-    futures: impl Iterator<Item = F>,
-) -> BoxStream<'a, F::Output>
+pub fn concurrently<'a, F>(count_max: usize, futures: impl Iterator<Item = F>) -> BoxStream<'a, F::Output>
 where
     F: Future + Send + 'a,
     F::Output: Send + 'a,
@@ -228,23 +225,25 @@ where
 }
 
 /// Returns true for an error that concerns one object, so that work on other partitions can continue.
-pub(crate) fn is_damage(error: &BucketError) -> bool {
+pub fn is_damage(error: &BucketError) -> bool {
     matches!(error, BucketError::NotFound | BucketError::Damaged(_))
 }
 
-pub(crate) fn bucket_error(error: ArchiveError) -> BucketError {
+pub fn bucket_error(error: ArchiveError) -> BucketError {
     match error {
         ArchiveError::Bucket(error) => error,
         ArchiveError::Rejected(reason) => BucketError::Damaged(reason),
     }
 }
 
-pub(crate) fn missing(key: Key, offset: Offset) -> BucketError {
+pub fn missing(key: Key, offset: Offset) -> BucketError {
     let Key { topic_id, partition } = key;
     BucketError::Damaged(format!(
         "the backup lacks offset {offset} of topic {topic_id}, partition {partition}"
     ))
 }
 
+#[cfg(any(test, feature = "fixture"))]
+pub mod fixture;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

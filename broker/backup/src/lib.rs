@@ -33,7 +33,7 @@ pub use self::prepare::{Attempt, RestoreSettings, plan_restore, prepare};
 use self::search::Search;
 pub use self::source::Source;
 use self::source::retried;
-use crate::bucket::{Bucket, BucketError, Object};
+use milena_bucket::{Bucket, BucketError, Object};
 
 /// The most objects of one listing. A longer listing is an error.
 const LISTED_MAX: usize = 2 << 20;

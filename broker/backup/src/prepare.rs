@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{join, join_all, try_join, try_join3};
+use milena_bucket::{Bucket, BucketError, Opener};
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Plan, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
@@ -12,7 +13,6 @@ use milena_storage::pack;
 use super::choose::{check_horizon, choose};
 use super::search::Search;
 use super::{Archive, ArchiveError, READERS_MAX, Source, concurrently, damaged};
-use crate::bucket::{Bucket, BucketError, Opener};
 
 /// Clients can know leader epochs and producer ids that no journal has. A restore skips this many.
 const SKIPPED_EPOCHS: i32 = 1000;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use futures::future::try_join;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_core::remote::{Catalog, Chunk, Entry, History, JournalName, PartitionCut};
 use milena_protocol::messages::control_records::EndTxnMarker;
@@ -20,17 +21,16 @@ use milena_storage::AbortedTransaction;
 use super::{
     Extent, GETS_MAX, LISTS_MAX, Level, Source, bucket_error, concurrently, is_damage, list_chunks, missing,
 };
-use crate::archive::Archive;
-use crate::bucket::BucketError;
+use crate::Archive;
 
 /// The parts that cover an extent without a gap.
 #[derive(Default)]
-pub(crate) struct Layout {
+pub struct Layout {
     pub(super) parts: Vec<Part>,
     /// The offsets of the commit markers that become abort markers.
     pub(super) reverted: BTreeSet<Offset>,
     /// The aborted transactions, except those that only the footers of chunks list.
-    pub(crate) aborted: Vec<AbortedTransaction>,
+    pub aborted: Vec<AbortedTransaction>,
 }
 
 pub(super) struct Part {
@@ -83,10 +83,7 @@ struct Search<'a> {
 
 impl Source {
     /// Returns the layout of each extent, or the damage that affects it.
-    pub(crate) async fn locate(
-        &self,
-        extents: &[Extent],
-    ) -> Result<Vec<Result<Layout, BucketError>>, BucketError> {
+    pub async fn locate(&self, extents: &[Extent]) -> Result<Vec<Result<Layout, BucketError>>, BucketError> {
         let mut layouts: Vec<Layout> = extents.iter().map(|_| Layout::default()).collect();
         let (mut remaining, mut damage) = (extents.to_vec(), None);
         for (depth, level) in self.levels.iter().enumerate() {
@@ -275,7 +272,7 @@ impl Search<'_> {
 
 impl Layout {
     /// Returns an upper bound of the size of the batches.
-    pub(crate) fn size_bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         let sizes = self.parts.iter().map(|part| match &part.data {
             Data::Chunk { chunk, .. } => chunk.size_bytes,
             Data::Journal { size_bytes, .. } => u64::from(*size_bytes),

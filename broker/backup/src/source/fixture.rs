@@ -1,4 +1,4 @@
-//! Reads a small backup. The tests of the import use the same one.
+//! A small backup, for the tests of this crate and of the import.
 //!
 //! | offset | epoch | batch | stored in |
 //! |---|---|---|---|
@@ -7,6 +7,8 @@
 //! | 3, 4 | 1 | abort of 1, commit of 2 (reverted) | journal 0 |
 //! | 5, 6 | 1 | producers 3 and 4 | journal 1 |
 //! | 7, 8 | 1000 | commit of 3, abort of 4 | the plan |
+
+#![allow(clippy::unwrap_used, reason = "only tests use this module")]
 
 use bytes::Bytes;
 use milena_core::remote::{
@@ -17,17 +19,16 @@ use milena_protocol::{LeaderEpoch, NodeId, PartitionIndex, ProducerEpoch, Produc
 use milena_storage::pack::{self, ChunkFooter, ChunkInfo, Kind};
 
 use super::*;
-use crate::bucket::{MemoryBucket, metered};
-use crate::metrics::{BucketOperation, ObjectStorageMetrics};
 
-pub(crate) const KEYS: [Key; 2] = [
+/// The partitions of the backup.
+pub const KEYS: [Key; 2] = [
     Key { topic_id: TopicId::ZERO, partition: PartitionIndex(0) },
     Key { topic_id: TopicId::ZERO, partition: PartitionIndex(1) },
 ];
 /// The offsets of each partition, with `a` after an abort marker and `c` after a commit marker.
-pub(crate) const RESTORED: &str = "0 1 2 3a 4a 5 6 7c 8a ";
+pub const RESTORED: &str = "0 1 2 3a 4a 5 6 7c 8a ";
 
-fn data(offsets: Range<i64>) -> Bytes {
+pub(super) fn data(offsets: Range<i64>) -> Bytes {
     let mut bytes = Vec::new();
     for offset in offsets {
         let mut builder = BatchBuilder::new(Offset(offset)).leader_epoch(LeaderEpoch(i32::from(offset > 2)));
@@ -50,11 +51,18 @@ fn ended(first: i64, is_commit: bool) -> EndedTransaction {
     EndedTransaction { producer, first: Offset(first), marker, is_commit, time: Timestamp(1) }
 }
 
-pub(crate) fn journal_name(sequence: u64) -> JournalName {
+/// Returns the name of one of the journals.
+pub fn journal_name(sequence: u64) -> JournalName {
     JournalName { node: NodeId(1), time: Timestamp(1000 + sequence as i64), run: 7, sequence }
 }
 
-async fn put_chunk(bucket: &Arc<dyn Bucket>, prefix: &str, key: Key, offsets: Range<i64>, batches: Bytes) {
+pub(super) async fn put_chunk(
+    bucket: &Arc<dyn Bucket>,
+    prefix: &str,
+    key: Key,
+    offsets: Range<i64>,
+    batches: Bytes,
+) {
     let (base, end) = (Offset(offsets.start), Offset(offsets.end));
     let info = ChunkInfo {
         topic_id: key.topic_id,
@@ -114,7 +122,7 @@ async fn put_journal(archive: &Archive, sequence: u64, offsets: Range<i64>, ende
 }
 
 /// Writes the backup, and returns the plan that restores it.
-pub(crate) async fn mk_backup(bucket: &Arc<dyn Bucket>) -> Plan {
+pub async fn mk_backup(bucket: &Arc<dyn Bucket>) -> Plan {
     let archive = Archive { bucket: bucket.clone(), timeline: Timeline::new(Timestamp(1), 1) };
     bucket.put(&archive.timeline.start_key(), vec![pack::encode_start("shop")]).await.unwrap();
     for key in KEYS {
@@ -162,7 +170,7 @@ pub(crate) async fn mk_backup(bucket: &Arc<dyn Bucket>) -> Plan {
 }
 
 /// Replaces both chunks of the first partition with one.
-pub(crate) async fn replace_chunks(bucket: &Arc<dyn Bucket>, plan: &Plan) {
+pub async fn replace_chunks(bucket: &Arc<dyn Bucket>, plan: &Plan) {
     let prefix = plan.source.partition_prefix(KEYS[0]);
     for chunk in list_chunks(bucket, &prefix).await.unwrap() {
         bucket.delete(&plan.source.chunk_key(KEYS[0], &chunk)).await.unwrap();
@@ -170,13 +178,14 @@ pub(crate) async fn replace_chunks(bucket: &Arc<dyn Bucket>, plan: &Plan) {
     put_chunk(bucket, &prefix, KEYS[0], 0..3, data(0..3)).await;
 }
 
-pub(crate) async fn open(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Arc<Source> {
+/// Opens the source of `plan`.
+pub async fn open(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Arc<Source> {
     let opener: Opener = Arc::new(|_: &str| Err(BucketError::NotFound));
     Source::open(bucket.clone(), &opener, plan.clone()).await.unwrap()
 }
 
 /// Describes the restored partitions like [`RESTORED`].
-pub(crate) async fn read(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Result<[String; 2], ArchiveError> {
+pub async fn read(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Result<[String; 2], ArchiveError> {
     let (mut items, mut logs) =
         (open(bucket, plan).await.read(KEYS.to_vec()), [String::new(), String::new()]);
     while let Some((key, batches)) = items.next().await.transpose()? {
@@ -190,54 +199,4 @@ pub(crate) async fn read(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Result<[Strin
         }
     }
     Ok(logs)
-}
-
-#[tokio::test]
-async fn partitions_share_the_gets_of_a_journal_and_get_the_markers_of_the_plan() {
-    let metrics = Arc::new(ObjectStorageMetrics::default());
-    let bucket = metered(Arc::new(MemoryBucket::new(0)), metrics.clone());
-    let plan = mk_backup(&bucket).await;
-    assert_eq!(read(&bucket, &plan).await.unwrap(), [RESTORED; 2]);
-    // `start` and `imported`, four chunks, and the footer and the batches of two journals.
-    assert_eq!(metrics.calls(BucketOperation::Get).requests.get(), 2 + 4 + 2 * 2);
-}
-
-#[tokio::test]
-async fn a_generation_replaces_the_chunks_below_its_end() {
-    let bucket: Arc<dyn Bucket> = Arc::new(MemoryBucket::new(0));
-    let (mut plan, id) = (mk_backup(&bucket).await, Timestamp(5));
-    plan.point.partitions.get_mut(&KEYS[0]).unwrap().generation = Some(Generation { id, end: Offset(2) });
-    read(&bucket, &plan).await.unwrap_err();
-    put_chunk(&bucket, &plan.source.generation_prefix(KEYS[0], id), KEYS[0], 0..2, data(0..1)).await;
-    assert_eq!(read(&bucket, &plan).await.unwrap(), ["0 2 3a 4a 5 6 7c 8a ", RESTORED]);
-}
-
-#[tokio::test]
-async fn a_changed_or_missing_object_fails_the_read() {
-    let memory = MemoryBucket::new(0);
-    let bucket: Arc<dyn Bucket> = Arc::new(memory.clone());
-    let plan = mk_backup(&bucket).await;
-    let unread = [plan.source.start_key(), plan.source.journal_key(journal_name(2))];
-    for key in memory.keys().into_iter().filter(|key| !unread.contains(key)) {
-        let object = bucket.get(&key, None).await.unwrap();
-        let mut changed = object.to_vec();
-        // The CRC of a batch does not cover its leader epoch.
-        changed[15] ^= 2;
-        bucket.put(&key, vec![changed.into()]).await.unwrap();
-        assert!(read(&bucket, &plan).await.unwrap_err().to_string().contains(&key));
-        bucket.delete(&key).await.unwrap();
-        assert!(read(&bucket, &plan).await.unwrap_err().to_string().contains("lacks offset"));
-        bucket.put(&key, vec![object]).await.unwrap();
-    }
-}
-
-#[tokio::test]
-async fn a_chunk_that_is_replaced_after_the_listing_is_read_from_its_replacement() {
-    let bucket: Arc<dyn Bucket> = Arc::new(MemoryBucket::new(0));
-    let plan = mk_backup(&bucket).await;
-    let layouts = open(&bucket, &plan).await.locate_logs(&KEYS[..1]).await.unwrap();
-    replace_chunks(&bucket, &plan).await;
-    let pieces: Vec<_> = download(layouts).collect().await;
-    let batches = pieces.into_iter().flat_map(|(_, piece)| piece.unwrap().batches);
-    assert_eq!(Vec::from_iter(batches.map(|it| it.header().base_offset.0)), Vec::from_iter(0..9_i64));
 }

@@ -1,16 +1,13 @@
-//! Object storage: the items of `milena-bucket`, and a wrapper that records metrics.
+//! A wrapper around a bucket that records its requests in the metrics.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use milena_bucket::{Bucket, BucketError, BucketSettings, Faults, MemoryBucket, Object, Reply, open};
+use milena_bucket::{Bucket, BucketError, Object, Opener, Reply};
 use tokio::time::Instant;
 
 use crate::metrics::{BucketOperation, ObjectStorageMetrics};
-
-/// Opens another URL with the endpoint and the credentials of `object.storage.url`.
-pub type Opener = Arc<dyn Fn(&str) -> Result<Arc<dyn Bucket>, BucketError> + Send + Sync>;
 
 /// Returns a bucket that records each call of `bucket` in `metrics`.
 pub(crate) fn metered(bucket: Arc<dyn Bucket>, metrics: Arc<ObjectStorageMetrics>) -> Arc<dyn Bucket> {
@@ -80,6 +77,8 @@ impl Bucket for Metered {
 
 #[cfg(test)]
 mod tests {
+    use milena_bucket::{Faults, MemoryBucket};
+
     use super::*;
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use milena_bucket::{Faults, MemoryBucket, Opener};
 use milena_core::fetcher::Key;
 use milena_core::remote::{Chunk, Claim, ClockOffset, Entry, encode_metadata};
 use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
@@ -11,8 +12,6 @@ use milena_storage::log::EpochStart;
 use milena_storage::pack::{ChunkFooter, ChunkInfo};
 
 use super::*;
-use crate::bucket::{Faults, MemoryBucket, Opener};
-use crate::metrics::{BucketOperation, ObjectStorageMetrics};
 
 const TOPIC: Uuid = Uuid::from_u128(1 << 64 | 1);
 const TAKEN_MS: i64 = 3;
@@ -247,11 +246,10 @@ async fn range_selects_its_timeline_if_the_clocks_of_the_brokers_are_behind() {
 
 #[tokio::test]
 async fn point_before_a_long_outage_is_found_by_samples_and_needs_consent() {
-    let (memory, metrics) = (MemoryBucket::new(0), Arc::new(ObjectStorageMetrics::default()));
-    let mut archive = backup(&memory, [0..3000, 0..700]).await;
-    archive.bucket = crate::bucket::metered(archive.bucket, metrics.clone());
+    let memory = MemoryBucket::new(0);
+    let archive = backup(&memory, [0..3000, 0..700]).await;
     assert_eq!(archive.last_point(None).await.unwrap().unwrap().time, at(699));
-    assert!(metrics.calls(BucketOperation::Get).requests.get() < 1500);
+    assert!(memory.get_count() < 1500);
     assert_fails(
         restore(&memory, 4000, latest()).await,
         &format!("restore.time={}", format_time(taken_at(699))),

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use milena_bucket::BucketError;
 use milena_core::remote::{Journal, JournalName};
 use milena_protocol::{NodeId, Timestamp};
 
 use super::source::retried;
 use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently};
-use crate::bucket::BucketError;
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;

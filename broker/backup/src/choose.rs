@@ -14,6 +14,7 @@
 
 use std::sync::Arc;
 
+use milena_bucket::{Bucket, Opener};
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Plan, Point, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
@@ -23,7 +24,6 @@ use super::search::{DISCARDED_MS_MAX, Search};
 use super::{
     Archive, ArchiveError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
 };
-use crate::bucket::{Bucket, Opener};
 
 /// The difference between the clocks of two clusters that does not count as an overlap. The measured margin is added twice.
 const OVERLAP_MS_MAX: i64 = 1000;

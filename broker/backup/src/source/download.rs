@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesOrdered};
 use futures::{FutureExt as _, StreamExt as _};
+use milena_bucket::{Bucket, BucketError};
 use milena_core::fetcher::Key;
 use milena_core::remote::Chunk;
 use milena_protocol::records::{BatchBuilder, ControlRecordType, RecordBatch, batches};
@@ -22,7 +23,6 @@ use milena_storage::pack::{self, ChunkFooter, PackError};
 
 use super::layout::{Data, Layout, Part, abort};
 use super::{GETS_MAX, is_damage, list_chunks, retried};
-use crate::bucket::{Bucket, BucketError};
 
 /// No further GET starts while those in flight have this size.
 const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
@@ -34,12 +34,12 @@ const UNUSED_BYTES_MAX: u64 = 256 << 10;
 const GET_BYTES_MAX: u64 = 1 << 30;
 
 /// The restored batches of one part.
-pub(crate) struct Piece {
-    pub(crate) batches: Vec<RecordBatch>,
+pub struct Piece {
+    pub batches: Vec<RecordBatch>,
     /// The end of the part. It is above the last batch if records were compacted.
-    pub(crate) end: Offset,
+    pub end: Offset,
     /// The aborted transactions that the footer of a chunk lists.
-    pub(crate) aborted: Vec<AbortedTransaction>,
+    pub aborted: Vec<AbortedTransaction>,
 }
 
 /// A piece with the index of its layout.
@@ -69,7 +69,7 @@ struct Download {
 }
 
 /// Yields one item for each part. After an error, the caller must ignore the later items of that layout.
-pub(crate) fn download(layouts: Vec<Layout>) -> BoxStream<'static, Item> {
+pub fn download(layouts: Vec<Layout>) -> BoxStream<'static, Item> {
     let (mut parts, mut reverted) = (Vec::new(), Vec::new());
     for (index, layout) in layouts.into_iter().enumerate() {
         parts.extend(layout.parts.into_iter().map(|part| (index, part)));
@@ -245,7 +245,7 @@ fn as_abort(marker: &RecordBatch) -> Option<RecordBatch> {
 }
 
 /// Checks that a footer belongs to the key of its object.
-pub(crate) fn check_footer(footer: &ChunkFooter, key: Key, chunk: Chunk) -> Result<(), PackError> {
+pub fn check_footer(footer: &ChunkFooter, key: Key, chunk: Chunk) -> Result<(), PackError> {
     let info = &footer.info;
     let stored = Key { topic_id: info.topic_id, partition: info.partition };
     if (stored, info.base, info.end, footer.max_timestamp())
@@ -258,7 +258,7 @@ pub(crate) fn check_footer(footer: &ChunkFooter, key: Key, chunk: Chunk) -> Resu
 }
 
 /// Returns exactly the bytes of `range`. A missing object counts as damage.
-pub(crate) async fn read_object(
+pub async fn read_object(
     bucket: &Arc<dyn Bucket>,
     object: &str,
     range: Range<u64>,

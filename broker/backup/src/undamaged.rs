@@ -1,10 +1,10 @@
 //! Finds the times that can still be restored when a journal or a metadata object is damaged, for `milena backup list`.
 
+use milena_bucket::BucketError;
 use milena_protocol::Timestamp;
 
 use super::search::Search;
 use super::{Archive, ArchiveError, EARLIEST, LATEST};
-use crate::bucket::BucketError;
 
 const FIRST_DISTANCE_MS: i64 = 250;
 

@@ -2,6 +2,7 @@
 //! because each run of a broker stores such an object directly before its first journal.
 
 use futures::future::try_join;
+use milena_bucket::BucketError;
 use milena_core::remote::{Chunk, Point};
 use milena_protocol::{NodeId, Offset, Timestamp};
 
@@ -9,7 +10,6 @@ use super::index::{Index, Order};
 use super::search::DISCARDED_MS_MAX;
 use super::source::retried;
 use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently, format_time};
-use crate::bucket::BucketError;
 
 /// The most metadata objects at whose times the check looks for a later run.
 const SAMPLED_METADATA_MAX: usize = 16;
