@@ -426,7 +426,7 @@ async fn expire_sessions(sessions: &Mutex<Sessions<Watcher>>) {
         sessions
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .expire_one(crate::replica::partition::now())
+            .expire_one(crate::runtime::clock::now())
     };
     loop {
         tokio::time::sleep(INTERVAL).await;

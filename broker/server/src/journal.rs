@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::remote::Remote;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 use crate::runtime::task;
 
 mod commits;

@@ -36,8 +36,8 @@ use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
 use crate::metrics::bucket::metered;
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::now;
 use crate::replica::registry::Partitions;
+use crate::runtime::clock::now;
 use crate::runtime::task;
 
 mod backoff;

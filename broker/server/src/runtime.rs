@@ -1,5 +1,6 @@
-//! Sockets and tasks. With the feature `simulation` they come from `milena-sim-runtime` instead of tokio.
+//! Sockets, tasks and the wall clock. With the feature `simulation`, sockets and tasks come from `milena-sim-runtime` instead of tokio.
 
+pub(crate) mod clock;
 pub(crate) mod mailbox;
 pub(crate) mod net;
 pub(crate) mod order;

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::kind::{Kind, OutcomeOf, Settings};
 use super::log::{self, CoordinatorLog};
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 use crate::runtime::task::spawn_blocking;
 
 /// Capacity of a coordinator's request queue. Further requests wait in their connections.

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::broker::Broker;
 use crate::coordinator::TRANSACTIONS_TOPIC;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 

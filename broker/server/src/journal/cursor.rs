@@ -20,7 +20,8 @@ use milena_protocol::records::{BatchError, ControlRecordType, RecordBatch, batch
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
 
 use crate::remote::{Coverage, Remote};
-use crate::replica::partition::{ChangedPartitions, Partition, now};
+use crate::replica::partition::{ChangedPartitions, Partition};
+use crate::runtime::clock::now;
 
 /// A read of this size is still in the CPU's cache when it is checksummed.
 const READ_BYTES_MAX: usize = 1 << 20;

@@ -28,8 +28,8 @@ use super::source::Source;
 use super::{Mirror, changes, reports, source_groups};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::mirror::source::addresses;
-use crate::replica::partition::now;
 use crate::rpc::controller_channel::ControllerChannel;
+use crate::runtime::clock::now;
 
 /// The time from the start of one round to the start of the next.
 const INTERVAL: Duration = Duration::from_secs(5);

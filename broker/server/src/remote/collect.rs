@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::Remote;
 use super::catalogs::lock;
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 mod clock;
 mod horizon;

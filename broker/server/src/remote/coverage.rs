@@ -11,7 +11,8 @@ use milena_protocol::{Offset, Timestamp};
 use super::Remote;
 use super::catalogs::Entry;
 use super::generation::StoredGeneration;
-use crate::replica::partition::{Partition, now};
+use crate::replica::partition::Partition;
+use crate::runtime::clock::now;
 
 /// Journals name a generation this long after its completion, because it permits no point for three margins. Tests are short.
 pub(super) const GENERATION_DELAY_MS: i64 = if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };

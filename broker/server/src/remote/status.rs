@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Backoff, Remote};
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 /// The first delay between two searches of a new active controller. It doubles up to the task interval.
 const SEARCH_DELAY_MIN: Duration = Duration::from_secs(1);

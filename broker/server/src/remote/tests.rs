@@ -16,7 +16,8 @@ use super::tier::{Job, Outcome, Resources, Step};
 use super::*;
 use crate::config::Config;
 use crate::replica::partition::tests::{UNCHECKED, lead, mk_partition};
-use crate::replica::partition::{Partition, ProduceOptions, now};
+use crate::replica::partition::{Partition, ProduceOptions};
+use crate::runtime::clock::now;
 
 mod backup;
 pub(crate) mod driver;

@@ -27,8 +27,9 @@ use tokio::time::Instant;
 use super::catalogs::Entry;
 use super::collect::Collector;
 use super::{Backoff, Remote, TaskError};
-use crate::replica::partition::{CleanerGuard, Partition, now};
+use crate::replica::partition::{CleanerGuard, Partition};
 use crate::replica::throttle::Throttle;
+use crate::runtime::clock::now;
 
 mod backup;
 mod upload;

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::{Backoff, Remote, TaskError};
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 /// Longest time between two checks for the first tiered topic.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);

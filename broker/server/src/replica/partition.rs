@@ -14,7 +14,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use arc_swap::{ArcSwap, Guard};
 use bytestring::ByteString;
@@ -26,6 +25,7 @@ use tokio::sync::watch;
 
 use crate::metrics::Traffic;
 use crate::replica::registry::LogDir;
+use crate::runtime::clock::now;
 
 mod activity;
 mod append;
@@ -69,15 +69,6 @@ pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, FollowerPosition, InSync};
 pub(crate) use staged::StagedLog;
 pub(crate) use watchers::{FetchScope, Permissions, Watcher, wake_fetches_on_stalls};
-
-/// Returns the wall-clock time. All written timestamps use it.
-pub(crate) fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let ms = i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
-    #[cfg(test)]
-    let ms = ms + tests::host::CLOCK_OFFSET_MS.get();
-    Timestamp(ms)
-}
 
 /// The published offsets and leadership state of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use milena_core::config::broker::{server, throttles, tier};
 use milena_core::quota::{ByteRate, Windows};
 
 use crate::config::LiveProperties;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 /// The leader and follower throttles. Clones share them.
 #[derive(Clone)]

@@ -228,7 +228,13 @@ impl<'a> Writer<'a> {
         let (LeaderSharePartition { key, log, .. }, dead_letters) = (self.source, &self.shares.dead_letters);
         let (mut next, mut bytes_max) = (0, target.bytes_max.min(BATCH_BYTES_MAX));
         while next < letters.len() {
-            let batch = dead_letter::encode(key, &log.topic, &letters[next..], partition::now(), bytes_max);
+            let batch = dead_letter::encode(
+                key,
+                &log.topic,
+                &letters[next..],
+                crate::runtime::clock::now(),
+                bytes_max,
+            );
             let sent = &mut letters[next..next + clamp::count(batch.count())];
             match dead_letters.produce(target, batch.build().into_bytes()).await? {
                 ErrorCode::None => {

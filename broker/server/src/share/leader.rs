@@ -225,7 +225,7 @@ impl LeaderSharePartition {
             OffsetReset::Earliest => Some(self.log.earliest()),
             OffsetReset::Latest => None,
             OffsetReset::ByDuration(ms) => {
-                let since = partition::now().plus_ms(-ms).max(Timestamp(0));
+                let since = crate::runtime::clock::now().plus_ms(-ms).max(Timestamp(0));
                 let lookups = Lookups { remote: shares.remote.as_ref(), partition: &self.log, timeout_ms: 0 };
                 match lookups.by_time(Goal::Since(since), latest.offset).await? {
                     Lookup::Done(found) => found,

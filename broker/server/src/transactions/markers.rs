@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{WriteTxnMarkersRequest, by_topic};
 use crate::broker::Broker;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

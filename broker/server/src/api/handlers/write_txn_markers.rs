@@ -27,8 +27,8 @@ use tokio::time::timeout;
 
 use crate::broker::Broker;
 use crate::coordinator::{OFFSETS_TOPIC, end_batch};
-use crate::replica::partition::now;
 use crate::request::RequestContext;
+use crate::runtime::clock::now;
 use crate::transactions::WriteTxnMarkersRequest;
 
 /// Maximum number of partitions that wait concurrently for their markers to be committed.

@@ -9,7 +9,8 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 use crate::journal::cursor::{Chunks, Copied, Cursor, Target, Tick, claim_only};
 use crate::journal::{JOURNAL_BYTES_MAX, with_footer};
 use crate::remote::Remote;
-use crate::replica::partition::{Partition, now};
+use crate::replica::partition::Partition;
+use crate::runtime::clock::now;
 
 /// The state of one run.
 pub(crate) struct JournalDriver {

@@ -13,7 +13,7 @@ use milena_protocol::{NodeId, Timestamp};
 
 use super::{OBJECTS_MAX, PASS_INTERVALS, Protected, has_journals};
 use crate::remote::Remote;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 /// Limit for the metadata objects of one node in a listing.
 const METADATA_OBJECTS_MAX: usize = 1 << 20;

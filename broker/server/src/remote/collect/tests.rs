@@ -17,7 +17,7 @@ use milena_storage::pack::{self, Kind};
 use super::leader::LeaderState;
 use super::*;
 use crate::config::{Config, LiveProperties};
-use crate::replica::partition::tests::host::CLOCK_OFFSET_MS;
+use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const NODE: NodeId = NodeId(1);
 const KEY: Key = Key { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };

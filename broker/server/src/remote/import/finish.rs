@@ -23,7 +23,7 @@ use tokio::time::sleep;
 use super::{Import, Importer};
 use crate::quorum::QuorumLeader;
 use crate::remote::Remote;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 const PIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// After this number of failures, a pin stays until it expires.

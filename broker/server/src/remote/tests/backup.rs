@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use super::*;
 use crate::metrics::BucketOperation;
 use crate::remote::coverage::GENERATION_DELAY_MS;
-use crate::replica::partition::tests::host::{CLOCK_OFFSET_MS, USED_PERCENT};
+use crate::replica::partition::tests::host::USED_PERCENT;
 use crate::replica::partition::{ChunkKind, TableLimits};
+use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::Generate, Step::Release];
 

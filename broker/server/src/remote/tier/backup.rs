@@ -15,7 +15,8 @@ use super::{Job, Outcome};
 use crate::remote::TaskError;
 use crate::remote::coverage::Baseline;
 use crate::remote::generation::{Generations, StoredGeneration};
-use crate::replica::partition::{ChunkKind, CleanerGuard, Partition, now};
+use crate::replica::partition::{ChunkKind, CleanerGuard, Partition};
+use crate::runtime::clock::now;
 
 /// After a cleaning, a generation is due if the objects that it replaces reach this multiple of the log's size, or this age.
 const SIZE_FACTOR_MAX: u64 = 2;

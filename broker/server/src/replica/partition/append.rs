@@ -14,8 +14,9 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId,
 use milena_storage::AssignedBatch;
 
 use super::producers::{self, DeferredProducers, ReplicaProducers};
-use super::{Failure, Partition, now};
+use super::{Failure, Partition};
 use crate::disk_io::Pending;
+use crate::runtime::clock::now;
 
 /// The position of an appended batch in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

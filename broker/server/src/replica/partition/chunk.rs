@@ -17,7 +17,8 @@ use milena_storage::log::ProducersAt;
 use milena_storage::pack::{ChunkFooter, ChunkInfo};
 use milena_storage::{EpochStart, Log, ReadLimits, StorageError};
 
-use super::{Partition, now};
+use super::Partition;
+use crate::runtime::clock::now;
 
 /// A chunk that is ready for its upload.
 #[derive(Debug, Clone, PartialEq, Eq)]

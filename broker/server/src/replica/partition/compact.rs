@@ -10,7 +10,8 @@ use milena_protocol::{Offset, Timestamp};
 use milena_storage::{CleanRules, CleanerThrottle, LastBatch, Log, StorageError};
 
 use super::tier::remote_part;
-use super::{Failure, Partition, now};
+use super::{Failure, Partition};
+use crate::runtime::clock::now;
 
 /// The compaction state of a partition.
 #[derive(Debug)]

@@ -15,7 +15,8 @@ use milena_core::partition::Replica;
 use milena_protocol::{ErrorCode, Timestamp};
 use milena_storage::{Log, StorageError};
 
-use super::{Partition, now};
+use super::Partition;
+use crate::runtime::clock::now;
 
 /// How long appends may keep failing before the replica is closed so that other replicas take over.
 const UNDONE_MS_MAX: i64 = 2_000;

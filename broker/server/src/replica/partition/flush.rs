@@ -13,7 +13,8 @@ use milena_protocol::{ErrorCode, Timestamp};
 use milena_storage::Log;
 
 use super::flusher::Waiter;
-use super::{Appended, Failure, Partition, Progress, now};
+use super::{Appended, Failure, Partition, Progress};
+use crate::runtime::clock::now;
 
 impl Partition {
     /// Waits until every in-sync replica has the records of an append.

@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 use milena_storage::{Journal, Log, StorageError};
 use tokio::sync::oneshot;
 
-use super::{Failure, Partition, now};
+use super::{Failure, Partition};
 use crate::disk_io::Pool;
 use crate::replica::registry::LogDir;
+use crate::runtime::clock::now;
 use crate::runtime::task;
 
 /// The size of the journal file. It is small in tests, so that they reuse its halves.

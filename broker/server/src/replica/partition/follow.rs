@@ -17,7 +17,8 @@ use tokio::sync::oneshot;
 use super::append::WriteOptions;
 use super::flusher::Waiter;
 use super::tier::remote_part;
-use super::{Failure, Partition, now, producers};
+use super::{Failure, Partition, producers};
+use crate::runtime::clock::now;
 
 /// Maximum number of offsets in a group of batches. One segment can span such a group and a gap of the same size before it.
 pub(super) const GROUP_OFFSETS_MAX: i64 = (1 << 30) - 1;

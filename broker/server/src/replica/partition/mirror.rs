@@ -22,7 +22,8 @@ use milena_storage::{Log, ReadLimits, StorageError};
 
 use super::append::WriteOptions;
 use super::follow::{groups, placed};
-use super::{Partition, TruncationTarget, now};
+use super::{Partition, TruncationTarget};
+use crate::runtime::clock::now;
 
 mod padding;
 

@@ -28,8 +28,9 @@ use milena_protocol::records::{RecordBatch, batches};
 use milena_storage::{Disk, Log, LogOpenOptions, ReadLimits, StorageError, dir};
 
 use super::follow::{groups, placed};
-use super::{DeferredProducers, Partition, ReplicaProducers, log_config, now, producers, replica_rules};
+use super::{DeferredProducers, Partition, ReplicaProducers, log_config, producers, replica_rules};
 use crate::replica::registry::LogDir;
+use crate::runtime::clock::now;
 
 mod restart;
 

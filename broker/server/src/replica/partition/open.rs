@@ -13,9 +13,10 @@ use milena_storage::{Disk, Log, LogOpenOptions, PartitionKey, StorageError, dir}
 use tokio::sync::watch;
 
 use super::compact::Compaction;
-use super::{DeferredProducers, Failure, Partition, Progress, log_config, now, producers, replica_rules};
+use super::{DeferredProducers, Failure, Partition, Progress, log_config, producers, replica_rules};
 use crate::metrics::Traffic;
 use crate::replica::registry::LogDir;
+use crate::runtime::clock::now;
 
 /// The parameters for opening a partition.
 pub(crate) struct PartitionParams<'a> {

@@ -6,7 +6,8 @@ use milena_protocol::{Offset, ProducerId, Timestamp};
 use milena_storage::log::ProducersAt;
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
-use super::{Partition, now, replica_rules};
+use super::{Partition, replica_rules};
+use crate::runtime::clock::now;
 
 /// Number of offsets to scan at the end of a log. The scan finds the batches and transaction markers that a producer snapshot
 /// omits.

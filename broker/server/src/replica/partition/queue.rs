@@ -66,7 +66,8 @@ mod tests {
     use super::*;
     use crate::disk_io::DirStatus;
     use crate::replica::partition::tests::{UNCHECKED, mk_partition};
-    use crate::replica::partition::{PendingAppend, ProduceOptions, now};
+    use crate::replica::partition::{PendingAppend, ProduceOptions};
+    use crate::runtime::clock::now;
 
     fn queue_batch(partition: &Arc<Partition>, producer: i64, sequence: i32) -> Option<PendingAppend> {
         let mut batch = BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(0), sequence);

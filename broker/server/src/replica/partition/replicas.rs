@@ -3,7 +3,8 @@
 use milena_core::partition::{FollowerFetch, IsrProposal, IsrResponse, Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use super::{Partition, Read, now};
+use super::{Partition, Read};
+use crate::runtime::clock::now;
 
 /// Identifies a fetching follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

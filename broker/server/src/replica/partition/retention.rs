@@ -6,7 +6,8 @@ use milena_storage::Retention;
 
 use super::hold::is_nearly_full;
 use super::tier::remote_part;
-use super::{DeferredProducers, Failure, Partition, now};
+use super::{DeferredProducers, Failure, Partition};
+use crate::runtime::clock::now;
 
 /// Retention by time pauses this long after a restore, so that the records of an old backup do not expire at once.
 const RESTORE_PAUSE_MS: i64 = 24 * 60 * 60 * 1_000;

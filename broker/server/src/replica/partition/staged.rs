@@ -14,7 +14,8 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, TopicId};
 use milena_storage::{AssignedBatch, Disk, EpochStart, Log, LogConfig, LogOpenOptions, StorageError, dir};
 
 use super::follow::{groups, placed};
-use super::{ReplicaProducers, log_config, now, replica_rules};
+use super::{ReplicaProducers, log_config, replica_rules};
+use crate::runtime::clock::now;
 
 /// A log that no partition uses yet.
 pub(crate) struct StagedLog {

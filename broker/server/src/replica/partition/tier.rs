@@ -11,7 +11,8 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::Log;
 
 use super::retention::{retention_of, total_retention};
-use super::{Failure, Partition, now};
+use super::{Failure, Partition};
+use crate::runtime::clock::now;
 
 /// The remote part of a log, and the topic keys that apply to it.
 #[derive(Debug, Clone, PartialEq, Eq)]

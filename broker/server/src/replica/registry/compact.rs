@@ -14,7 +14,8 @@ use tokio_util::task::TaskTracker;
 use super::checkpoints::File;
 use super::stalls::run_unless_stalled;
 use super::{LogDir, Partitions, maintain::millis};
-use crate::replica::partition::{CompactionStats, Failure, Partition, TableLimits, Work, now};
+use crate::replica::partition::{CompactionStats, Failure, Partition, TableLimits, Work};
+use crate::runtime::clock::now;
 use crate::runtime::task;
 
 /// Maximum length of one throttle sleep. After each sleep, the cleaner checks whether it must stop.

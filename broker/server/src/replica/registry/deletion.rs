@@ -11,7 +11,8 @@ use milena_storage::{PartitionKey, StorageError, dir};
 
 use super::checkpoints::File;
 use super::{Inner, LogDir, Partitions, lock};
-use crate::replica::partition::{Partition, now};
+use crate::replica::partition::Partition;
+use crate::runtime::clock::now;
 
 /// The pause before a failed removal is retried.
 const RETRY_MS: i64 = 10_000;

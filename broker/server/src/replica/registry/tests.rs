@@ -109,13 +109,13 @@ async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
     let old = only_partition(&partitions);
     configure(&old, |config| (config.segment_bytes, config.retention_bytes) = (200, 200));
     (0..20).for_each(|_| {
-        produce(&old, crate::replica::partition::now());
+        produce(&old, crate::runtime::clock::now());
     });
     assert!(old.clean().unwrap() > 0);
     partitions.0.write_current(&old.dir(), &checkpoints::File::ALL).unwrap();
     partitions.apply(&second);
     for offset in 0..3 {
-        assert_eq!(produce(&only_partition(&partitions), crate::replica::partition::now()), Offset(offset));
+        assert_eq!(produce(&only_partition(&partitions), crate::runtime::clock::now()), Offset(offset));
     }
     let killed = only_partition(&open(&disk.crash(Survival::All), &second).await);
     assert_eq!((killed.log_start_offset(), killed.log_end_offset()), (Offset(0), Offset(3)));
@@ -127,7 +127,7 @@ async fn records_after_a_lost_segment_are_dropped_in_a_new_directory() {
     let partitions = open(&disk, &image).await;
     configure(&only_partition(&partitions), |config| config.segment_bytes = 100);
     for _ in 0..3 {
-        produce(&only_partition(&partitions), crate::replica::partition::now());
+        produce(&only_partition(&partitions), crate::runtime::clock::now());
     }
     // A power loss removed the second of three segments.
     let crashed = disk.crash(Survival::All);
@@ -144,7 +144,7 @@ async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
         for _ in 0..7 {
             crashes::append(&partition, 1).unwrap();
         }
-        let plan = partition.plan_cleaning(crate::replica::partition::now()).unwrap().unwrap();
+        let plan = partition.plan_cleaning(crate::runtime::clock::now()).unwrap().unwrap();
         partition.prepare_cleaning().unwrap();
         partitions.write_recovery_points().unwrap();
         let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
@@ -173,7 +173,7 @@ async fn retention_of_a_deleted_topic_leaves_the_files_of_the_next() {
     let old = only_partition(&partitions);
     produce(&old, Timestamp(1));
     partitions.apply(&second);
-    produce(&only_partition(&partitions), crate::replica::partition::now());
+    produce(&only_partition(&partitions), crate::runtime::clock::now());
     configure(&old, |config| config.retention_ms = 1);
     assert_eq!(old.clean().unwrap(), 0);
     let killed = only_partition(&open(&disk.crash(Survival::All), &second).await);
@@ -185,12 +185,12 @@ async fn retention_of_a_deleted_topic_leaves_the_files_of_the_next() {
 async fn log_that_could_not_be_renamed_is_not_reused_by_the_next_topic() {
     let (disk, first, second) = (MemDisk::new(), mk_image(1), mk_image(2));
     let partitions = open(&disk, &first).await;
-    produce(&only_partition(&partitions), crate::replica::partition::now());
+    produce(&only_partition(&partitions), crate::runtime::clock::now());
     disk.fail_after(0);
     partitions.apply(&MetadataImage::default());
     disk.fail_after(100_000);
     partitions.apply(&second);
-    assert_eq!(produce(&only_partition(&partitions), crate::replica::partition::now()), Offset(0));
+    assert_eq!(produce(&only_partition(&partitions), crate::runtime::clock::now()), Offset(0));
     let entries = disk.list(Path::new("/memory/data")).unwrap();
     assert!(entries.iter().any(|entry| entry.name.ends_with("-delete")), "{entries:?}");
 }

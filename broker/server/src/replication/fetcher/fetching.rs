@@ -22,9 +22,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, Links};
 use crate::remote::Remote;
-use crate::replica::partition::{Partition, TruncationTarget, now};
+use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
+use crate::runtime::clock::now;
 
 mod resume;
 mod steps;

@@ -12,8 +12,9 @@ use milena_protocol::{ErrorCode, Offset, PartitionIndex, TopicId, Uuid};
 
 use super::{Fetch, Results};
 use crate::broker::Broker;
-use crate::replica::partition::{FetchScope, Read, Watcher, now};
+use crate::replica::partition::{FetchScope, Read, Watcher};
 use crate::request::RequestContext;
+use crate::runtime::clock::now;
 use crate::runtime::turn::Turn;
 
 /// The first version that identifies topics by id.

@@ -1,12 +1,10 @@
-//! The clock, the volume and the reader threads, as the thread of a test sees them.
+//! The volume and the reader threads, as the thread of a test sees them.
 
 use std::cell::Cell;
 use std::io;
 use std::path::Path;
 
 thread_local! {
-    /// Is added to the wall clock.
-    pub(crate) static CLOCK_OFFSET_MS: Cell<i64> = const { Cell::new(0) };
     /// The use of each volume, or `None` if it cannot be read.
     pub(crate) static USED_PERCENT: Cell<Option<i64>> = const { Cell::new(None) };
     /// If true, the work of reader threads runs on this thread, with its clock and its disk hook.

@@ -3,8 +3,9 @@
 use milena_core::fetcher::StepError;
 use milena_storage::log::Resume;
 
-use super::host::{CLOCK_OFFSET_MS, USED_PERCENT};
+use super::host::USED_PERCENT;
 use super::*;
+use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(0);
 

@@ -7,9 +7,10 @@ use milena_storage::MemDisk;
 
 use super::*;
 use crate::disk_io::DirStatus;
+use crate::replica::partition::ProduceOptions;
 use crate::replica::partition::tests::{UNCHECKED, lead, mk_partition};
-use crate::replica::partition::{ProduceOptions, now};
 use crate::replica::registry::tests::{mk_image_of, open};
+use crate::runtime::clock::now;
 
 const POSITION: u64 = 7;
 

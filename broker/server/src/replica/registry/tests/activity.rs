@@ -4,7 +4,8 @@ use milena_storage::dir;
 
 use super::dirs::{DIR_PATHS, IDS, mk_image, open, partition_at};
 use super::*;
-use crate::replica::partition::{TruncationTarget, Work, now};
+use crate::replica::partition::{TruncationTarget, Work};
+use crate::runtime::clock::now;
 
 fn due(partitions: &Partitions, work: Work) -> Vec<i32> {
     partitions.0.due(&partitions.dirs()[0], work).iter().map(|partition| partition.index.0).collect()

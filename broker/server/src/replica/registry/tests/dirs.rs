@@ -103,7 +103,7 @@ async fn logs_are_spread_reported_and_found_again_with_their_offsets() {
     assert_eq!(placed.iter().filter(|id| **id == IDS[0]).count(), 2, "{placed:?}");
     assert_eq!(partitions.assignments().waiting().len(), 4);
     for index in 0..4 {
-        produce(&partition_at(&partitions, index).unwrap(), crate::replica::partition::now());
+        produce(&partition_at(&partitions, index).unwrap(), crate::runtime::clock::now());
     }
     partitions.close(7).await.unwrap();
     for path in DIR_PATHS {
@@ -129,7 +129,7 @@ async fn stale_directory_in_the_metadata_is_corrected_and_the_log_is_kept() {
     for stale in [IDS[1], Uuid::from_u128(3_000), milena_core::metadata::directory::MIGRATING] {
         let disk = MemDisk::new();
         let partitions = open(&disk, &mk_image(&[IDS[0]]), &[]).await;
-        produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+        produce(&partition_at(&partitions, 0).unwrap(), crate::runtime::clock::now());
         partitions.close(7).await.unwrap();
         let again = open(&disk, &mk_image(&[stale]), &[]).await;
         let partition = partition_at(&again, 0).unwrap();
@@ -213,12 +213,12 @@ async fn a_failed_directory_takes_only_its_own_logs_offline() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0], IDS[1], UNASSIGNED]));
     let partitions = open(&disk, &image, &[]).await;
     let lost = partition_at(&partitions, 1).unwrap();
-    let appended = produce(&lost, crate::replica::partition::now());
+    let appended = produce(&lost, crate::runtime::clock::now());
     partitions.dirs()[1].health.fail("it does");
     partitions.take_dir_offline(&partitions.dirs()[1].clone());
     assert_eq!(partition_at(&partitions, 1).err(), Some(ErrorCode::KafkaStorageError));
     assert!(lost.progress().has_failed && !lost.progress().is_leader, "{appended}");
-    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&partitions, 0).unwrap(), crate::runtime::clock::now());
     // Logs that were or may have been in the failed directory are not recreated. New logs go to another directory.
     let more = mk_image(&[IDS[0], IDS[1], UNASSIGNED, IDS[1], UNASSIGNED]);
     partitions.apply(&more);
@@ -238,7 +238,7 @@ async fn a_failed_directory_takes_only_its_own_logs_offline() {
 async fn duplicate_log_in_the_assigned_directory_is_chosen() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&partitions, 0).unwrap(), crate::runtime::clock::now());
     disk.create_dir_all(&Path::new(DIR_PATHS[1]).join(format!("{TOPIC}-0"))).unwrap();
     assert!(try_open(&disk, &mk_image(&[UNASSIGNED]), &[]).await.is_err(), "neither log can be chosen");
     let again = open(&disk, &image, &[]).await;
@@ -249,7 +249,7 @@ async fn duplicate_log_in_the_assigned_directory_is_chosen() {
 #[tokio::test]
 async fn duplicate_log_of_another_topic_is_never_chosen() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
-    produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::runtime::clock::now());
     let other = Path::new(DIR_PATHS[1]).join(format!("{TOPIC}-0"));
     disk.create_dir_all(&other).unwrap();
     dir::write_topic_id(&disk, &other, milena_protocol::TopicId(Uuid::from_u128(77))).unwrap();
@@ -263,7 +263,7 @@ async fn superseded_log_on_a_full_disk_gives_up_only_files_that_recovery_rebuild
     let disk = MemDisk::new();
     produce(
         &partition_at(&open(&disk, &mk_image(&[IDS[0]]), &[]).await, 0).unwrap(),
-        crate::replica::partition::now(),
+        crate::runtime::clock::now(),
     );
     let [superseded, current] = DIR_PATHS.map(|dir| Path::new(dir).join(format!("{TOPIC}-0")));
     disk.create_dir_all(&current).unwrap();

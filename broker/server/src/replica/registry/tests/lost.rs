@@ -31,7 +31,7 @@ pub(super) async fn mk_written() -> (MemDisk, MetadataImage) {
     let (disk, image) = (MemDisk::new(), mk_image(&IDS));
     let partitions = open(&disk, &image, &[]).await;
     (0..2).for_each(|index| {
-        produce(&partition_at(&partitions, index).unwrap(), crate::replica::partition::now());
+        produce(&partition_at(&partitions, index).unwrap(), crate::runtime::clock::now());
     });
     partitions.close(7).await.unwrap();
     let image = with_leader(&with_leader(&image, 0, NO_LEADER, IDS[0]), 1, NO_LEADER, IDS[1]);
@@ -79,7 +79,7 @@ async fn emptied_directory_has_lost_all_of_its_logs() {
     assert_eq!(partition_at(&again, 1).err(), Some(ErrorCode::KafkaStorageError), "the log is still lost");
     // An administrator accepts the loss.
     again.apply(&with_leader(&image, 1, 1, UNASSIGNED));
-    assert_eq!(produce(&partition_at(&again, 1).unwrap(), crate::replica::partition::now()), Offset(0));
+    assert_eq!(produce(&partition_at(&again, 1).unwrap(), crate::runtime::clock::now()), Offset(0));
 }
 
 #[tokio::test]

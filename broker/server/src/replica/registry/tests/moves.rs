@@ -20,7 +20,7 @@ fn begin(partitions: &Partitions, path: &str) -> Result<(), ErrorCode> {
 
 fn fill(partition: &Arc<Partition>, count: usize) {
     for _ in 0..count {
-        produce(partition, crate::replica::partition::now());
+        produce(partition, crate::runtime::clock::now());
     }
 }
 
@@ -112,7 +112,7 @@ async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
         (config.cleanup_compact, config.segment_bytes, config.min_cleanable_dirty_ratio) = (true, 250, 0.01);
     });
     (0..20).for_each(|offset| assert_eq!(crashes::append(&partition, 1), Ok(Offset(offset))));
-    let plan = partition.plan_cleaning(crate::replica::partition::now()).unwrap().unwrap();
+    let plan = partition.plan_cleaning(crate::runtime::clock::now()).unwrap().unwrap();
     let cleaner_guard = partition.try_lock_for_cleaning();
     begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);

@@ -50,7 +50,7 @@ async fn log_that_is_closed_again_and_again_waits_longer_each_time() {
 async fn only_copy_of_a_closed_log_is_kept() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     let partitions = open(&disk, &image, &[]).await;
-    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&partitions, 0).unwrap(), crate::runtime::clock::now());
     partitions.move_replica(TOPIC, PartitionIndex(0), DIR_PATHS[1]).unwrap();
     while partitions.advance_moves() {}
     partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: None }).await;
@@ -66,7 +66,7 @@ async fn only_copy_of_a_closed_log_is_kept() {
 #[tokio::test]
 async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
-    produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::runtime::clock::now());
     let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
     disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
     BrokerRun { broker_epoch: 7, registers_as: None }.write_as(&disk, Path::new(DIR_PATHS[0]), true).unwrap();
@@ -97,9 +97,8 @@ async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() 
     for is_killed in [true, false] {
         let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
         let mut partitions = open(&disk, &image, &[]).await;
-        (0..3).for_each(|_| {
-            _ = produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now())
-        });
+        (0..3)
+            .for_each(|_| _ = produce(&partition_at(&partitions, 0).unwrap(), crate::runtime::clock::now()));
         let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
         disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
         if is_killed {
@@ -121,7 +120,7 @@ async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() 
 async fn log_in_a_failed_directory_is_not_replaced_in_the_target_of_its_move() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[1]]));
     let partitions = open(&disk, &image, &[]).await;
-    produce(&partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    produce(&partition_at(&partitions, 0).unwrap(), crate::runtime::clock::now());
     partitions.close(7).await.unwrap();
     let image = with_leader(&with_leader(&image, 0, 1, IDS[0]), 0, NO_LEADER, IDS[0]);
     let partitions = try_open_with(&disk, &image, &[], [Some(IDS[0]), None]).await.unwrap();

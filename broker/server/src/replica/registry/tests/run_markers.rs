@@ -115,7 +115,7 @@ async fn failed_sync_during_a_shutdown_counts_as_a_power_loss() {
 async fn shutdown_on_a_full_disk_stays_clean_after_a_reboot_until_the_next_start() {
     let disk = MemDisk::new();
     let partitions = mk_running(&disk).await;
-    produce(&super::dirs::partition_at(&partitions, 0).unwrap(), crate::replica::partition::now());
+    produce(&super::dirs::partition_at(&partitions, 0).unwrap(), crate::runtime::clock::now());
     // Every new file is written under a temporary name.
     disk.inject_error(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
     partitions.close(7).await.unwrap();

@@ -9,7 +9,7 @@ use super::dirs::{DIR_PATHS, IDS, mk_image, names, open, partition_at};
 use super::lost::{NO_LEADER, reported, with_leader};
 use super::*;
 use crate::disk_io::DirStatus;
-use crate::replica::partition::now;
+use crate::runtime::clock::now;
 
 const STALLED: DirStatus = DirStatus { is_slow: true, is_stalled: true, is_unstable: true };
 const UNSTABLE: DirStatus = DirStatus { is_slow: false, is_stalled: false, is_unstable: true };

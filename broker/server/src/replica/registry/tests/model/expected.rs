@@ -90,7 +90,7 @@ impl Expected {
     /// Adds a batch after a gap of offsets.
     pub(super) fn push(&mut self, new: &NewBatch, gap: i64, epoch: LeaderEpoch) -> Batch {
         let (base, timestamp) =
-            (self.end() + gap, if new.is_old { OLD } else { crate::replica::partition::now() });
+            (self.end() + gap, if new.is_old { OLD } else { crate::runtime::clock::now() });
         let builder = BatchBuilder::default().base_offset(Offset(base)).leader_epoch(epoch);
         // The source has the same producer ids. Its coordinator and one producer of each kind have higher epochs.
         let is_source = self.is_mirroring();

@@ -17,11 +17,12 @@ use super::Run;
 use crate::journal::tests::driver::JournalDriver;
 use crate::remote::Remote;
 use crate::remote::tests::driver::JobDriver;
-use crate::replica::partition::tests::host::{CLOCK_OFFSET_MS, READS_INLINE};
+use crate::replica::partition::tests::host::READS_INLINE;
 use crate::replica::registry::tests::model::expected::Expected;
 use crate::replica::registry::tests::model::node::THIS;
 use crate::replica::registry::tests::model::read::consume_restored;
 use crate::replica::registry::tests::model::steps::{Kind, Operation, Step};
+use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 pub(super) struct Backup {
     bucket: MemoryBucket,
