@@ -29,8 +29,9 @@ use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
+use crate::object_storage::restore::seed;
+use crate::object_storage::{Remote, check_logs_are_local};
 use crate::quorum::{self, QuorumHandle};
-use crate::remote::{Remote, check_logs_are_local};
 use crate::replica::partition::{Watcher, wake_fetches_on_stalls};
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
@@ -41,7 +42,6 @@ use crate::request::LocalChannel;
 use crate::request::connection_limits::Connections;
 use crate::request::memory::{RequestMemory, ResponseMemory};
 use crate::request::quotas::Quotas;
-use crate::restore;
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::rpc::topic_creations::TopicCreations;
@@ -221,7 +221,7 @@ impl Broker {
         if self.config.roles.is_broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
-            let image = restore::seed(&self.partitions, self.remote.as_deref(), quorum, image).await?;
+            let image = seed::seed(&self.partitions, self.remote.as_deref(), quorum, image).await?;
             self.partitions.recover(&image).await?;
             if self.remote.is_none() {
                 check_logs_are_local(&self.partitions)?;

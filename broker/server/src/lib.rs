@@ -24,19 +24,16 @@ mod http;
 mod initial_topics;
 #[cfg(feature = "simulation")]
 pub mod inspect;
-mod journal;
 mod logging;
 mod membership;
 mod metrics;
 mod mirror;
-mod mirror_sync;
 mod network;
+mod object_storage;
 mod quorum;
-mod remote;
 mod replica;
 mod replication;
 mod request;
-mod restore;
 mod rpc;
 mod runtime;
 mod security;
@@ -58,11 +55,11 @@ use tokio_util::task::TaskTracker;
 use crate::api::dispatch;
 use crate::broker::Broker;
 use crate::http::console;
-use crate::journal::Journals;
 use crate::membership::cluster_id;
 use crate::metrics::Metrics;
 use crate::network::listener;
 use crate::network::listener::BoundListener;
+use crate::object_storage::backup::journal::Journals;
 use crate::runtime::task;
 
 pub use crate::command::{command, command_line};
@@ -156,7 +153,7 @@ async fn serve(
     tracing::info!(node_id = broker.node_id.0, cluster_id = %broker.cluster_id, "broker started");
     listener::accept(broker, bound, &clients.tasks, &clients.stop);
     journals.start(&clients.stop);
-    mirror_sync::start(broker, &clients.stop);
+    mirror::sync::start(broker, &clients.stop);
     console::start(broker, &clients.stop);
     logging::announce();
     if !broker.config.create_topics.is_empty() {

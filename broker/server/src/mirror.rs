@@ -25,6 +25,7 @@ mod fetcher;
 mod links;
 mod local;
 pub(crate) mod source;
+pub(crate) mod sync;
 pub(crate) mod sync_status;
 
 use fetcher::FetcherTask;

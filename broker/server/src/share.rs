@@ -18,8 +18,8 @@ use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
+use crate::object_storage::Remote;
 use crate::quorum::QuorumHandle;
-use crate::remote::Remote;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::request::{LocalChannel, RequestContext};

@@ -18,8 +18,8 @@ use tracing::Instrument as _;
 
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
+use crate::object_storage::Remote;
 use crate::quorum::QuorumHandle;
-use crate::remote::Remote;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttle;

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Shares;
 use super::leader::LeaderSharePartition;
-use crate::remote::{Loading, RemoteRead};
+use crate::object_storage::tiering::{Loading, RemoteRead};
 use crate::replica::partition::{self, Isolation, ReadRequest};
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Shares;
 use super::leader::LeaderSharePartition;
-use crate::remote::{Loading, RemoteRead};
+use crate::object_storage::tiering::{Loading, RemoteRead};
 use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
 
 /// Size of the first read of a share partition, before the size of its records is known.

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Shares;
 use super::dead_letters::Writer;
+use crate::object_storage::tiering::{Goal, Lookup, Lookups};
 use crate::quorum::QuorumHandle;
-use crate::remote::{Goal, Lookup, Lookups};
 use crate::replica::partition::{self, Isolation, Partition, Progress};
 
 /// The pause before a failed load is reported. It limits the retry rate, because clients fetch again immediately after an error.

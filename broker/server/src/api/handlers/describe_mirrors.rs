@@ -14,7 +14,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_mirrors::{DescribeMirrorsRequest, DescribeMirrorsResponse};
 
 use crate::broker::Broker;
-use crate::mirror_sync::reports;
+use crate::mirror::sync::reports;
 use crate::request::RequestContext;
 use crate::runtime::task;
 

@@ -44,7 +44,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Pr
 use crate::api::authorize::Access;
 use crate::api::handlers::fetch_metadata;
 use crate::broker::Broker;
-use crate::remote::Loading;
+use crate::object_storage::tiering::Loading;
 use crate::replica::partition::{
     FetchScope, FollowerId, Isolation, Partition, Permissions, Read, ReadRequest, Watcher,
 };

@@ -28,7 +28,7 @@ use milena_protocol::messages::list_offsets::{
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, Timestamp};
 
 use crate::broker::Broker;
-use crate::remote::{Goal, Lookup, Lookups};
+use crate::object_storage::tiering::{Goal, Lookup, Lookups};
 use crate::replica::partition::{Isolation, ListedOffset};
 use crate::request::RequestContext;
 

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, Links};
-use crate::remote::Remote;
+use crate::object_storage::Remote;
 use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;

@@ -17,11 +17,10 @@ use milena_protocol::messages::list_offsets::{
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, Message as _, NodeId, Offset, PartitionIndex, Request as _};
 
-use crate::config::Config;
-use crate::config::dialer;
+use crate::config::{Config, dialer};
 use crate::membership::lifecycle::Lifecycle;
+use crate::object_storage::tiering::LeaderTier;
 use crate::quorum::QuorumHandle;
-use crate::remote::LeaderTier;
 use crate::replication::leader_liveness::LeaderLiveness;
 use crate::runtime::net;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use milena_protocol::{ErrorCode, Offset};
 
 use super::{Fetch, Loads, Results, Target};
-use crate::remote::RemoteRead;
+use crate::object_storage::tiering::RemoteRead;
 use crate::replica::partition::{FollowerPosition, Partition, Read, ReadRequest};
 use crate::runtime::turn::Turn;
 

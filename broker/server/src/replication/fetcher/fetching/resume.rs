@@ -16,7 +16,8 @@ use milena_storage::log::Resume;
 use tokio::time::Instant;
 
 use super::{FetcherTask, State};
-use crate::remote::{LeaderTier, Remote};
+use crate::object_storage::Remote;
+use crate::object_storage::tiering::LeaderTier;
 use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::Truncation;
 

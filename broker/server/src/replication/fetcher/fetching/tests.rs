@@ -18,8 +18,8 @@ use super::*;
 use crate::config::{Config, LiveProperties};
 use crate::disk_io::DirStatus;
 use crate::metrics::StorageMetrics;
+use crate::object_storage::tiering::LeaderTier;
 use crate::quorum::Directory;
-use crate::remote::LeaderTier;
 use crate::replica::throttle::Throttles;
 
 const DATA: &str = "/memory/data";

@@ -14,9 +14,9 @@ use milena_protocol::LeaderEpoch;
 use tokio::runtime::Builder;
 
 use super::Run;
-use crate::journal::tests::driver::JournalDriver;
-use crate::remote::Remote;
-use crate::remote::tests::driver::JobDriver;
+use crate::object_storage::Remote;
+use crate::object_storage::backup::journal::tests::driver::JournalDriver;
+use crate::object_storage::tests::driver::JobDriver;
 use crate::replica::partition::tests::host::READS_INLINE;
 use crate::replica::registry::tests::model::expected::Expected;
 use crate::replica::registry::tests::model::node::THIS;

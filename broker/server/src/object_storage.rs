@@ -1,0 +1,183 @@
+//! Tiered storage (KIP-405): uploads chunks to the bucket, reads them, and deletes them when they are no longer needed.
+//!
+//! | module | job |
+//! |---|---|
+//! | `timeline` | creates the cluster's timeline, and checks that the bucket has it |
+//! | `catalogs` | lists and caches the chunks of each partition |
+//! | `schedule`, `tier` | run the periodic job of each replica: retention, collection and uploads |
+//! | `collect` | deletes the objects that no replica and no restore needs |
+//! | `coverage`, `generation` | tell the backup how far chunks and generations hold each log |
+//! | `import` | after a restore, moves the records from its source into this timeline |
+//! | `resume` | chooses the offset at which a new replica starts to fetch |
+//! | `status` | reports the lag of the backup and the state of a restore |
+//! | `cache`, `read`, `lookup` | serve fetches and offset lookups below the local start |
+//!
+//! Partitions never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown waits for no request.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use anyhow::bail;
+use arc_swap::ArcSwap;
+use bytestring::ByteString;
+use milena_bucket::{Bucket, BucketError};
+use milena_core::clamp;
+use milena_core::config::broker::tier::{
+    BACKUP_ENABLE, REMOTE_LOG_MANAGER_TASK_INTERVAL_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS,
+    REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS,
+};
+use milena_core::remote::Timeline;
+use milena_protocol::{ErrorCode, TopicId};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::LiveProperties;
+use crate::metrics::ObjectStorageMetrics;
+use crate::metrics::bucket::metered;
+use crate::quorum::QuorumHandle;
+use crate::replica::registry::Partitions;
+use crate::runtime::clock::now;
+use crate::runtime::task;
+
+mod backoff;
+pub(crate) mod backup;
+mod catalogs;
+mod deletion;
+mod job;
+pub(crate) mod restore;
+mod schedule;
+pub(crate) mod tiering;
+mod timeline;
+
+use backoff::Backoff;
+use backup::status;
+use restore::import;
+use tiering::read;
+
+/// The bucket, and this process's view of its contents. Exists only if tiered storage is enabled.
+pub(crate) struct Remote {
+    pub(crate) bucket: Arc<dyn Bucket>,
+    pub(crate) metrics: Arc<ObjectStorageMetrics>,
+    live: LiveProperties,
+    reader: read::Reader,
+    import: OnceLock<Arc<import::Import>>,
+    cluster_id: ByteString,
+    /// `remote.log.manager.task.interval.ms`.
+    interval: Duration,
+    /// `backup.enable`.
+    backs_up: bool,
+    status: status::Status,
+    protected: ArcSwap<deletion::Protected>,
+    clock: Mutex<deletion::SteadyClock>,
+    topics_with_generations: ArcSwap<BTreeSet<TopicId>>,
+    /// Set once this process has read the timeline's `start` object.
+    timeline: OnceLock<Timeline>,
+    start_trailer: OnceLock<timeline::Trailer>,
+    catalogs: catalogs::Catalogs,
+    requests: schedule::Requests,
+    /// The new leaders for which the journal waits.
+    baseline_requests: schedule::Requests,
+    /// The topics in the last listing of the bucket. Some of them may no longer be tiered.
+    stored_topics: ArcSwap<BTreeSet<TopicId>>,
+}
+
+/// The cause of a failure of background work.
+#[derive(Debug, thiserror::Error)]
+enum TaskError {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    /// From the replica or the controller.
+    #[error(transparent)]
+    Rejected(#[from] ErrorCode),
+}
+
+impl Remote {
+    /// Sends no request to the bucket.
+    pub(crate) fn new(
+        bucket: Arc<dyn Bucket>,
+        live: &LiveProperties,
+        cluster_id: ByteString,
+        metrics: Arc<ObjectStorageMetrics>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            bucket: metered(bucket, metrics.clone()),
+            reader: read::Reader::new(live, metrics.clone()),
+            metrics,
+            import: OnceLock::new(),
+            live: live.clone(),
+            cluster_id,
+            interval: clamp::millis(live.current().long(&REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)),
+            backs_up: live.current().boolean(&BACKUP_ENABLE),
+            status: status::Status::new(),
+            protected: ArcSwap::default(),
+            clock: Mutex::new(deletion::SteadyClock::new(now(), Instant::now())),
+            topics_with_generations: ArcSwap::default(),
+            timeline: OnceLock::new(),
+            start_trailer: OnceLock::new(),
+            catalogs: catalogs::Catalogs::new(),
+            requests: schedule::Requests::default(),
+            baseline_requests: schedule::Requests::default(),
+            stored_topics: ArcSwap::default(),
+        })
+    }
+
+    /// Starts the task that opens the timeline and then collects its garbage.
+    pub(crate) fn start(self: &Arc<Self>, quorum: QuorumHandle, stop: CancellationToken) {
+        let remote = self.clone();
+        task::spawn_essential("object storage", async move {
+            let run = async {
+                remote.open_timeline(&quorum).await;
+                remote.start_import(stop.clone());
+                remote.watch_bucket(&quorum).await;
+            };
+            stop.run_until_cancelled(run).await;
+        });
+    }
+
+    /// Starts the periodic jobs of this broker's replicas.
+    pub(crate) fn maintain(self: &Arc<Self>, partitions: Partitions, stop: CancellationToken) {
+        let run = schedule::run(self.clone(), partitions);
+        task::spawn_essential("tiered storage", async move {
+            stop.run_until_cancelled(run).await;
+        });
+    }
+
+    fn intervals(&self, count: u32) -> Duration {
+        self.interval.saturating_mul(count)
+    }
+
+    fn retry_backoff(&self) -> Backoff {
+        let properties = self.live.current();
+        Backoff::new(
+            clamp::millis(properties.long(&REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS)),
+            clamp::millis(properties.long(&REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS)),
+        )
+    }
+
+    /// Counts a failed check of the bucket's contents, and returns its error.
+    fn failed_check(&self, reason: String) -> BucketError {
+        self.metrics.check_failed();
+        BucketError::Damaged(reason)
+    }
+}
+
+/// Fails if a log needs records that are only in the bucket. A broker without a bucket calls this after recovery.
+pub(crate) fn check_logs_are_local(partitions: &Partitions) -> anyhow::Result<()> {
+    for partition in partitions.all() {
+        let state = partition.tier_state();
+        if state.keeps_remote && !state.remote.is_empty() {
+            bail!(
+                "the records of {}-{} below offset {} are in object storage; set object.storage.url and \
+                 remote.log.storage.system.enable=true",
+                partition.topic,
+                partition.index,
+                state.remote.end
+            );
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,261 @@
+//! The continuous backup: at each *tick*, stores the batches that this broker's leaders have committed in a *journal* object.
+//! It is not related to the journal of `milena-storage`, which is a local file.
+//!
+//! | step of a tick | module |
+//! |---|---|
+//! | 1. ask the transaction coordinators for their commits | `commits` |
+//! | 2. take the high watermarks of the changed partitions, then the metadata image | `leaders` |
+//! | 3. store the durable metadata if it has changed | this one |
+//! | 4. copy the batches, on the reader threads of their directories | `cursor` |
+//! | 5. store one or more journals, while the next ticks run | `upload` |
+//!
+//! A restore relies on this order: the records of a listed commit are committed before step 2, and the image has every
+//! leadership in which this broker had accepted records. No async worker copies batches or visits all partitions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_bucket::BucketError;
+use milena_core::clamp;
+use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Journal, JournalName, Timeline, encode_metadata, has_durable_change};
+use milena_protocol::Timestamp;
+use milena_storage::pack::{self, Kind, PackError};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::broker::Broker;
+use crate::object_storage::Remote;
+use crate::runtime::clock::now;
+use crate::runtime::task;
+
+mod commits;
+mod cursor;
+mod leaders;
+mod upload;
+
+use cursor::Tick;
+use leaders::Leaders;
+use upload::{Status, Store, Uploads};
+
+/// The size of the batches at which a journal ends. Each directory can exceed its share by one batch.
+const JOURNAL_BYTES_MAX: usize = 64 << 20;
+/// One of this many ticks lists all led partitions.
+const TICKS_PER_FULL: u64 = 20;
+/// If a tick is this much later than its interval, the batches that chunks hold by then are not copied.
+const TICK_DELAY_MAX: Duration = Duration::from_secs(10);
+/// A long interval has an extra tick this long before its end. In such an interval, records can be deleted before they are copied,
+/// and a coordinator can exceed its limit of commits. The next tick is then no point, but the tick after it is.
+const EXTRA_TICK_LEAD_MS: i64 = 2_000;
+const TIMELINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause before a new run, after a journal could not be built.
+const RESTART_PAUSE: Duration = Duration::from_secs(5);
+/// A restore omits the last moments before its point, so the last tick is at least this long after the stop signal.
+const CLOSE_DELAY_MS: i64 = 250;
+const CLOSE_INTERVAL_MS_MAX: i64 = 500;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Starts the journals of a broker, and waits for them at shutdown. Does nothing without backups.
+#[derive(Clone)]
+pub(crate) struct Journals {
+    broker: Arc<Broker>,
+    status: watch::Sender<Status>,
+    interval_ms: watch::Sender<i64>,
+}
+
+impl Journals {
+    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
+        let interval_ms = broker.config.properties.long(&BACKUP_INTERVAL_MS).max(1);
+        Self {
+            broker: broker.clone(),
+            status: watch::Sender::default(),
+            interval_ms: watch::Sender::new(interval_ms),
+        }
+    }
+
+    pub(crate) fn start(&self, stop: &CancellationToken) {
+        let is_on = self.broker.config.roles.is_broker && self.broker.config.backs_up();
+        let Some(remote) = self.broker.remote.clone().filter(|_| is_on) else { return };
+        let (journals, stop) = (self.clone(), stop.clone());
+        task::spawn_essential("backup journals", async move {
+            stop.run_until_cancelled(journals.keep_running(remote)).await;
+        });
+    }
+
+    /// Waits until the bucket has all that is committed now, unless the bucket fails or is slow. The ticks continue.
+    pub(crate) async fn close(&self) {
+        self.interval_ms.send_modify(|interval_ms| *interval_ms = CLOSE_INTERVAL_MS_MAX.min(*interval_ms));
+        let (after, mut status) = (now().plus_ms(CLOSE_DELAY_MS), self.status.subscribe());
+        let stored = status.wait_for(|status| !status.is_working || status.stored_until > after);
+        if timeout(CLOSE_TIMEOUT, stored).await.is_err() {
+            tracing::warn!("the last backup journal is not stored yet; the shutdown continues");
+        }
+    }
+
+    async fn keep_running(&self, remote: Arc<Remote>) {
+        let timeline = loop {
+            if let Ok(timeline) = remote.timeline() {
+                break timeline;
+            }
+            sleep(TIMELINE_POLL_INTERVAL).await;
+        };
+        let reporter = remote.clone();
+        let store = Store {
+            bucket: remote.bucket.clone(),
+            status: self.status.clone(),
+            report: Arc::new(move |result: Result<Option<Timestamp>, &BucketError>| {
+                reporter.report_journal(result)
+            }),
+        };
+        loop {
+            let (uploads, uploading) = Uploads::new(store.clone());
+            let run = Run {
+                broker: self.broker.clone(),
+                timeline: timeline.clone(),
+                store: store.clone(),
+                uploads,
+                leaders: Leaders::new(self.broker.node_id, self.broker.partitions.clone(), remote.clone()),
+                responded: commits::Responded::new(),
+                name: JournalName {
+                    node: self.broker.node_id,
+                    time: now(),
+                    run: rand::random(),
+                    sequence: 0,
+                },
+                metadata: None,
+            };
+            let (result, ()) = tokio::join!(run.run(self.interval_ms.subscribe()), uploading);
+            if let Err(error) = result {
+                store.failed(&BucketError::Damaged(format!("cannot build a backup journal: {error:#}")));
+            }
+            sleep(RESTART_PAUSE).await;
+        }
+    }
+}
+
+/// A sequence of journals without gaps. Each journal depends on the earlier ones, so any error ends the run.
+struct Run {
+    broker: Arc<Broker>,
+    timeline: Timeline,
+    store: Store,
+    uploads: Uploads,
+    leaders: Leaders,
+    responded: commits::Responded,
+    /// The time of the last tick, and the next sequence.
+    name: JournalName,
+    /// The time of the last metadata object, and an image with the same durable contents.
+    metadata: Option<(Timestamp, Arc<MetadataImage>)>,
+}
+
+impl Run {
+    async fn run(mut self, mut interval_ms: watch::Receiver<i64>) -> anyhow::Result<()> {
+        let (mut count, mut previous) = (0_u64, Instant::now());
+        let delay_max = clamp::millis(*interval_ms.borrow()).saturating_add(TICK_DELAY_MAX);
+        loop {
+            // Skips the ticks for which there is no room.
+            drop(self.uploads.reserve().await?);
+            self.name.time = wait_for_tick(self.name.time, &mut interval_ms).await;
+            let is_late = std::mem::replace(&mut previous, Instant::now()).elapsed() > delay_max;
+            self.tick(Tick { time: self.name.time, is_full: count.is_multiple_of(TICKS_PER_FULL), is_late })
+                .await?;
+            count += 1;
+        }
+    }
+
+    async fn tick(&mut self, tick: Tick) -> anyhow::Result<()> {
+        let mut decided = commits::ask(&self.broker, &mut self.responded).await;
+        // Partitions lead before the applied image shows it, so this needs the committed image.
+        let quorum = self.broker.quorum.clone();
+        let image = self.leaders.begin(tick, self.responded.clone(), move || quorum.committed()).await?;
+        let (taken, clock) = (now().max(tick.time), self.broker.quorum.clock_offset());
+        let metadata = self.store_metadata(image.clone()).await?;
+        loop {
+            let room = self.uploads.reserve().await?;
+            let contents = self.leaders.copy(JOURNAL_BYTES_MAX).await?;
+            let (is_partial, covered) = (contents.is_partial, contents.is_covered.then_some(tick.time));
+            let decided = if is_partial { Vec::new() } else { std::mem::take(&mut decided) };
+            let (name, image, stored_below) =
+                (self.name, image.clone(), self.store.status.borrow().stored_below);
+            let parts = blocking(move || {
+                let journal = Journal {
+                    name,
+                    taken,
+                    is_full: tick.is_full,
+                    is_partial,
+                    stored_below,
+                    metadata,
+                    metadata_offset: image.next_offset(),
+                    next_producer_id: image.next_producer_id(),
+                    brokers: image.brokers().filter(|it| !it.fenced).map(|it| it.id).collect(),
+                    clock,
+                    commits: decided.iter().map(|it| commits::with_keys(it, &image)).collect(),
+                    entries: contents.entries,
+                };
+                with_footer(contents.parts, &journal)
+            });
+            let (key, parts) = (self.timeline.journal_key(name), parts.await??);
+            room.fill(upload::Upload { key, parts, ends_tick: (!is_partial).then_some(tick.time), covered });
+            self.name.sequence += 1;
+            if !is_partial {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the time of a stored object that has the durable contents of `image`.
+    async fn store_metadata(&mut self, image: Arc<MetadataImage>) -> anyhow::Result<Timestamp> {
+        let (last, new, tick) = (self.metadata.take(), image.clone(), self.name.time);
+        let encoded = blocking(move || match last {
+            Some((time, old)) if !has_durable_change(&old, &new) => (time, None),
+            _ => (tick, Some(pack::wrap(Kind::Metadata, &encode_metadata(&new)))),
+        });
+        let (time, object) = encoded.await?;
+        if let Some(object) = object.transpose()? {
+            self.store.put(&self.timeline.metadata_key(self.name.node, time), vec![object]).await;
+        }
+        self.metadata = Some((time, image));
+        Ok(time)
+    }
+}
+
+fn with_footer(mut parts: Vec<Bytes>, journal: &Journal) -> Result<Vec<Bytes>, PackError> {
+    parts.push(pack::wrap(Kind::Journal, &journal.encode())?);
+    Ok(parts)
+}
+
+/// Returns the latest tick that the clock has reached, as soon as that is after `last`.
+async fn wait_for_tick(last: Timestamp, interval_ms: &mut watch::Receiver<i64>) -> Timestamp {
+    let mut has_warned = false;
+    loop {
+        let now = now();
+        let (reached, next) = ticks_around(now, *interval_ms.borrow_and_update());
+        if reached > last {
+            return reached;
+        }
+        if now < last && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                pause_ms = last.ms_since(now),
+                "the clock was set back; backup journals pause until it has caught up"
+            );
+        }
+        timeout(clamp::millis(next.ms_since(now)), interval_ms.changed()).await.ok();
+    }
+}
+
+/// Returns the last tick up to `time`, and the next one.
+fn ticks_around(time: Timestamp, interval_ms: i64) -> (Timestamp, Timestamp) {
+    let start = time.plus_ms(-time.0.rem_euclid(interval_ms));
+    let end = start.plus_ms(interval_ms);
+    let extra = if interval_ms > 2 * EXTRA_TICK_LEAD_MS { end.plus_ms(-EXTRA_TICK_LEAD_MS) } else { end };
+    if time < extra { (start, extra) } else { (extra, end) }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {
+    Ok(task::spawn_blocking(task::report_panic("backup journals", work)).await?)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,346 @@
+//! Copies the committed batches of one partition, and follows its transactions. Each byte is read and checksummed once.
+//!
+//! A cursor is *placed* at the end of the chunks, and then moves without gaps, even if the chunks are ahead: a restore needs
+//! the recent markers in the footers. It is placed again in these cases:
+//!
+//! - A copy failed, or the log was reopened.
+//! - Retention or the cleaner removed records that it has not copied.
+//! - It missed a tick, and the chunks are ahead.
+//! - The chunks end earlier than before.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
+use milena_core::fetcher::Key;
+use milena_core::metadata::topic_name;
+use milena_core::remote::{CHUNK_BYTES, Claim, EndedTransaction, Entry, OpenTransaction};
+use milena_protocol::records::{BatchError, ControlRecordType, RecordBatch, batches, control_record_type};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
+
+use crate::object_storage::Remote;
+use crate::object_storage::backup::coverage::Coverage;
+use crate::replica::partition::{ChangedPartitions, Partition};
+use crate::runtime::clock::now;
+
+/// A read of this size is still in the CPU's cache when it is checksummed.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// A cursor that missed a tick waits while the chunks are further behind.
+const BACKLOG_BYTES_MAX: u64 = 2 * CHUNK_BYTES as u64;
+/// Above this number of journals after the chunks, the oldest count as one. `journaled_from` can then be earlier than needed.
+const TRACKED_JOURNALS_MAX: usize = 32;
+
+/// The chunks of the led partitions. No method does I/O.
+pub(super) trait Chunks: Send + Sync {
+    fn covered(&self, partition: &Arc<Partition>) -> Option<Coverage>;
+    fn request(&self, partition: &Arc<Partition>);
+}
+
+impl Chunks for Remote {
+    fn covered(&self, partition: &Arc<Partition>) -> Option<Coverage> {
+        self.coverage(partition)
+    }
+
+    fn request(&self, partition: &Arc<Partition>) {
+        self.request_chunk(partition);
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tick {
+    pub(super) time: Timestamp,
+    pub(super) is_full: bool,
+    /// True if earlier ticks were missed.
+    pub(super) is_late: bool,
+}
+
+/// The state of a partition at a tick.
+pub(super) struct Target {
+    pub(super) partition: Arc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    tick: Tick,
+    chunks: Arc<dyn Chunks>,
+    /// Ends at or above `log_start`.
+    coverage: Coverage,
+    log_start: Offset,
+    floor: Option<Offset>,
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    high_watermark: Offset,
+    /// True if an earlier journal of the tick has an entry.
+    is_begun: bool,
+}
+
+/// An entry without its position, and its batches.
+pub(super) struct Copied {
+    pub(super) entry: Entry,
+    pub(super) parts: Vec<Bytes>,
+}
+
+/// The progress of a partition in one run and one leader epoch.
+#[derive(Default)]
+pub(super) struct Cursor {
+    place: Option<Place>,
+    /// During a backlog, the offset that chunks could reach at the previous tick.
+    backlog_end: Option<Offset>,
+    has_warned: bool,
+}
+
+struct Place {
+    partition: Weak<Partition>,
+    offset: Offset,
+    since: Timestamp,
+    /// The values of the last entry.
+    chunked: Offset,
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    open: BTreeMap<ProducerId, OpenTransaction>,
+    /// The time and the end of each journal with batches at or above `chunked`.
+    journals: VecDeque<(Timestamp, Offset)>,
+    /// The bytes copied since a chunk was last requested.
+    unrequested_bytes: usize,
+}
+
+impl Target {
+    /// Returns `None` unless the replica leads, and knows its committed records and its chunks.
+    pub(super) fn take(
+        partition: Arc<Partition>,
+        tick: Tick,
+        chunks: &Arc<dyn Chunks>,
+        changed: &Arc<ChangedPartitions>,
+    ) -> Option<Self> {
+        let epoch = partition.watch_for_journal(changed).leader_epoch;
+        // Read before the high watermark and the log start, so that they are not above them.
+        let (mut coverage, floor) = (chunks.covered(&partition)?, partition.collection_floor());
+        let high_watermark = partition.high_watermark();
+        let (mut epochs, after) = (partition.history().epochs, partition.progress());
+        epochs.retain(|(_, start)| *start <= high_watermark);
+        // Read after the epochs, which are trimmed when it rises.
+        let log_start = partition.log_start_offset();
+        coverage.end = coverage.end.max(log_start);
+        let is_ready = after.leader_epoch == epoch
+            && !after.has_failed
+            && high_watermark >= after.epoch_start?.max(coverage.end);
+        let chunks = chunks.clone();
+        is_ready.then_some(Self {
+            partition,
+            epoch,
+            tick,
+            chunks,
+            coverage,
+            log_start,
+            floor,
+            epochs,
+            high_watermark,
+            is_begun: false,
+        })
+    }
+
+    /// The cleaner stops at the end of the chunks, which may have risen since the tick.
+    fn may_be_cleaned_at(&self, offset: Offset) -> bool {
+        self.partition.may_be_cleaned()
+            && self.chunks.covered(&self.partition).is_none_or(|now| now.end > offset)
+    }
+}
+
+impl Cursor {
+    /// Copies batches until the target is reached or no bytes are left. `None` leaves the partition to the next tick. Blocks.
+    pub(super) fn copy(&mut self, target: &mut Target, bytes_left: &mut usize) -> Option<Copied> {
+        let copied = self.try_copy(target, bytes_left);
+        target.is_begun = true;
+        copied.unwrap_or_else(|code| {
+            self.place = None;
+            let is_damage = matches!(code, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage);
+            if is_damage && !std::mem::replace(&mut self.has_warned, true) {
+                let (topic, partition) = (&target.partition.topic, target.partition.index.0);
+                tracing::warn!(%topic, partition, %code, "cannot read records for the backup; retrying");
+            }
+            None
+        })
+    }
+
+    fn try_copy(&mut self, target: &Target, bytes_left: &mut usize) -> Result<Option<Copied>, ErrorCode> {
+        if !target.is_begun {
+            self.place.take_if(|place| !place.continues(target));
+            if (target.tick.is_late || self.place.is_none()) && self.has_backlog(target)? {
+                target.chunks.request(&target.partition);
+                return Ok(None);
+            }
+        }
+        let place = self.place.take().map_or_else(|| Place::new(target), Ok)?;
+        self.place.insert(place).copy(target, bytes_left).map(Some)
+    }
+
+    /// Counts only the batches that chunks can hold. It omits those of the last tick, so that a busy partition's backlog ends.
+    fn has_backlog(&mut self, target: &Target) -> Result<bool, ErrorCode> {
+        let (partition, limit) = (&target.partition, target.partition.chunkable_end());
+        let from = self.place.as_ref().map_or(target.coverage.end, |place| place.offset);
+        let Some(end) = self.backlog_end.take().or(limit).filter(|end| *end > from) else { return Ok(false) };
+        let has_backlog =
+            partition.bytes_from(from)?.saturating_sub(partition.bytes_from(end)?) > BACKLOG_BYTES_MAX;
+        self.backlog_end = limit.filter(|_| has_backlog);
+        Ok(has_backlog)
+    }
+}
+
+impl Place {
+    fn new(target: &Target) -> Result<Self, ErrorCode> {
+        let (partition, offset) = (&target.partition, target.coverage.end);
+        let has_transactions = offset > Offset::ZERO && partition.may_have_transactions();
+        let open = if has_transactions { partition.open_transactions_at(offset)? } else { Vec::new() };
+        // A restore changes recent markers and omits the recent records of coordinators. It finds both only in journals.
+        let skips_events =
+            has_transactions || offset > Offset::ZERO && topic_name::is_internal(&partition.topic);
+        Ok(Self {
+            partition: Arc::downgrade(partition),
+            offset,
+            since: if skips_events { now() } else { Timestamp(0) },
+            chunked: offset,
+            epochs: Vec::new(),
+            open: open.into_iter().map(|it| (it.producer, it)).collect(),
+            journals: VecDeque::new(),
+            unrequested_bytes: 0,
+        })
+    }
+
+    fn continues(&self, target: &Target) -> bool {
+        std::ptr::eq(self.partition.as_ptr(), Arc::as_ptr(&target.partition))
+            && (target.partition.local_start_offset()..=target.high_watermark).contains(&self.offset)
+            && self.chunked <= target.coverage.end
+            && (!target.tick.is_late || target.coverage.end <= self.offset)
+    }
+
+    fn copy(&mut self, target: &Target, bytes_left: &mut usize) -> Result<Copied, ErrorCode> {
+        let (base, end) = (self.offset, target.high_watermark);
+        let (mut parts, mut ended, mut digest) =
+            (Vec::new(), Vec::new(), Digest::new(CrcAlgorithm::Crc32Iscsi));
+        while self.offset < end && *bytes_left > 0 {
+            let (from, bytes_max) = (self.offset, READ_BYTES_MAX.min(*bytes_left));
+            let bytes = target.partition.copy_for_journal(from..end, target.epoch, bytes_max)?;
+            let (next, count) = self.scan(&bytes, &mut ended).map_err(|_| ErrorCode::CorruptMessage)?;
+            self.offset = next.unwrap_or(end);
+            if self.offset <= from || self.offset > end {
+                return Err(ErrorCode::CorruptMessage);
+            }
+            // The cleaner may have removed a record because of a later one that this tick does not have.
+            if count < self.offset - from && target.may_be_cleaned_at(from) {
+                return Err(ErrorCode::OffsetOutOfRange);
+            }
+            digest.update(&bytes);
+            *bytes_left = bytes_left.saturating_sub(bytes.len());
+            parts.push(bytes);
+        }
+        let size_bytes: usize = parts.iter().map(Bytes::len).sum();
+        self.unrequested_bytes += size_bytes;
+        if self.unrequested_bytes >= CHUNK_BYTES {
+            self.unrequested_bytes %= CHUNK_BYTES;
+            target.chunks.request(&target.partition);
+        }
+        let size_bytes = u32::try_from(size_bytes).map_err(|_| ErrorCode::CorruptMessage)?;
+        let entry =
+            Entry { size_bytes, crc: digest.finalize() as u32, ended, ..self.next_entry(target, base) };
+        Ok(Copied { entry, parts })
+    }
+
+    /// Applies the batches to the transactions. Returns the offset after the last batch, and the number of records.
+    fn scan(
+        &mut self,
+        bytes: &Bytes,
+        ended: &mut Vec<EndedTransaction>,
+    ) -> Result<(Option<Offset>, i64), BatchError> {
+        let (mut next, mut count) = (None, 0);
+        for batch in batches(bytes.clone()) {
+            let batch = batch?;
+            ended.extend(self.apply(&batch)?);
+            next = Some(batch.header().next_offset());
+            count += i64::from(batch.header().count);
+        }
+        Ok((next, count))
+    }
+
+    fn apply(&mut self, batch: &RecordBatch) -> Result<Option<EndedTransaction>, BatchError> {
+        let header = batch.header();
+        let (producer, epoch, offset) = (header.producer_id, header.producer_epoch, header.base_offset);
+        if !header.has_producer_id() {
+            return Ok(None);
+        }
+        if !header.attributes.is_control() {
+            if header.attributes.is_transactional() {
+                self.open
+                    .entry(producer)
+                    .or_insert(OpenTransaction { producer, epoch, first: offset })
+                    .epoch = epoch;
+            }
+            return Ok(None);
+        }
+        let record = batch.records()?.next().transpose()?;
+        let is_commit = match record.as_ref().map(control_record_type) {
+            Some(Some(ControlRecordType::Commit)) => true,
+            // The cleaner empties a marker only after all records of its transaction are gone.
+            Some(Some(ControlRecordType::Abort)) | None => false,
+            Some(_) => return Ok(None),
+        };
+        let first = self.open.remove(&producer).map_or(offset, |open| open.first);
+        Ok(Some(EndedTransaction { producer, first, marker: offset, is_commit, time: header.max_timestamp }))
+    }
+
+    /// Records that a journal has the offsets from `base`. Returns its entry, without the fields that describe the batches.
+    fn next_entry(&mut self, target: &Target, base: Offset) -> Entry {
+        self.chunked = target.coverage.end;
+        if base < self.offset {
+            if self.journals.len() == TRACKED_JOURNALS_MAX
+                && let Some((_, end)) = self.journals.remove(1)
+            {
+                self.journals[0].1 = end;
+            }
+            self.journals.push_back((target.tick.time, self.offset));
+        }
+        self.journals.retain(|(_, end)| *end > target.coverage.end);
+        let lists_epochs = target.tick.is_full || target.tick.is_late || self.epochs != target.epochs;
+        self.epochs.clone_from(&target.epochs);
+        let claim = if self.offset == target.high_watermark { Claim::Covered } else { Claim::Pending };
+        Entry {
+            log_start: target.log_start,
+            floor: target.floor,
+            generation: target.coverage.generation,
+            chunked: self.chunked,
+            journaled_from: self.journals.front().map_or(Timestamp::NONE, |(time, _)| *time),
+            since: self.since.max(target.coverage.since),
+            epochs: if lists_epochs { self.epochs.clone() } else { Vec::new() },
+            base,
+            end: self.offset,
+            open: self.open.values().copied().collect(),
+            is_compacted: target.partition.may_be_cleaned(),
+            ..claim_only(target.partition.remote_key(), target.epoch, claim)
+        }
+    }
+}
+
+impl From<Entry> for Copied {
+    fn from(entry: Entry) -> Self {
+        Self { entry, parts: Vec::new() }
+    }
+}
+
+/// Returns an entry that does not describe a log.
+pub(super) fn claim_only(key: Key, epoch: LeaderEpoch, claim: Claim) -> Entry {
+    Entry {
+        key,
+        epoch,
+        claim,
+        log_start: Offset::ZERO,
+        floor: None,
+        generation: None,
+        chunked: Offset::ZERO,
+        journaled_from: Timestamp::NONE,
+        since: Timestamp(0),
+        epochs: Vec::new(),
+        base: Offset::ZERO,
+        end: Offset::ZERO,
+        position: 0,
+        size_bytes: 0,
+        crc: 0,
+        open: Vec::new(),
+        ended: Vec::new(),
+        is_compacted: false,
+    }
+}

@@ -1,0 +1,284 @@
+//! The state of the backup and of a restore, for `/backup` and `milena_backup_lag_seconds`. Reading it sends no request.
+//!
+//! A broker knows only the partitions that it leads. The active controller therefore also searches the bucket for the newest
+//! point, whose age shows an offline partition or a broker without journals.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use milena_backup::{Archive, ArchiveError, format_time};
+use milena_bucket::BucketError;
+use milena_core::remote::{MARGIN_MS_MAX, Plan, Timeline, is_importing};
+use milena_protocol::Timestamp;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::object_storage::{Backoff, Remote};
+use crate::quorum::QuorumHandle;
+use crate::runtime::clock::now;
+
+/// The first delay between two searches of a new active controller. It doubles up to the task interval.
+const SEARCH_DELAY_MIN: Duration = Duration::from_secs(1);
+
+pub(crate) struct Status(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The time up to which this broker's journals are complete. At first, it is the start of the process.
+    journaled: Timestamp,
+    /// When `journaled` last changed. It shows the lag while journals wait for a clock that was set back.
+    journaled_at: Option<Instant>,
+    journal_error: Option<BucketError>,
+    /// From the last attempt to open the timeline, or to read its horizon and pins.
+    access_error: Option<BucketError>,
+    /// Exists only on the active controller.
+    points: Option<Points>,
+    /// Describes the restore that began the timeline.
+    restored: Option<String>,
+}
+
+/// The result of the searches for points.
+struct Points {
+    /// Without a point, the lag counts from this time.
+    first_search: Timestamp,
+    last_search: Timestamp,
+    range: Option<(Timestamp, Timestamp)>,
+    error: Option<BucketError>,
+}
+
+impl Remote {
+    /// Records the result of a journal's upload. A time means that all led partitions are stored up to it.
+    pub(crate) fn report_journal(&self, result: Result<Option<Timestamp>, &BucketError>) {
+        self.status.lock().record_journal(result);
+    }
+
+    /// Records whether this node can use its timeline.
+    pub(crate) fn report_access(&self, error: Option<&BucketError>) {
+        self.status.lock().access_error = error.cloned();
+    }
+
+    /// Returns `None` without backups, and on a dedicated controller that is not active.
+    pub(crate) fn backup_lag_seconds(&self, is_broker: bool) -> Option<f64> {
+        let state = self.status.lock();
+        state.lag_seconds(is_broker && self.backs_up, state.corrected_time(now()))
+    }
+
+    /// Returns the response to `GET /backup`. The operator reads it.
+    pub(crate) fn backup_status(&self, quorum: &QuorumHandle, is_broker: bool) -> Value {
+        let (image, restore_error) = (quorum.committed(), quorum.restore_error());
+        let lag_seconds = self.backup_lag_seconds(is_broker);
+        let state = self.status.lock();
+        let range = state.points.as_ref().and_then(|points| points.range);
+        json!({
+            "timeline": Timeline::of(&image).map(|timeline| timeline.to_string()),
+            "knowsVoters": quorum.knows_voters(),
+            "lagSeconds": lag_seconds,
+            "error": quorum.restore_bucket_error().as_ref().map(describe_error).or_else(|| state.error()),
+            "from": range.map(|(from, _)| format_time(from)),
+            "until": range.map(|(_, until)| format_time(until)),
+            "restore": state.restore(restore_error, is_importing(&image)),
+        })
+    }
+
+    /// Reads the plan once, and searches for points while this node is the active controller. Runs until the future is dropped.
+    pub(crate) async fn watch_points(&self, archive: &Archive, quorum: &QuorumHandle) {
+        let mut backoff = self.retry_backoff();
+        while let Err(error) = self.describe_restore(archive).await {
+            let error = self.count_archive_error(error);
+            tracing::warn!(%error, "cannot read the start of the timeline; retrying");
+            sleep(backoff.advance()).await;
+        }
+        let mut leader = quorum.leader();
+        while self.backs_up && leader.wait_for(|leader| leader.is_local).await.is_ok() {
+            let resigned = async { leader.wait_for(|leader| !leader.is_local).await.is_ok() };
+            let has_quorum = tokio::select! {
+                biased;
+                has_quorum = resigned => has_quorum,
+                () = self.search_points(archive) => true,
+            };
+            self.status.lock().points = None;
+            if !has_quorum {
+                return;
+            }
+        }
+    }
+
+    async fn describe_restore(&self, archive: &Archive) -> Result<(), ArchiveError> {
+        let plan = archive.plan().await?;
+        self.status.lock().restored = plan.as_ref().map(describe);
+        Ok(())
+    }
+
+    async fn search_points(&self, archive: &Archive) {
+        let mut delays = Backoff::new(SEARCH_DELAY_MIN, self.interval);
+        loop {
+            let time = now();
+            let result = archive.range().await.map_err(|error| self.count_archive_error(error));
+            if let Err(error) = &result {
+                tracing::warn!(%error, "cannot find the restorable range of the backup; retrying");
+            }
+            self.status.lock().record_search(time, result);
+            sleep(delays.advance()).await;
+        }
+    }
+}
+
+impl Status {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::new(State { journaled: now(), ..State::default() }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn record_journal(&mut self, result: Result<Option<Timestamp>, &BucketError>) {
+        self.journal_error = result.err().cloned();
+        if let Ok(Some(time)) = result {
+            (self.journaled, self.journaled_at) = (time, Some(Instant::now()));
+        }
+    }
+
+    /// Returns `now`, or a later time if the clock was set back since the last journal.
+    fn corrected_time(&self, now: Timestamp) -> Timestamp {
+        let elapsed_ms = self.journaled_at.map_or(0, |at| at.elapsed().as_millis());
+        now.max(self.journaled.plus_ms(i64::try_from(elapsed_ms).unwrap_or(i64::MAX)))
+    }
+
+    /// A failed search keeps the previous range, so the lag grows.
+    fn record_search(
+        &mut self,
+        time: Timestamp,
+        result: Result<Option<(Timestamp, Timestamp)>, BucketError>,
+    ) {
+        let points = self.points.get_or_insert(Points {
+            first_search: time,
+            last_search: time,
+            range: None,
+            error: None,
+        });
+        points.last_search = time;
+        points.range = result.as_ref().copied().unwrap_or(points.range);
+        points.error = result.err();
+    }
+
+    fn lag_seconds(&self, writes_journals: bool, now: Timestamp) -> Option<f64> {
+        let own_ms = writes_journals.then(|| now.ms_since(self.journaled));
+        let cluster_ms = self.points.as_ref().map(|points| {
+            points.last_search.ms_since(points.range.map_or(points.first_search, |(_, until)| until))
+        });
+        // After a clock was set back, the newest point is in the future, and lacks all records since then.
+        let distance = |ms: i64| if ms < -MARGIN_MS_MAX { ms.saturating_neg() } else { ms.max(0) };
+        own_ms.map(distance).max(cluster_ms.map(distance)).map(|lag_ms| lag_ms as f64 / 1_000.0)
+    }
+
+    fn error(&self) -> Option<Value> {
+        let search_error = self.points.as_ref().and_then(|points| points.error.as_ref());
+        self.access_error.as_ref().or(self.journal_error.as_ref()).or(search_error).map(describe_error)
+    }
+
+    fn restore(&self, error: Option<String>, is_importing: bool) -> Option<Value> {
+        let (state, message) = match error {
+            Some(error) => ("Waiting", error),
+            None if is_importing => {
+                let restored = self.restored.as_deref().unwrap_or("restored a backup");
+                ("Importing", format!("{restored}; its objects are still being copied"))
+            }
+            None => ("Done", self.restored.clone()?),
+        };
+        Some(json!({"state": state, "message": message}))
+    }
+}
+
+fn describe_error(error: &BucketError) -> Value {
+    let reason = match error {
+        BucketError::Denied(_) => "Denied",
+        BucketError::Full(_) => "Full",
+        BucketError::NotFound | BucketError::Unreachable(_) | BucketError::Damaged(_) => "Unreachable",
+    };
+    json!({"reason": reason, "message": error.to_string()})
+}
+
+fn describe(plan: &Plan) -> String {
+    let verb = if plan.is_partial { "partially restored" } else { "restored" };
+    format!("{verb} timeline {} to {}", plan.source, format_time(plan.point.time))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::object_storage::tests::mk_remote;
+    use milena_bucket::MemoryBucket;
+
+    #[tokio::test]
+    async fn only_a_long_wait_for_the_timeline_is_an_error() {
+        let remote = mk_remote(Arc::new(MemoryBucket::new(1))).await;
+        let mut reports = remote.retry_backoff();
+        remote.report_wait(false, &mut reports);
+        remote.report_wait(true, &mut reports);
+        assert_eq!(remote.status.lock().error(), None);
+        reports.reset(Duration::ZERO);
+        remote.report_wait(true, &mut reports);
+        assert!(remote.status.lock().error().unwrap().to_string().contains("object.storage.url"));
+    }
+
+    #[test]
+    fn lag_of_a_broker_grows_until_a_journal_covers_all_its_partitions() {
+        let mut state = State::default();
+        state.record_journal(Ok(Some(Timestamp(1_000))));
+        state.record_journal(Err(&BucketError::Full("quota".into())));
+        assert_eq!(state.error(), Some(json!({"reason": "Full", "message": "the bucket is full: quota"})));
+        state.record_journal(Ok(None));
+        assert_eq!((state.error(), state.lag_seconds(true, Timestamp(3_500))), (None, Some(2.5)));
+        assert_eq!(state.lag_seconds(true, Timestamp(0)), Some(0.0));
+        assert_eq!(state.lag_seconds(false, Timestamp(3_500)), None);
+    }
+
+    #[test]
+    fn lag_of_the_controller_is_the_age_of_the_newest_point_at_the_last_search() {
+        let mut state = State { journaled: Timestamp(99_500), ..State::default() };
+        for (time, result, lag_seconds) in [
+            (1_000, Ok(None), 0.5),
+            (4_000, Ok(None), 3.0),
+            (6_000, Ok(Some((Timestamp(4_500), Timestamp(5_000)))), 1.0),
+            (9_000, Err(BucketError::Denied("key".into())), 4.0),
+        ] {
+            state.record_search(Timestamp(time), result);
+            assert_eq!(state.lag_seconds(true, Timestamp(100_000)), Some(lag_seconds));
+        }
+        assert_eq!(state.error().unwrap()["reason"], "Denied");
+    }
+
+    #[test]
+    fn lag_of_a_broker_grows_after_its_clock_is_set_back() {
+        let mut state = State::default();
+        state.record_journal(Ok(Some(Timestamp(9_000))));
+        state.journaled_at = state.journaled_at.map(|at| at - Duration::from_secs(2));
+        assert!(state.lag_seconds(true, state.corrected_time(Timestamp(1_000))) >= Some(2.0));
+    }
+
+    #[test]
+    fn journal_or_point_in_the_future_counts_as_lag() {
+        let mut state = State { journaled: Timestamp(90_000), ..State::default() };
+        assert_eq!(state.lag_seconds(true, Timestamp(0)), Some(90.0));
+        state.record_search(Timestamp(0), Ok(Some((Timestamp(0), Timestamp(80_000)))));
+        assert_eq!(state.lag_seconds(false, Timestamp(0)), Some(80.0));
+    }
+
+    #[test]
+    fn restore_waits_imports_and_is_done() {
+        let mut state = State::default();
+        assert_eq!(state.restore(None, false), None);
+        assert_eq!(
+            state.restore(Some("cause".into()), false),
+            Some(json!({"state": "Waiting", "message": "cause"}))
+        );
+        state.restored = Some("restored".into());
+        assert_eq!(state.restore(None, true).unwrap()["state"], "Importing");
+        assert_eq!(state.restore(None, false), Some(json!({"state": "Done", "message": "restored"})));
+    }
+}

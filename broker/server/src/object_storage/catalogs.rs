@@ -1,0 +1,363 @@
+//! Lists the chunks of each partition, and caches them for one leader epoch.
+//!
+//! The cache holds the newest full listing, and the chunks that this broker has uploaded or listed since. It can be stale, so
+//! local segments are never deleted because of it. A listing is either complete or an error.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::Shared;
+use milena_bucket::{BucketError, Reply};
+use milena_core::fetcher::Key;
+use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, History};
+use milena_protocol::{LeaderEpoch, Offset};
+use tokio::sync::Semaphore;
+
+use super::{Backoff, Remote};
+use crate::object_storage::backup::coverage::Baseline;
+use crate::replica::partition::Partition;
+use crate::runtime::task;
+
+/// Limit for concurrent listings.
+const LISTS_MAX: usize = 32;
+/// A listing fails above this number of objects.
+const OBJECTS_MAX: usize = 2 * CHUNKS_MAX;
+/// Bounds of the time between two listings that the readers of a partition cause.
+const REFRESH_DELAY_MIN: Duration = Duration::from_secs(1);
+const REFRESH_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// At most one entry for each hosted replica.
+pub(super) struct Catalogs {
+    entries: Mutex<BTreeMap<Key, Arc<Entry>>>,
+    lists: Semaphore,
+}
+
+/// The known chunks of one replica in one leader epoch and role.
+pub(super) struct Entry {
+    partition: Weak<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) is_leader: bool,
+    state: Mutex<State>,
+    refreshes: Mutex<Refreshes>,
+    /// Only a leader with a backup sets it.
+    baseline: Mutex<Option<Baseline>>,
+    /// The baseline before the newest generation, while journals still use it. It is locked before the other fields.
+    previous_baseline: Mutex<Option<Baseline>>,
+}
+
+#[derive(Default)]
+struct State {
+    cached: Option<Cached>,
+    /// The number of full listings that have begun. It is also the id of the newest one.
+    begun: u64,
+    ended: u64,
+    /// The id of the listing in `cached`.
+    cached_id: u64,
+    /// Chunks that were added during a full listing, which may have missed them.
+    added: Vec<Chunk>,
+}
+
+struct Cached {
+    catalog: Arc<Catalog>,
+    history: History,
+    /// A change of the high watermark above this offset cannot change the catalog.
+    chunks_end: Offset,
+}
+
+/// The listings for readers. At most one runs, and at most one waits.
+struct Refreshes {
+    newest: Option<Shared<Reply<()>>>,
+    /// True until `newest` begins. Further readers can share it until then.
+    is_waiting: bool,
+    backoff: Backoff,
+    /// The follower's log end at its last lookup of a resume point.
+    lookup_end: Option<Offset>,
+    /// The number of those lookups after which the log end has risen.
+    resumes: u32,
+}
+
+impl Remote {
+    /// Returns the cached catalog, or `None` if there has been no full listing in this leader epoch.
+    pub(crate) fn catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
+        let entry = lock(&self.catalogs.entries).get(&partition.remote_key()).cloned();
+        entry.filter(|entry| entry.is_for(partition))?.catalog(partition)
+    }
+
+    /// Returns the catalog of a full listing that begins after this call. The listing continues if the future is dropped.
+    pub(crate) fn refresh(self: &Arc<Self>, partition: &Arc<Partition>) -> Reply<Arc<Catalog>> {
+        let (entry, partition) = (self.catalogs.entry(partition), partition.clone());
+        let listed = self.share_refresh(&entry, &partition);
+        Box::pin(async move {
+            listed.await?;
+            entry.catalog(&partition).ok_or_else(cancelled)
+        })
+    }
+
+    fn share_refresh(self: &Arc<Self>, entry: &Arc<Entry>, partition: &Arc<Partition>) -> Shared<Reply<()>> {
+        let mut refreshes = lock(&entry.refreshes);
+        let previous = match refreshes.newest.clone() {
+            Some(waiting) if refreshes.is_waiting => return waiting,
+            previous => previous,
+        };
+        refreshes.is_waiting = true;
+        refreshes.backoff.reset_if_unused();
+        let (remote, entry, partition) = (self.clone(), entry.clone(), partition.clone());
+        let spawned = task::spawn(async move {
+            if let Some(previous) = previous {
+                // Its own callers handle its error.
+                previous.await.ok();
+            }
+            remote.run_refresh(&entry, &partition).await
+        });
+        let listed = spawned.map(|joined| joined.unwrap_or_else(|_| Err(cancelled())));
+        refreshes.newest.insert(listed.boxed().shared()).clone()
+    }
+
+    async fn run_refresh(&self, entry: &Entry, partition: &Partition) -> Result<(), BucketError> {
+        let delay = lock(&entry.refreshes).backoff.remaining();
+        tokio::time::sleep(delay).await;
+        lock(&entry.refreshes).is_waiting = false;
+        let listed = self.list_fully(entry, partition).await;
+        lock(&entry.refreshes).backoff.advance();
+        listed.map(drop).inspect_err(|error| {
+            tracing::warn!(topic = %partition.topic, partition = partition.index.0, %error, "cannot list chunks");
+        })
+    }
+
+    /// Lists all chunks of the partition and caches them. Only a shutdown may drop the future.
+    pub(super) async fn list_fully(
+        &self,
+        entry: &Entry,
+        partition: &Partition,
+    ) -> Result<Vec<Chunk>, BucketError> {
+        let id = entry.begin_listing();
+        let listed = self.list_chunks(partition.remote_key(), None).await;
+        entry.end_listing(partition, id, listed.as_deref().ok());
+        listed
+    }
+
+    /// Like [`Self::list_fully`], but afterwards the cache has no chunk from a listing that began earlier.
+    pub(super) async fn replace_cache(
+        &self,
+        entry: &Entry,
+        partition: &Partition,
+    ) -> Result<(), BucketError> {
+        lock(&entry.state).added.clear();
+        self.list_fully(entry, partition).await.map(drop)
+    }
+
+    /// Lists at least the chunks that continue from the local start, and caches them.
+    pub(super) async fn list_tail(
+        &self,
+        entry: &Entry,
+        partition: &Partition,
+    ) -> Result<Vec<Chunk>, BucketError> {
+        let start = partition.local_start_offset();
+        if let Some(cached) = entry.catalog(partition)
+            && let Some(span) = cached.spans().iter().rfind(|span| span.base <= start).copied()
+        {
+            let after = format!("{:020}", span.chunk.base.0);
+            let chunks = self.list_chunks(partition.remote_key(), Some(&after)).await?;
+            let tail = Catalog::new(chunks.clone(), &partition.history());
+            let end = tail.covered_end(start);
+            // A leader must not take a deleted chunk for the replacement of a new one.
+            let is_deleted =
+                |chunk: &Chunk| chunk.base >= span.chunk.base && tail.chunks().binary_search(chunk).is_err();
+            let is_stale = entry.is_leader && cached.chunks().iter().any(is_deleted);
+            if !is_stale
+                && end >= cached.covered_end(start)
+                && tail.spans().last().is_some_and(|last| last.end <= end)
+            {
+                entry.add(partition, &chunks);
+                return Ok(chunks);
+            }
+        }
+        self.list_fully(entry, partition).await
+    }
+
+    async fn list_chunks(&self, key: Key, after: Option<&str>) -> Result<Vec<Chunk>, BucketError> {
+        let _permit = self.catalogs.lists.acquire().await;
+        self.with_inherited(key, self.list_own_chunks(key, after)).await
+    }
+
+    async fn list_own_chunks(&self, key: Key, after: Option<&str>) -> Result<Vec<Chunk>, BucketError> {
+        let timeline = self.timeline()?;
+        let prefix = timeline.partition_prefix(key);
+        let objects = self.bucket.list(&prefix, after, OBJECTS_MAX + 1).await?;
+        if objects.len() > OBJECTS_MAX {
+            return Err(self.failed_check(format!("{prefix} has more than {OBJECTS_MAX} objects")));
+        }
+        // A directory that has been unmounted can be listed and written without an error.
+        self.verify_start(&timeline).await?;
+        Ok(objects.iter().filter_map(|object| Chunk::parse(&object.name, object.size_bytes)).collect())
+    }
+}
+
+impl Catalogs {
+    pub(super) fn new() -> Self {
+        Self { entries: Mutex::default(), lists: Semaphore::new(LISTS_MAX) }
+    }
+
+    /// Returns the entry for the replica's current leader epoch and role.
+    pub(super) fn entry(&self, partition: &Arc<Partition>) -> Arc<Entry> {
+        let mut entries = lock(&self.entries);
+        let entry = entries.entry(partition.remote_key()).or_insert_with(|| Entry::new(partition));
+        if !entry.is_for(partition) {
+            *entry = Entry::new(partition);
+        }
+        entry.clone()
+    }
+
+    /// Drops the entries of the partitions for which `is_needed` returns false.
+    pub(super) fn retain(&self, is_needed: impl Fn(&Key) -> bool) {
+        lock(&self.entries).retain(|key, _| is_needed(key));
+    }
+}
+
+impl Entry {
+    fn new(partition: &Arc<Partition>) -> Arc<Self> {
+        let progress = partition.progress();
+        let backoff = Backoff::new(REFRESH_DELAY_MIN, REFRESH_DELAY_MAX);
+        Arc::new(Self {
+            partition: Arc::downgrade(partition),
+            epoch: progress.leader_epoch,
+            is_leader: progress.is_leader,
+            state: Mutex::default(),
+            baseline: Mutex::default(),
+            previous_baseline: Mutex::default(),
+            refreshes: Mutex::new(Refreshes {
+                newest: None,
+                is_waiting: false,
+                backoff,
+                lookup_end: None,
+                resumes: 0,
+            }),
+        })
+    }
+
+    pub(super) fn lock_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
+        lock(&self.baseline)
+    }
+
+    pub(super) fn lock_previous_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
+        lock(&self.previous_baseline)
+    }
+
+    /// Records that a follower looks up a resume point, and returns the number of its earlier resumes.
+    ///
+    /// Only lookups without progress back off. The leader offloads during the delay, which makes the result outdated.
+    pub(super) fn begin_lookup(&self, log_end: Offset) -> u32 {
+        let mut refreshes = lock(&self.refreshes);
+        if refreshes.lookup_end.replace(log_end).is_some_and(|previous| previous < log_end) {
+            refreshes.resumes = refreshes.resumes.saturating_add(1);
+            refreshes.backoff.reset(Duration::ZERO);
+        }
+        refreshes.resumes
+    }
+
+    /// Returns false once the replica has been reopened, or its leader epoch or role has changed.
+    pub(super) fn is_for(&self, partition: &Partition) -> bool {
+        let progress = partition.progress();
+        std::ptr::eq(self.partition.as_ptr(), partition)
+            && (progress.leader_epoch, progress.is_leader) == (self.epoch, self.is_leader)
+    }
+
+    /// Returns the catalog for the replica's current history, or `None` before the first full listing.
+    pub(super) fn catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
+        let history = partition.history();
+        let mut state = lock(&self.state);
+        let cached = state.cached.as_mut()?;
+        if !cached.is_valid_for(&history) {
+            *cached = Cached::new(cached.catalog.chunks().to_vec(), history);
+        }
+        Some(cached.catalog.clone())
+    }
+
+    /// Adds chunks that are in the bucket.
+    pub(super) fn add(&self, partition: &Partition, added: &[Chunk]) {
+        let log_start = partition.log_start_offset();
+        let mut state = lock(&self.state);
+        if state.ended < state.begun {
+            state.added.extend_from_slice(added);
+        }
+        if let Some(cached) = &mut state.cached {
+            let mut chunks = [cached.catalog.chunks(), added].concat();
+            // A leader keeps expired chunks until it has deleted them.
+            chunks.retain(|chunk| self.is_leader || chunk.end > log_start);
+            *cached = Cached::new(chunks, cached.history.clone());
+        }
+    }
+
+    /// Removes chunks that have been deleted from the bucket.
+    pub(super) fn remove(&self, deleted: &[Chunk]) {
+        if let Some(cached) = &mut lock(&self.state).cached {
+            let mut chunks = cached.catalog.chunks().to_vec();
+            chunks.retain(|chunk| !deleted.contains(chunk));
+            *cached = Cached::new(chunks, cached.history.clone());
+        }
+    }
+
+    /// Returns the id for [`Self::end_listing`].
+    pub(super) fn begin_listing(&self) -> u64 {
+        let mut state = lock(&self.state);
+        state.begun += 1;
+        state.begun
+    }
+
+    /// Caches a full listing, unless it has failed or a newer one is cached.
+    pub(super) fn end_listing(&self, partition: &Partition, id: u64, listed: Option<&[Chunk]>) {
+        let history = partition.history();
+        let mut state = lock(&self.state);
+        if let Some(listed) = listed
+            && id > state.cached_id
+        {
+            let chunks = [listed, state.added.as_slice()].concat();
+            state.cached = Some(Cached::new(chunks, history));
+            state.cached_id = id;
+        }
+        state.ended += 1;
+        if state.ended == state.begun {
+            state.added = Vec::new();
+        }
+    }
+}
+
+impl Cached {
+    fn new(chunks: Vec<Chunk>, history: History) -> Self {
+        let chunks_end = chunks.iter().map(|chunk| chunk.end).max().unwrap_or_default();
+        Self { catalog: Arc::new(Catalog::new(chunks, &history)), history, chunks_end }
+    }
+
+    fn is_valid_for(&self, history: &History) -> bool {
+        self.history.epochs == history.epochs
+            && self.history.end.min(self.chunks_end) == history.end.min(self.chunks_end)
+    }
+}
+
+fn cancelled() -> BucketError {
+    BucketError::Unreachable("the listing was cancelled".to_owned())
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_storage::MemDisk;
+
+    use super::*;
+    use crate::replica::partition::tests::mk_partition;
+
+    #[tokio::test]
+    async fn only_progress_of_a_follower_ends_the_delay_of_its_listing() {
+        let entry = Entry::new(&mk_partition(&MemDisk::new(), |_| {}));
+        for (log_end, resumes, is_due) in [(5, 0, false), (5, 0, false), (8, 1, true), (8, 1, false)] {
+            lock(&entry.refreshes).backoff.reset(Duration::MAX);
+            assert_eq!(entry.begin_lookup(Offset(log_end)), resumes);
+            assert_eq!(lock(&entry.refreshes).backoff.is_due(), is_due);
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! The leader of a partition deletes the chunks and generations that no replica and no protected point needs.
+//!
+//! Each limit is the lower of the leader's own and that of the horizon's point.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_bucket::{BucketError, Object};
+use milena_core::fetcher::Key;
+use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation};
+use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use tokio::time::Instant;
+
+use super::{DELETES_MAX, Protected};
+use crate::object_storage::catalogs::Entry;
+use crate::object_storage::job::Outcome;
+use crate::object_storage::{Remote, TaskError};
+use crate::replica::partition::Partition;
+
+/// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
+const GARBAGE_INTERVALS: u32 = 10;
+/// Limit for the objects of generations that one run deletes. The partition's uploads wait for the run.
+const GENERATION_OBJECTS_MAX: usize = 256;
+
+/// The collection of one partition in one leader epoch.
+#[derive(Default)]
+pub(crate) struct Collector {
+    garbage_since: BTreeMap<Chunk, Instant>,
+    /// The generations have no garbage by these limits, so they need no listing.
+    collected: Option<GenerationLimits>,
+    /// True once the cache has been replaced while deletion was permitted, and so after any import.
+    has_listed: bool,
+}
+
+/// The state of a partition's leader.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LeaderState {
+    pub(super) key: Key,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) log_start: Offset,
+    pub(super) floor: Option<Offset>,
+    pub(super) generation: Option<Generation>,
+    /// All records are on the disk of each replica, and stay there.
+    pub(super) is_local: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Limits {
+    /// Chunks up to this offset and `epoch` are garbage.
+    pub(super) end: Option<Offset>,
+    /// So are the chunks up to `epoch` that this generation supersedes.
+    pub(super) superseding: Option<Generation>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) generations: GenerationLimits,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct GenerationLimits {
+    /// All generations with a lower id are garbage.
+    oldest: Option<Timestamp>,
+    /// Incomplete generations with a lower id are garbage. They cannot count even if a former leader completes them.
+    current: Option<Timestamp>,
+    /// Objects up to this offset and generation id are garbage.
+    expired: Option<(Offset, Timestamp)>,
+}
+
+/// A chunk of a generation, or the object that completes it.
+pub(super) struct GenerationObject {
+    pub(super) id: Timestamp,
+    end: Offset,
+    is_last: bool,
+}
+
+impl Collector {
+    /// Deletes some garbage, if the replica still leads in the epoch of `entry`.
+    pub(in crate::object_storage) async fn run(
+        &mut self,
+        remote: &Remote,
+        entry: &Entry,
+        partition: &Partition,
+    ) -> Result<Outcome, TaskError> {
+        let (key, mut planned) = (partition.remote_key(), self.plan(remote, entry, partition));
+        if !self.has_listed && planned.as_ref().is_some_and(|(due, _)| !due.is_empty()) {
+            // During an import, the cache also gets chunks of the source. One without a copy replaces nothing.
+            remote.replace_cache(entry, partition).await?;
+            self.has_listed = true;
+            planned = self.plan(remote, entry, partition);
+        }
+        let Some((due, limits)) = planned else { return Ok(Outcome::Done) };
+        if due.is_empty() {
+            self.collect_generations(remote, key, limits.generations).await?;
+            return Ok(Outcome::Done);
+        }
+        let timeline = remote.timeline()?;
+        let keys: Vec<_> = due.iter().map(|chunk| timeline.chunk_key(key, chunk)).collect();
+        remote.delete_objects(&keys).await?;
+        entry.remove(&due);
+        Ok(Outcome::More)
+    }
+
+    /// Returns the chunks to delete now, or `None` if nothing may be deleted.
+    fn plan(
+        &mut self,
+        remote: &Remote,
+        entry: &Entry,
+        partition: &Partition,
+    ) -> Option<(Vec<Chunk>, Limits)> {
+        let state = partition.tier_state();
+        if !entry.is_leader || !state.is_confirmed {
+            return None;
+        }
+        let leader = LeaderState {
+            key: partition.remote_key(),
+            epoch: entry.epoch,
+            log_start: state.remote.start,
+            floor: partition.collection_floor(),
+            generation: entry.coverage(partition).and_then(|coverage| coverage.generation),
+            // A follower may have offloaded before `remote.log.copy.disable` was set.
+            is_local: state.allows_generations() && !state.is_tiered,
+        };
+        // The leader epoch is checked last, so that it applies to all values above.
+        let catalog = entry.catalog(partition).filter(|_| entry.is_for(partition))?;
+        let limits = leader.limits(&remote.protection())?;
+        Some((self.due_garbage(remote, limits.garbage(&catalog)), limits))
+    }
+
+    /// Returns the oldest chunks that have been garbage for [`GARBAGE_INTERVALS`] without interruption.
+    fn due_garbage(&mut self, remote: &Remote, garbage: Vec<Chunk>) -> Vec<Chunk> {
+        let (known, now) = (std::mem::take(&mut self.garbage_since), Instant::now());
+        let with_time = |chunk: Chunk| (chunk, known.get(&chunk).copied().unwrap_or(now));
+        self.garbage_since = garbage.into_iter().map(with_time).collect();
+        let delay = remote.intervals(GARBAGE_INTERVALS);
+        let due = self.garbage_since.iter().filter(|(_, since)| now - **since >= delay);
+        due.map(|(chunk, _)| *chunk).take(DELETES_MAX).collect()
+    }
+
+    pub(super) async fn collect_generations(
+        &mut self,
+        remote: &Remote,
+        key: Key,
+        limits: GenerationLimits,
+    ) -> Result<(), BucketError> {
+        if self.collected == Some(limits) || !remote.topics_with_generations.load().contains(&key.topic_id) {
+            return Ok(());
+        }
+        let prefix = remote.timeline()?.partition_generations_prefix(key);
+        let objects = remote.bucket.list(&prefix, None, CHUNKS_MAX + 1).await?;
+        if objects.len() > CHUNKS_MAX {
+            return Err(remote.failed_check(format!("{prefix} has more than {CHUNKS_MAX} objects")));
+        }
+        let names = limits.garbage(&objects);
+        let keys: Vec<_> =
+            names.iter().take(GENERATION_OBJECTS_MAX).map(|name| format!("{prefix}{name}")).collect();
+        remote.delete_objects(&keys).await?;
+        self.collected = (keys.len() == names.len()).then_some(limits);
+        Ok(())
+    }
+}
+
+impl LeaderState {
+    /// Returns `None` if nothing may be deleted.
+    pub(super) fn limits(&self, protected: &Protected) -> Option<Limits> {
+        let current = self.generation.map(|generation| generation.id);
+        let generations = GenerationLimits { current, ..GenerationLimits::default() };
+        let replaced_only = Limits { end: None, superseding: None, epoch: self.epoch, generations };
+        let point = match protected {
+            Protected::AllObjects => return None,
+            Protected::AllPoints => return Some(replaced_only),
+            Protected::Nothing => return Some(Limits { end: self.floor, ..replaced_only }),
+            Protected::PointsFrom(point) => point,
+        };
+        let Some(cut) = point.partitions.get(&self.key) else { return Some(replaced_only) };
+        // `None` is lower than any value, so an unknown limit on either side permits nothing.
+        let floor = self.floor.min(cut.floor);
+        let superseding = self
+            .generation
+            .zip(cut.generation)
+            .map(|(a, b)| Generation { id: a.id.min(b.id), end: a.end.min(b.end) });
+        // If the log start has risen, the log may have had a remote part in between. The points of that time need its chunks.
+        let was_local = self.is_local && self.log_start <= cut.log_start;
+        let uses_generation = self.generation.or(cut.generation).is_some();
+        Some(Limits {
+            end: floor,
+            superseding: superseding.filter(|_| was_local),
+            epoch: self.epoch.min(cut.epoch),
+            generations: GenerationLimits {
+                oldest: current.min(cut.generation.map(|it| it.id)),
+                current,
+                expired: floor.filter(|_| !uses_generation).map(|floor| (floor, point.time)),
+            },
+        })
+    }
+}
+
+impl Limits {
+    /// The result can have duplicates.
+    pub(super) fn garbage(&self, catalog: &Catalog) -> Vec<Chunk> {
+        let is_superseded = |chunk: &Chunk| {
+            chunk.epoch <= self.epoch
+                && self.superseding.is_some_and(|it| chunk.end <= it.end && chunk.written <= it.id)
+        };
+        catalog
+            .chunks()
+            .iter()
+            .copied()
+            .filter(is_superseded)
+            .chain(catalog.garbage(self.end, self.epoch))
+            .collect()
+    }
+}
+
+impl GenerationLimits {
+    /// Returns the names of the garbage in a complete listing of a partition's generations.
+    fn garbage<'a>(&self, objects: &'a [Object]) -> Vec<&'a str> {
+        let parsed = objects
+            .iter()
+            .filter_map(|object| Some((GenerationObject::parse(&object.name)?, object.name.as_str())));
+        let complete: BTreeSet<_> =
+            parsed.clone().filter(|(it, _)| it.is_last).map(|(it, _)| it.id).collect();
+        let is_garbage = |object: &GenerationObject| {
+            Some(object.id) < self.oldest
+                || (Some(object.id) < self.current && !complete.contains(&object.id))
+                || self.expired.is_some_and(|(end, id)| object.end <= end && object.id <= id)
+        };
+        parsed.filter(|(object, _)| is_garbage(object)).map(|(_, name)| name).collect()
+    }
+}
+
+impl GenerationObject {
+    /// Parses `<id>/<chunk>` or `<id>/end-<offset>`.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let (id, name) = name.split_once('/')?;
+        let (end, is_last) = match name.strip_prefix("end-") {
+            Some(end) => (Offset(end.parse().ok()?), true),
+            None => (Chunk::parse(name, 0)?.end, false),
+        };
+        Some(Self { id: Timestamp(id.parse().ok()?), end, is_last })
+    }
+}

@@ -1,0 +1,129 @@
+//! Lists the topics in the bucket. The active controller also deletes the chunks and generations of deleted topics.
+//!
+//! A topic that is missing from an old image may be a new one. So the controller commits a record after the listing, and checks
+//! an image that has this record. Topic ids are never reused.
+//!
+//! In the same way, a topic that is missing at the horizon may have been created later. If its objects are older than the
+//! horizon, it was deleted before, and no later point has it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use milena_bucket::{BucketError, Object};
+use milena_core::controller::RecordTimeline;
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Chunk, Timeline};
+use milena_protocol::ids::from_base64;
+use milena_protocol::{ErrorCode, PartitionIndex, Timestamp, TopicId};
+
+use super::chunks::GenerationObject;
+use super::{OBJECTS_MAX, Protected};
+use crate::object_storage::{Remote, TaskError};
+use crate::quorum::QuorumHandle;
+
+impl Remote {
+    pub(super) async fn collect_topics(
+        &self,
+        timeline: &Timeline,
+        quorum: &QuorumHandle,
+    ) -> Result<(), TaskError> {
+        let with_chunks = self.list_topic_ids(&timeline.chunks_prefix()).await?;
+        let with_generations = self.list_topic_ids(&timeline.generations_prefix()).await?;
+        self.verify_start(timeline).await?;
+        let topics: Vec<_> = with_chunks.union(&with_generations).copied().collect();
+        self.stored_topics.store(Arc::new(with_chunks));
+        self.topics_with_generations.store(Arc::new(with_generations));
+        if !quorum.leader().borrow().is_local {
+            return Ok(());
+        }
+        for topic in topics {
+            if quorum.committed().topic_by_id(topic).is_some() {
+                continue;
+            }
+            let keys = self.list_unprotected(timeline, topic).await?;
+            if !keys.is_empty() && newer_image(quorum, timeline).await?.topic_by_id(topic).is_none() {
+                self.delete_topic(timeline, topic, keys).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn list_topic_ids(&self, prefix: &str) -> Result<BTreeSet<TopicId>, BucketError> {
+        let names = self.bucket.list_prefixes(prefix).await?;
+        Ok(names.iter().filter_map(|name| from_base64(name)).map(TopicId).collect())
+    }
+
+    /// Deletes `keys`, and then the topic's other objects.
+    pub(crate) async fn delete_topic(
+        &self,
+        timeline: &Timeline,
+        topic: TopicId,
+        mut keys: Vec<String>,
+    ) -> Result<(), BucketError> {
+        while !keys.is_empty() {
+            self.delete_objects(&keys).await?;
+            let remaining = self.list_unprotected(timeline, topic).await?;
+            if remaining == keys {
+                return Err(self.failed_check(format!("deleted chunks of topic {topic} are still listed")));
+            }
+            keys = remaining;
+        }
+        tracing::info!(topic_id = %topic, "deleted the chunks of a deleted topic");
+        Ok(())
+    }
+
+    /// Returns the sorted keys of some objects of a deleted topic, or none if a protected point may have the topic.
+    pub(super) async fn list_unprotected(
+        &self,
+        timeline: &Timeline,
+        topic_id: TopicId,
+    ) -> Result<Vec<String>, BucketError> {
+        let first = Key { topic_id, partition: PartitionIndex(0) };
+        let written_max = match self.protection() {
+            Protected::Nothing => Timestamp(i64::MAX),
+            Protected::PointsFrom(point) if !point.partitions.contains_key(&first) => {
+                point.time.plus_ms(-point.margin_ms)
+            }
+            _ => return Ok(Vec::new()),
+        };
+        let (chunks, generations) =
+            (timeline.topic_prefix(topic_id), format!("{}{topic_id}/", timeline.generations_prefix()));
+        let mut objects = self.list_written(&chunks, chunk_written).await?;
+        objects.extend(self.list_written(&generations, generation_written).await?);
+        if objects.iter().any(|(_, written)| *written > written_max) {
+            return Ok(Vec::new());
+        }
+        objects.sort_unstable();
+        Ok(objects.into_iter().map(|(key, _)| key).collect())
+    }
+
+    /// Lists the keys of the form `<prefix><partition>/<name>` for whose name `written` returns a time.
+    async fn list_written(
+        &self,
+        prefix: &str,
+        written: fn(&str) -> Option<Timestamp>,
+    ) -> Result<Vec<(String, Timestamp)>, BucketError> {
+        let objects = self.bucket.list(prefix, None, OBJECTS_MAX).await?;
+        let parse = |object: &Object| {
+            let (partition, name) = object.name.split_once('/')?;
+            let is_index = partition.parse::<u32>().is_ok_and(|index| index.to_string() == partition);
+            written(name).filter(|_| is_index).map(|time| (format!("{prefix}{}", object.name), time))
+        };
+        Ok(objects.iter().filter_map(parse).collect())
+    }
+}
+
+fn chunk_written(name: &str) -> Option<Timestamp> {
+    Chunk::parse(name, 0).map(|chunk| chunk.written)
+}
+
+fn generation_written(name: &str) -> Option<Timestamp> {
+    GenerationObject::parse(name).map(|object| object.id)
+}
+
+/// Returns an image with all records that were committed before this call.
+async fn newer_image(quorum: &QuorumHandle, timeline: &Timeline) -> Result<Arc<MetadataImage>, ErrorCode> {
+    let request = RecordTimeline { proposed: timeline.clone() };
+    quorum.submit_for_image(request).await.map_err(|rejection| rejection.code)
+}

@@ -1,0 +1,341 @@
+//! The periodic job of one replica. It lasts for one leader epoch.
+//!
+//! | step | runs on | effect |
+//! |---|---|---|
+//! | list | the leader | finds the chunks of earlier leaders, and PUTs that completed after their timeout |
+//! | confirm | any replica | derives a lost log start from a full listing |
+//! | cover | the leader | finds the generation and the chunks from which the backup continues |
+//! | expire | the leader | raises the log start by `retention.*` |
+//! | offload | any replica | deletes the segments that `local.retention.*` releases and that a new listing covers |
+//! | collect | the leader | deletes expired and replaced chunks and generations |
+//! | measure | the leader | updates the number of bytes that are not uploaded |
+//! | upload | the leader | uploads one chunk |
+//! | generate | the leader | uploads one object of a generation |
+//! | release | any replica | lets retention and the cleaner continue as far as a new listing covers the log |
+//!
+//! Each step has its own back-off, so that a failure delays no other step. For example, a full bucket is still collected.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_core::remote::Catalog;
+use milena_protocol::{ErrorCode, Offset};
+use milena_storage::log::ProducersAt;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::catalogs::Entry;
+use super::{Backoff, Remote, TaskError};
+use crate::object_storage::deletion::Collector;
+use crate::replica::partition::{CleanerGuard, Partition};
+use crate::replica::throttle::Throttle;
+use crate::runtime::clock::now;
+
+mod backup;
+mod upload;
+
+/// Limit for the chunks that are in memory for an upload.
+const UPLOADS_MAX: usize = 4;
+/// Limit for the blocking calls of all jobs. Fetches need the same reader threads.
+const DISK_CALLS_MAX: usize = 4;
+/// Bounds of the time between a leader's full listings, in task intervals.
+const LIST_INTERVALS_MIN: u32 = 10;
+const LIST_INTERVALS_MAX: u32 = 2_880;
+/// Longest time between two listings for a due segment that is not uploaded, in task intervals.
+const TAIL_INTERVALS_MAX: u32 = 10;
+
+const STEPS: [Step; 10] = [
+    Step::List,
+    Step::Confirm,
+    Step::Cover,
+    Step::Expire,
+    Step::Offload,
+    Step::Collect,
+    Step::Measure,
+    Step::Upload,
+    Step::Generate,
+    Step::Release,
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    List,
+    Confirm,
+    Cover,
+    Expire,
+    Offload,
+    Collect,
+    Measure,
+    Upload,
+    Generate,
+    Release,
+}
+
+/// Whether work remains that should not wait for the next interval.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Done,
+    More,
+}
+
+/// The limits that all jobs share.
+pub(super) struct Resources {
+    uploads: Semaphore,
+    disk_calls: Semaphore,
+    throttle: Throttle,
+}
+
+pub(super) struct Job {
+    remote: Arc<Remote>,
+    resources: Arc<Resources>,
+    entry: Arc<Entry>,
+    /// One for each of [`STEPS`].
+    backoffs: [Backoff; STEPS.len()],
+    full_listings: Backoff,
+    tail_listings: Backoff,
+    hold_listings: Backoff,
+    /// The last stable offset when the job first saw records without a chunk, and the time at which their chunk is due.
+    pub(super) unchunked: Option<(Offset, Instant)>,
+    draft: Option<backup::Draft>,
+    cleaner_guard: Option<CleanerGuard<Arc<Partition>>>,
+    /// True from a failed PUT until the next full listing, because the object may exist.
+    must_list: bool,
+    /// The producers at the end of the last uploaded chunk.
+    seed: Option<Arc<ProducersAt>>,
+    collector: Collector,
+    /// This job's part of the metric.
+    pending_bytes: u64,
+}
+
+impl Resources {
+    pub(super) fn new(remote: &Remote) -> Arc<Self> {
+        Arc::new(Self {
+            uploads: Semaphore::new(UPLOADS_MAX),
+            disk_calls: Semaphore::new(DISK_CALLS_MAX),
+            throttle: Throttle::for_uploads(&remote.live),
+        })
+    }
+}
+
+impl Job {
+    pub(super) fn new(remote: Arc<Remote>, resources: Arc<Resources>, entry: Arc<Entry>) -> Self {
+        Self {
+            backoffs: [remote.retry_backoff(); STEPS.len()],
+            full_listings: Backoff::new(
+                remote.intervals(LIST_INTERVALS_MIN),
+                remote.intervals(LIST_INTERVALS_MAX),
+            ),
+            tail_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
+            hold_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
+            unchunked: None,
+            draft: None,
+            cleaner_guard: None,
+            must_list: false,
+            seed: None,
+            collector: Collector::default(),
+            pending_bytes: 0,
+            remote,
+            resources,
+            entry,
+        }
+    }
+
+    pub(super) fn uses(&self, entry: &Arc<Entry>) -> bool {
+        Arc::ptr_eq(&self.entry, entry)
+    }
+
+    /// Runs each step that is due.
+    pub(super) async fn run(&mut self, partition: &Arc<Partition>) -> Outcome {
+        self.run_steps(&STEPS, partition).await
+    }
+
+    /// Runs only the steps that the journal needs from a new leader. They upload nothing.
+    pub(super) async fn find_baseline(&mut self, partition: &Arc<Partition>) {
+        self.run_steps(&[Step::List, Step::Confirm, Step::Cover], partition).await;
+    }
+
+    async fn run_steps(&mut self, steps: &[Step], partition: &Arc<Partition>) -> Outcome {
+        let mut outcome = Outcome::Done;
+        for (index, step) in STEPS.into_iter().enumerate() {
+            if !steps.contains(&step) || !self.backoffs[index].is_due() {
+                continue;
+            }
+            let result = self.run_step(step, partition).await;
+            if !self.entry.is_for(partition) {
+                self.cleaner_guard = None;
+                return Outcome::Done;
+            }
+            let backoff = &mut self.backoffs[index];
+            match result {
+                Ok(Outcome::More) => {
+                    outcome = Outcome::More;
+                    backoff.reset(Duration::ZERO);
+                }
+                Ok(Outcome::Done)
+                    if !matches!(step, Step::Confirm | Step::Expire | Step::Offload | Step::Collect) =>
+                {
+                    backoff.reset(Duration::ZERO)
+                }
+                // These steps visit all chunks, so a backlog must not repeat them after each upload.
+                Ok(Outcome::Done) => backoff.reset(self.remote.interval / 2),
+                Err(error) => {
+                    let is_retry = backoff.has_delay();
+                    backoff.advance();
+                    self.report(partition, step, &error, is_retry);
+                }
+            }
+        }
+        outcome
+    }
+
+    pub(super) async fn run_step(
+        &mut self,
+        step: Step,
+        partition: &Arc<Partition>,
+    ) -> Result<Outcome, TaskError> {
+        match step {
+            Step::List => self.list(partition).await?,
+            Step::Confirm => self.confirm(partition).await?,
+            Step::Cover => self.cover(partition).await?,
+            Step::Expire if self.remote.running_import().is_some() => {}
+            Step::Expire => self.expire(partition).await?,
+            Step::Offload => return self.offload(partition).await,
+            Step::Collect => return self.collector.run(&self.remote, &self.entry, partition).await,
+            Step::Measure => self.measure(partition).await?,
+            Step::Upload => return self.upload(partition).await,
+            Step::Generate => return self.generate(partition).await,
+            Step::Release => self.release(partition).await?,
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn report(&self, partition: &Partition, step: Step, error: &TaskError, is_retry: bool) {
+        // Failed requests are already counted, but successful journals can keep their share below the alert's threshold.
+        if matches!(step, Step::Cover | Step::Upload | Step::Generate)
+            && (is_retry || matches!(error, TaskError::Rejected(_)))
+        {
+            self.remote.metrics.check_failed();
+        }
+        let (topic, partition) = (&partition.topic, partition.index.0);
+        tracing::warn!(%topic, partition, ?step, %error, "tiered storage task failed; retrying");
+    }
+
+    async fn list(&mut self, partition: &Partition) -> Result<(), TaskError> {
+        if self.entry.is_leader && self.has_timeline() && self.full_listings.is_due() {
+            self.remote.list_fully(&self.entry, partition).await?;
+            self.full_listings.advance();
+            self.must_list = false;
+        }
+        Ok(())
+    }
+
+    async fn confirm(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let (state, epoch) = (partition.tier_state(), self.entry.epoch);
+        if state.is_confirmed || !self.has_timeline() {
+            return Ok(());
+        }
+        let imported = self.remote.import_start(partition.remote_key()).await?;
+        let end = imported.map_or(state.remote.end, |it| it.clamp(state.remote.start, state.remote.end));
+        let chunks = self.remote.list_fully(&self.entry, partition).await?;
+        let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote.start..end);
+        if self.blocking(partition, move |partition| partition.confirm_start(start, epoch)).await? {
+            return Ok(());
+        }
+        Err(self.failed_check(format!(
+            "chunks begin at offset {start}, but the replica has lost its epochs there"
+        )))
+    }
+
+    async fn expire(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let Some(catalog) = self.leader_catalog(partition) else { return Ok(()) };
+        let epoch = self.entry.epoch;
+        let expire = move |partition: &Partition| {
+            let state = partition.tier_state();
+            let start =
+                catalog.retained_start(state.remote.clone(), partition.size_bytes(), state.limits, now());
+            if start > state.remote.start { partition.expire(start, epoch) } else { Ok(()) }
+        };
+        if !partition.tier_state().remote.is_empty() {
+            self.blocking(partition, expire).await?;
+        }
+        if self.first_gap(partition).is_some() {
+            // The administrator may have restored the object.
+            self.remote.list_fully(&self.entry, partition).await?;
+        }
+        let Some(gap) = self.first_gap(partition) else { return Ok(()) };
+        Err(self.failed_check(format!("no chunk has offset {gap}; restore the object or delete the records")))
+    }
+
+    /// Returns the first offset below the local start that no cached chunk has.
+    fn first_gap(&self, partition: &Partition) -> Option<Offset> {
+        let catalog = self.entry.catalog(partition)?;
+        let remote = partition.tier_state().remote;
+        Some(catalog.covered_end(remote.start)).filter(|end| *end < remote.end)
+    }
+
+    async fn offload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
+        let state = partition.tier_state();
+        if !state.copies && state.remote.is_empty() {
+            return Ok(Outcome::Done);
+        }
+        let Some(due_end) = self.blocking(partition, Partition::plan_offload).await? else {
+            return Ok(Outcome::Done);
+        };
+        let awaits_upload =
+            self.entry.is_leader && self.uploaded_end(partition) == partition.local_start_offset();
+        if awaits_upload || !self.has_timeline() || !self.tail_listings.is_due() {
+            return Ok(Outcome::Done);
+        }
+        let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
+        let generations = Arc::new(self.remote.generations_if_any(partition.remote_key()).await?);
+        let listed = generations.clone();
+        // The history is read in the blocking call, because a follower may have truncated since the listing.
+        let offload = move |partition: &Partition| {
+            let (catalog, start) =
+                (Catalog::new(chunks, &partition.history()), partition.local_start_offset());
+            let limit =
+                listed.superseded(&catalog, start).first().map_or(due_end, |span| span.base.max(start));
+            partition.offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)
+        };
+        let deleted = self.blocking(partition, offload).await?;
+        let outcome = self.renew_superseded(partition, &generations).await?;
+        if deleted > 0 || outcome == Outcome::More {
+            self.tail_listings.reset(Duration::ZERO);
+        } else {
+            self.tail_listings.advance();
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the catalog if the replica still leads in this job's epoch, and its log start is confirmed.
+    fn leader_catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
+        if !self.entry.is_leader || !partition.tier_state().is_confirmed {
+            return None;
+        }
+        self.entry.catalog(partition).filter(|_| self.entry.is_for(partition))
+    }
+
+    /// Jobs do not report a missing timeline, because the task that opens it does.
+    fn has_timeline(&self) -> bool {
+        self.remote.timeline.get().is_some()
+    }
+
+    fn failed_check(&self, reason: String) -> TaskError {
+        self.remote.failed_check(reason).into()
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        partition: &Arc<Partition>,
+        call: impl FnOnce(&Partition) -> Result<T, ErrorCode> + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        let _permit = self.resources.disk_calls.acquire().await;
+        partition.on_reader_thread(call).await
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.set_pending_bytes(0);
+    }
+}

@@ -1,0 +1,180 @@
+//! The steps of a leader's job that upload chunks and measure the backlog.
+//!
+//! With a backup, every partition is uploaded, and also in short chunks, so that a restore needs only recent journals.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_bucket::BucketError;
+use milena_core::remote::CHUNKS_MAX;
+use milena_protocol::{ErrorCode, Offset};
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep};
+
+use super::{Job, Outcome, Resources};
+use crate::object_storage::TaskError;
+use crate::replica::partition::{BuiltChunk, ChunkKind, Partition};
+
+/// After this number of failed PUTs, a chunk's memory is freed.
+const PUT_ATTEMPTS_MAX: usize = 3;
+/// How long a job waits before it is queued again, while uploads exceed their byte rate.
+const THROTTLE_DELAY: Duration = Duration::from_millis(100);
+/// With a backup, stable records wait this long for a full chunk. A simulated cluster runs for less than a minute.
+const UNCHUNKED_AGE_MAX: Duration =
+    Duration::from_secs(if cfg!(feature = "simulation") { 3 } else { 5 * 60 });
+/// The next short chunk replaces a last chunk below this size.
+const REPLACED_BYTES_MAX: u64 = 1 << 20;
+
+impl Resources {
+    /// Reserves the memory for one chunk. While uploads exceed their byte rate, returns `None` after a delay.
+    pub(super) async fn reserve_upload(&self) -> Option<SemaphorePermit<'_>> {
+        let permit = self.uploads.acquire().await.ok().filter(|_| !self.throttle.is_exceeded());
+        if permit.is_none() {
+            sleep(THROTTLE_DELAY).await;
+        }
+        permit
+    }
+}
+
+impl Job {
+    pub(super) async fn measure(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+        let from = (self.entry.is_leader && is_uploaded(partition)).then(|| self.uploaded_end(partition));
+        let bytes = if let Some(from) = from.filter(|from| *from < partition.log_end_offset()) {
+            self.blocking(partition, move |partition| partition.bytes_from(from)).await?
+        } else {
+            0
+        };
+        self.set_pending_bytes(bytes);
+        Ok(())
+    }
+
+    pub(super) fn set_pending_bytes(&mut self, bytes: u64) {
+        // The addition wraps too, so one atomic operation can also lower the sum.
+        let change = bytes.wrapping_sub(std::mem::replace(&mut self.pending_bytes, bytes));
+        self.remote.metrics.pending_bytes.fetch_add(change, Ordering::Relaxed);
+    }
+
+    pub(super) async fn upload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
+        if !partition.is_caught_up_leader() || !is_uploaded(partition) {
+            return Ok(Outcome::Done);
+        }
+        if self.must_list {
+            // The failed PUT can also complete after this listing, so the next one follows soon.
+            self.full_listings.reset(Duration::ZERO);
+            self.list(partition).await?;
+        }
+        let Some(catalog) = self.leader_catalog(partition) else { return Ok(Outcome::Done) };
+        if catalog.chunks().len() >= CHUNKS_MAX {
+            return Err(
+                self.failed_check(format!("the partition has reached the limit of {CHUNKS_MAX} chunks"))
+            );
+        }
+        let lacks_coverage = !partition.tier_state().copies && self.entry.coverage(partition).is_none();
+        let (from, stable) = (self.uploaded_end(partition), partition.progress().last_stable_offset);
+        if lacks_coverage || from >= stable {
+            return Ok(Outcome::Done);
+        }
+        self.unchunked.take_if(|(end, _)| *end <= from);
+        let (_, due) = *self.unchunked.get_or_insert_with(|| (stable, Instant::now() + UNCHUNKED_AGE_MAX));
+        let is_overdue = partition.is_backed_up() && Instant::now() >= due;
+        let resources = self.resources.clone();
+        let Some(_permit) = resources.reserve_upload().await else { return Ok(Outcome::More) };
+        self.upload_chunk(partition, if is_overdue { ChunkKind::Short } else { ChunkKind::Full }).await
+    }
+
+    pub(in crate::object_storage) async fn upload_chunk(
+        &mut self,
+        partition: &Arc<Partition>,
+        kind: ChunkKind,
+    ) -> Result<Outcome, TaskError> {
+        let from = self.uploaded_end(partition);
+        let BuiltChunk { chunk, parts, producers } = match self.build_next(partition, from, kind).await {
+            // The cleaner may have changed the records during the read.
+            Ok(Some(built))
+                if built.chunk.base < self.entry.cleaned_end(partition)
+                    && partition.tier_state().allows_generations() =>
+            {
+                return Ok(Outcome::Done);
+            }
+            Ok(Some(built)) => built,
+            // Retention or DeleteRecords has removed the records.
+            _ if partition.local_start_offset() > from => return Ok(Outcome::More),
+            Ok(None) => return Ok(Outcome::Done),
+            Err(code) => return Err(code.into()),
+        };
+        let key = self.remote.timeline()?.chunk_key(partition.remote_key(), &chunk);
+        let result = self.put(&key, parts).await;
+        self.must_list = result.is_err();
+        result?;
+        self.entry.add(partition, &[chunk]);
+        self.seed = Some(Arc::new(producers));
+        Ok(Outcome::More)
+    }
+
+    /// Builds the chunk that contains `from`. A short one includes a small previous chunk of the same segment and epoch.
+    ///
+    /// A cleaned copy must not replace a stored chunk, because earlier points need the records that the cleaner has removed.
+    async fn build_next(
+        &self,
+        partition: &Arc<Partition>,
+        from: Offset,
+        kind: ChunkKind,
+    ) -> Result<Option<BuiltChunk>, ErrorCode> {
+        let catalog = self.entry.catalog(partition);
+        let next = catalog.as_ref().and_then(|catalog| {
+            catalog.spans().get(catalog.spans().partition_point(|span| span.base <= from)).copied()
+        });
+        if let Some(next) = next {
+            return self.build(partition, from, ChunkKind::Until(next.base)).await;
+        }
+        let previous = catalog.and_then(|catalog| catalog.span_at(from + -1));
+        if let Some(previous) = previous.map(|span| span.chunk)
+            && kind == ChunkKind::Short
+            && previous.size_bytes < REPLACED_BYTES_MAX
+            && previous.base >= partition.local_start_offset().max(self.entry.cleaned_end(partition))
+            && let Some(longer) = self.build(partition, previous.base, kind).await?
+            && longer.chunk.end > from
+        {
+            return Ok(Some(longer));
+        }
+        self.build(partition, from, kind).await
+    }
+
+    pub(super) async fn build(
+        &self,
+        partition: &Arc<Partition>,
+        from: Offset,
+        kind: ChunkKind,
+    ) -> Result<Option<BuiltChunk>, ErrorCode> {
+        let (epoch, seed) = (self.entry.epoch, self.seed.clone());
+        self.blocking(partition, move |partition| partition.build_chunk(from, epoch, kind, seed.as_deref()))
+            .await
+    }
+
+    pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
+        self.resources.throttle.record(parts.iter().map(Bytes::len).sum());
+        let mut backoff = self.remote.retry_backoff();
+        for _ in 1..PUT_ATTEMPTS_MAX {
+            match self.remote.bucket.put(key, parts.clone()).await {
+                Err(BucketError::Unreachable(_)) => sleep(backoff.advance()).await,
+                result => return result,
+            }
+        }
+        self.remote.bucket.put(key, parts).await
+    }
+
+    /// Returns the first local offset that is not uploaded. A generation does not count for a tiered log, whose readers need
+    /// chunks.
+    pub(super) fn uploaded_end(&self, partition: &Partition) -> Offset {
+        let (catalog, state) = (self.entry.catalog(partition), partition.tier_state());
+        let stored = self.entry.baseline().and_then(|it| it.generation).filter(|_| !state.copies);
+        let start = stored.map_or(state.remote.end, |it| it.generation.end.max(state.remote.end));
+        catalog.map_or(start, |catalog| catalog.covered_end(start))
+    }
+}
+
+fn is_uploaded(partition: &Partition) -> bool {
+    partition.is_backed_up() || partition.tier_state().copies
+}

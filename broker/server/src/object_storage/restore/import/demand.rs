@@ -1,0 +1,139 @@
+//! Rebuilds the gaps that readers wait for, ahead of the active controller.
+//!
+//! One rebuild runs at a time, and takes all gaps that were requested during the previous one. A waiting reader repeats its
+//! request, so a request can be dropped.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use milena_backup::source::{LISTS_MAX, PARTITIONS_MAX, bucket_error, concurrently};
+use milena_bucket::BucketError;
+use milena_core::fetcher::Key;
+use milena_protocol::Offset;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Import;
+use crate::object_storage::Remote;
+use crate::object_storage::tiering::Loading;
+use crate::object_storage::tiering::cache::RETRY_PAUSE;
+use crate::replica::partition::Partition;
+
+/// The time after which a gap with damage is tried again.
+const DAMAGE_DELAY: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Demands {
+    state: Mutex<State>,
+    requested: Notify,
+    /// Changes after each successful rebuild.
+    rebuilt: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// At most [`PARTITIONS_MAX`] entries.
+    wanted: BTreeMap<Key, (Weak<Partition>, Offset)>,
+    /// The last gap of each partition that could not be rebuilt, and the time of its next attempt.
+    failed: BTreeMap<Key, (Range<Offset>, Instant)>,
+}
+
+impl Demands {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn fail(&self, key: Key, offsets: Range<Offset>) {
+        self.state().failed.insert(key, (offsets, Instant::now() + DAMAGE_DELAY));
+    }
+}
+
+impl Remote {
+    /// Requests the first gap in the remote part at or after `offset`. Returns `None` if the reader should not wait for it.
+    pub(in crate::object_storage) fn request_rebuild(
+        &self,
+        partition: &Arc<Partition>,
+        offset: Offset,
+    ) -> Option<Loading> {
+        let import = self.running_import()?;
+        let mut rebuilt = import.demands.rebuilt.subscribe();
+        let gap = self.gap_from(partition, offset)?;
+        let (key, mut state) = (partition.remote_key(), import.demands.state());
+        let retry_at = state.failed.get(&key).filter(|(offsets, _)| offsets.contains(&gap)).map(|it| it.1);
+        if retry_at.is_none_or(|at| at <= Instant::now()) && state.wanted.len() < PARTITIONS_MAX {
+            state.wanted.insert(key, (Arc::downgrade(partition), gap));
+            import.demands.requested.notify_one();
+        }
+        let loading: Loading = Box::pin(async move {
+            timeout(RETRY_PAUSE, rebuilt.changed()).await.ok();
+        });
+        retry_at.is_none().then_some(loading)
+    }
+
+    fn gap_from(&self, partition: &Partition, offset: Offset) -> Option<Offset> {
+        let gap = self.catalog(partition)?.covered_end(offset);
+        partition.tier_state().remote.contains(&gap).then_some(gap)
+    }
+
+    /// Runs until the future is dropped.
+    pub(super) async fn serve_demands(&self, import: &Import) {
+        let mut backoff = self.retry_backoff();
+        loop {
+            import.demands.requested.notified().await;
+            match self.rebuild_wanted(import).await {
+                Ok(()) => {
+                    backoff.reset(Duration::ZERO);
+                    import.demands.rebuilt.send_replace(());
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot import the restored records for a reader; retrying");
+                    sleep(backoff.advance()).await;
+                }
+            }
+        }
+    }
+
+    async fn rebuild_wanted(&self, import: &Import) -> Result<(), BucketError> {
+        let importer = import.importer().await.map_err(bucket_error)?;
+        let mut wanted = self.take_wanted(&import.demands);
+        wanted.sort_by_cached_key(|(partition, _)| importer.journal_order(partition.remote_key()));
+        let mut statuses = concurrently(
+            LISTS_MAX,
+            wanted.iter().map(|(it, _)| importer.status(it.remote_key(), it.log_start_offset())),
+        );
+        let (mut gaps, mut partitions) = (Vec::new(), Vec::new());
+        for (partition, offset) in &wanted {
+            let Some(status) = statuses.next().await.transpose()? else { break };
+            self.catalogs.entry(partition).add(partition, &status.chunks);
+            if let Some(gap) = status.gaps.into_iter().find(|gap| gap.offsets.contains(offset)) {
+                gaps.push(gap);
+                partitions.push(partition.clone());
+            } else if self.gap_from(partition, *offset) == Some(*offset) {
+                // The plan does not have this offset.
+                import.demands.fail(partition.remote_key(), *offset..Offset(i64::MAX));
+            }
+        }
+        let rebuilt = importer.rebuild(&gaps, |index, result| {
+            let (partition, gap) = (&partitions[index], &gaps[index]);
+            match result {
+                Ok(chunk) => self.catalogs.entry(partition).add(partition, &[chunk]),
+                Err(error) => {
+                    self.report_unreadable(partition, gap.offsets.start, &error);
+                    import.demands.fail(gap.key, gap.offsets.clone());
+                }
+            }
+        });
+        rebuilt.await
+    }
+
+    /// Omits the gaps that the previous rebuild has filled.
+    fn take_wanted(&self, demands: &Demands) -> Vec<(Arc<Partition>, Offset)> {
+        let wanted = std::mem::take(&mut demands.state().wanted);
+        let open =
+            wanted.into_values().filter_map(|(partition, offset)| Some((partition.upgrade()?, offset)));
+        open.filter(|(partition, offset)| self.gap_from(partition, *offset) == Some(*offset)).collect()
+    }
+}

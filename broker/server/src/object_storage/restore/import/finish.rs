@@ -1,0 +1,209 @@
+//! The active controller's part of an import. Every step can be repeated, also by another controller.
+//!
+//! 1. Store all restored records, until a listing shows them. Renew the pins meanwhile.
+//! 2. Wait until each partition has had a leader, and the new timeline has a point. Until then, the source is needed.
+//! 3. Write `imported`, remove the pins, and commit `FinishImport`.
+//!
+//! Records that were deleted after the restore are imported too, because earlier points have them. They are omitted only if
+//! the source is damaged, so that the administrator can end such an import by deleting records or topics.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_backup::source::is_damage;
+use milena_backup::{Archive, ArchiveError};
+use milena_core::controller::FinishImport;
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::remote::{Point, awaits_first_leader};
+use milena_protocol::Offset;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::{Import, Importer};
+use crate::object_storage::Remote;
+use crate::quorum::QuorumLeader;
+use crate::runtime::clock::now;
+
+const PIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
+/// After this number of failures, a pin stays until it expires.
+const UNPIN_ATTEMPTS_MAX: usize = 8;
+
+impl Remote {
+    /// Returns when this node has finished the import, or the quorum has stopped.
+    pub(super) async fn import_while_active(&self, import: &Import) {
+        sleep(self.start_delay()).await;
+        run_while_active(import.quorum.leader(), || self.import_with_retries(import)).await;
+    }
+
+    async fn import_with_retries(&self, import: &Import) {
+        let mut backoff = self.retry_backoff();
+        while let Err(error) = self.finish_import(import).await {
+            tracing::warn!(%error, "cannot finish the import of the restored records; retrying");
+            sleep(backoff.advance()).await;
+        }
+        tracing::info!("imported all restored records");
+    }
+
+    async fn finish_import(&self, import: &Import) -> Result<(), ArchiveError> {
+        let own = Archive { bucket: self.bucket.clone(), timeline: self.timeline()? };
+        if !own.is_imported().await? {
+            let importer = import.importer().await?;
+            tokio::select! {
+                biased;
+                () = self.renew_pins(&importer) => {}
+                () = self.store_with_retries(import, &importer) => {}
+            }
+            self.verify_start(&own.timeline).await?;
+            own.bucket.put(&own.timeline.imported_key(), vec![Bytes::new()]).await?;
+        }
+        let mut backoff = self.retry_backoff();
+        for _ in 0..UNPIN_ATTEMPTS_MAX {
+            let Err(error) = import.unpin().await else { break };
+            tracing::warn!(%error, "cannot remove the pin of the restore's source; it expires after a week");
+            sleep(backoff.advance()).await;
+        }
+        let finished = import.quorum.submit(FinishImport).await;
+        finished.map_err(|rejection| ArchiveError::Rejected(rejection.code.to_string()))
+    }
+
+    /// Runs until the future is dropped.
+    async fn renew_pins(&self, importer: &Importer) {
+        let mut backoff = self.retry_backoff();
+        loop {
+            let mut delay = PIN_RENEWAL_INTERVAL;
+            for archive in importer.source.archives() {
+                if let Err(error) = archive.pin(&importer.own.timeline, now()).await {
+                    tracing::warn!(%error, timeline = %archive.timeline, "cannot renew the source's pin; retrying");
+                    delay = backoff.advance();
+                }
+            }
+            sleep(delay).await;
+        }
+    }
+
+    async fn store_with_retries(&self, import: &Import, importer: &Importer) {
+        let mut backoff = self.retry_backoff();
+        loop {
+            match self.store_records(import, importer).await {
+                Ok(true) => break,
+                Ok(false) => {}
+                Err(error) => tracing::warn!(%error, "cannot import the restored records; retrying"),
+            }
+            sleep(backoff.advance()).await;
+        }
+        // A broker seeds its logs from the source, and only during the import.
+        import.quorum.committed_where(is_seeded).await;
+        if !import.backs_up {
+            return;
+        }
+        backoff.reset(Duration::ZERO);
+        loop {
+            match importer.own.last_point(None).await {
+                Ok(Some(_)) => return,
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read the backup of the restored cluster; retrying")
+                }
+            }
+            sleep(backoff.advance()).await;
+        }
+    }
+
+    /// Returns true if the new timeline already had all records that it needs.
+    async fn store_records(&self, import: &Import, importer: &Importer) -> Result<bool, ArchiveError> {
+        let damage = match importer.store_missing(importer.all_starts()).await {
+            Err(error) if is_damage(&error) => error,
+            result => return Ok(result?),
+        };
+        self.metrics.check_failed();
+        let own = &importer.own;
+        let point = if import.backs_up { Some(own.last_point(None).await?.ok_or(damage)?) } else { None };
+        let starts = importer.retained_starts(&import.quorum.committed(), point.as_ref());
+        let is_complete = importer.store_missing(starts).await?;
+        if let Some(point) = point.filter(|_| is_complete) {
+            own.bucket.put(&own.timeline.horizon_key(point.time), vec![Bytes::new()]).await?;
+        }
+        Ok(is_complete)
+    }
+}
+
+/// Starts `work` each time this node becomes the active controller, and drops it when the node resigns. Returns when the work is
+/// complete or the quorum has stopped.
+async fn run_while_active<F: Future<Output = ()>>(
+    mut leader: watch::Receiver<QuorumLeader>,
+    work: impl Fn() -> F,
+) {
+    while leader.wait_for(|leader| leader.is_local).await.is_ok() {
+        tokio::select! {
+            biased;
+            has_stopped = async { leader.wait_for(|leader| !leader.is_local).await.is_err() } => {
+                // A stopped quorum keeps its last leader, so the loop would never wait again.
+                if has_stopped {
+                    break;
+                }
+            }
+            () = work() => break,
+        }
+    }
+}
+
+fn is_seeded(image: &MetadataImage) -> bool {
+    !image.topics().any(|topic| topic.partitions().any(|(_, it)| awaits_first_leader(image, it)))
+}
+
+impl Import {
+    async fn unpin(&self) -> Result<(), ArchiveError> {
+        let importer = self.importer().await?;
+        for archive in importer.source.archives() {
+            archive.unpin(&importer.own.timeline).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Importer {
+    pub(super) fn all_starts(&self) -> Vec<(Key, Offset)> {
+        self.source.plan().point.partitions.iter().map(|(key, cut)| (*key, cut.log_start)).collect()
+    }
+
+    /// Omits the records that neither the cluster nor a point from `point` on has.
+    fn retained_starts(&self, image: &MetadataImage, point: Option<&Point>) -> Vec<(Key, Offset)> {
+        let retained = self.all_starts().into_iter().filter_map(|(key, start)| {
+            match point.and_then(|point| point.partitions.get(&key)) {
+                Some(cut) => Some((key, cut.floor.unwrap_or(start).min(cut.log_start))),
+                None => image.topic_by_id(key.topic_id).map(|_| (key, start)),
+            }
+        });
+        retained.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::pending;
+    use std::pin::pin;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn work_restarts_in_each_term_and_ends_when_the_quorum_stops_on_its_leader() {
+        let (quorum, leader) = watch::channel(QuorumLeader::default());
+        let starts = Cell::new(0);
+        let mut running = pin!(run_while_active(leader, || {
+            starts.set(starts.get() + 1);
+            pending::<()>()
+        }));
+        for (is_local, expected) in [(false, 0), (true, 1), (false, 1), (true, 2)] {
+            quorum.send_modify(|leader| leader.is_local = is_local);
+            assert!(running.as_mut().now_or_never().is_none());
+            assert_eq!(starts.get(), expected);
+        }
+        drop(quorum);
+        assert!(running.now_or_never().is_some());
+        assert_eq!(starts.get(), 2);
+    }
+}

@@ -1,0 +1,214 @@
+//! *Seeding*: a broker of a restored cluster creates the logs of its replicas, before recovery opens them.
+//!
+//! | partition | a replica that may lead | another replica |
+//! |---|---|---|
+//! | downloaded | gets all records | gets no log, and copies the leader's |
+//! | not in the plan | gets an empty log at offset 0 from recovery | the same |
+//! | any other | is empty at the restored end, and has the records as its remote part | the same |
+//!
+//! A replica with a log or an assigned directory is not seeded. A restart therefore needs no bucket, and the backup never
+//! replaces a lost log. The broker stays fenced while the bucket fails, and a failed write stops it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use coordinators::CoordinatorCut;
+use futures::StreamExt as _;
+use futures::future::join;
+use futures::stream::BoxStream;
+use milena_backup::ArchiveError;
+use milena_backup::source::bucket_error;
+use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::metadata::topic_name::TRANSACTION_STATE;
+use milena_core::remote::{Plan, RESTORED_KEY, Timeline, awaits_first_leader, is_importing};
+use milena_protocol::Timestamp;
+use milena_protocol::records::RecordBatch;
+
+use crate::object_storage::Remote;
+use crate::quorum::QuorumHandle;
+use crate::replica::partition::StagedLog;
+use crate::replica::registry::{Partitions, Seed, SeededLog};
+use crate::runtime::task;
+
+mod coordinators;
+
+/// The delay before the second attempt. It doubles up to the maximum.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+
+type Batches = BoxStream<'static, Result<(Key, Vec<RecordBatch>), ArchiveError>>;
+
+/// Seeds this broker's replicas if the cluster was restored. Returns the image with which recovery must run.
+pub(crate) async fn seed(
+    partitions: &Partitions,
+    remote: Option<&Remote>,
+    quorum: &QuorumHandle,
+    mut image: Arc<MetadataImage>,
+) -> anyhow::Result<Arc<MetadataImage>> {
+    let mut delay = RETRY_DELAY_MIN;
+    loop {
+        let seeds = find_seeds(partitions, &image).await?;
+        if seeds.is_empty() {
+            return Ok(image);
+        }
+        let remote = remote
+            .context("the cluster is being restored from a backup, but object.storage.url is not set")?;
+        let is_required = seeds.iter().any(|seed| seed.may_lead);
+        tracing::info!(replicas = seeds.len(), "restoring logs from the backup");
+        let Err(error) = attempt(partitions, remote, &image, seeds).await else {
+            remote.report_journal(Ok(None));
+            return Ok(image);
+        };
+        let error = bucket_error(error.downcast::<ArchiveError>().context("restore logs from the backup")?);
+        if !is_required {
+            tracing::warn!(%error, "cannot read the backup; the restored replicas start as new followers");
+            return Ok(image);
+        }
+        tracing::warn!(%error, "cannot restore logs from the backup; retrying");
+        remote.report_journal(Err(&error));
+        tokio::time::sleep(delay).await;
+        delay = (delay * 2).min(RETRY_DELAY_MAX);
+        // An administrator can delete a topic whose backup is damaged.
+        image = quorum.committed();
+    }
+}
+
+async fn find_seeds(partitions: &Partitions, image: &Arc<MetadataImage>) -> anyhow::Result<Vec<Seed>> {
+    let is_restored =
+        || is_importing(image) || image.configs().any(|(_, values)| values.contains_key(RESTORED_KEY));
+    let Some(timeline) = Timeline::of(image).filter(|_| is_restored()) else { return Ok(Vec::new()) };
+    let (partitions, image) = (partitions.clone(), image.clone());
+    task::spawn_blocking(move || partitions.prepare_seeds(&image, &timeline)).await?
+}
+
+async fn attempt(
+    partitions: &Partitions,
+    remote: &Remote,
+    image: &Arc<MetadataImage>,
+    seeds: Vec<Seed>,
+) -> anyhow::Result<()> {
+    let source = remote.source().await?;
+    let seeding =
+        Seeding { partitions: partitions.clone(), image: image.clone(), plan: source.plan().clone() };
+    Arc::new(seeding).run(seeds, move |keys| source.read(keys)).await
+}
+
+/// One attempt. No log gets its name before all are complete.
+struct Seeding {
+    partitions: Partitions,
+    image: Arc<MetadataImage>,
+    plan: Plan,
+}
+
+/// A log that is being written.
+struct Writer {
+    seed: Seed,
+    log: StagedLog,
+    coordinator: Option<CoordinatorCut>,
+}
+
+impl Seeding {
+    async fn run(
+        self: Arc<Self>,
+        seeds: Vec<Seed>,
+        read: impl FnOnce(Vec<Key>) -> Batches,
+    ) -> anyhow::Result<()> {
+        let (mut empty, mut downloaded) = (Vec::new(), Vec::new());
+        for seed in seeds {
+            match self.plan.point.partitions.get(&seed.key) {
+                Some(cut) if !cut.is_downloaded => empty.push(seed),
+                Some(_) if seed.may_lead => downloaded.push(seed),
+                None if self.is_omitted(&seed) => {
+                    tracing::warn!(partition = %seed.name, "the partial restore found no backup; the log starts at offset 0");
+                }
+                _ => {}
+            }
+        }
+        let batches = read(downloaded.iter().map(|seed| seed.key).collect());
+        let empty = self.for_each(empty, |seeding, seed| seeding.finish(seeding.begin(seed)?));
+        // Wait for both, so that no write of a failed attempt overlaps the next attempt.
+        let (empty, downloaded) = join(empty, self.download(downloaded, batches)).await;
+        let mut logs = empty?;
+        logs.extend(downloaded?);
+        task::spawn_blocking(move || self.partitions.install_seeded(&self.image, &logs)).await?
+    }
+
+    /// Distinguishes a partition that `restore.partial` did not find from one that was added after the restore.
+    fn is_omitted(&self, seed: &Seed) -> bool {
+        let partition = self.image.partition(&seed.name.topic, seed.key.partition);
+        seed.may_lead
+            && seed.name.topic != TRANSACTION_STATE
+            && partition.is_some_and(|it| awaits_first_leader(&self.image, it))
+    }
+
+    async fn download(
+        self: &Arc<Self>,
+        seeds: Vec<Seed>,
+        mut batches: Batches,
+    ) -> anyhow::Result<Vec<SeededLog>> {
+        let (writers, mut next) = join(self.for_each(seeds, Self::begin), batches.next()).await;
+        let mut writers: BTreeMap<Key, Writer> = writers?.into_iter().map(|it| (it.seed.key, it)).collect();
+        while let Some(item) = next {
+            let (key, part) = item?;
+            let writer =
+                writers.remove(&key).context("the backup returned a partition that was not requested")?;
+            let (writer, following) =
+                join(task::spawn_blocking(move || writer.append(part)), batches.next()).await;
+            writers.insert(key, writer??);
+            next = following;
+        }
+        let writers: Vec<Writer> = writers.into_values().collect();
+        self.for_each(writers, Self::finish).await
+    }
+
+    /// Runs blocking work in parallel. The results are unordered.
+    async fn for_each<T: Send + 'static, R: Send + 'static>(
+        self: &Arc<Self>,
+        items: Vec<T>,
+        work: fn(&Self, T) -> anyhow::Result<R>,
+    ) -> anyhow::Result<Vec<R>> {
+        let (seeding, threads) = (self.clone(), self.partitions.seed_threads());
+        let results =
+            task::spawn_blocking(move || task::in_parallel(items, threads, |item| work(&seeding, item)));
+        results.await?.into_iter().collect()
+    }
+
+    fn begin(&self, seed: Seed) -> anyhow::Result<Writer> {
+        let cut = self.plan.point.partitions.get(&seed.key).context("the partition is not in the plan")?;
+        let log = self.partitions.stage(&seed, cut, self.plan.epoch)?;
+        Ok(Writer { coordinator: CoordinatorCut::new(&seed.name.topic, &self.plan, cut), seed, log })
+    }
+
+    fn finish(&self, writer: Writer) -> anyhow::Result<SeededLog> {
+        let Writer { seed, mut log, coordinator } = writer;
+        let mut added = Vec::new();
+        if let Some(mut coordinator) = coordinator {
+            let context = || format!("read {}", seed.name);
+            log.append(coordinator.release_markers().with_context(context)?)?;
+            added =
+                coordinator.into_added(&self.plan.point, &self.image, self.time()).with_context(context)?;
+        }
+        Ok(SeededLog { seed, offsets: log.finish(&added)? })
+    }
+
+    /// Returns the time of the restore. It is the same in each attempt.
+    fn time(&self) -> Timestamp {
+        Timeline::of(&self.image).map_or(self.plan.point.time, |timeline| timeline.started())
+    }
+}
+
+impl Writer {
+    fn append(mut self, mut batches: Vec<RecordBatch>) -> anyhow::Result<Self> {
+        if let Some(coordinator) = &mut self.coordinator {
+            batches = coordinator.filter(batches).with_context(|| format!("read {}", self.seed.name))?;
+        }
+        self.log.append(batches)?;
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests;

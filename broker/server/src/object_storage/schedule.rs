@@ -1,0 +1,216 @@
+//! Queues one job in each task interval for every replica that is tiered or backed up, or whose topic has chunks.
+//!
+//! A job with more work goes to the back of the queue, so that a backlog in one partition does not stop the others. The queue
+//! holds each partition at most once. The journal can also request a job between two intervals.
+//!
+//! The cluster has no point until each new leader has found its baseline, so these searches do not wait in the queue.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use milena_core::fetcher::Key;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::Remote;
+use super::catalogs::lock;
+use crate::object_storage::job::{Job, Outcome, Resources};
+use crate::replica::partition::Partition;
+use crate::replica::registry::Partitions;
+
+/// Limit for concurrent jobs.
+const JOBS_MAX: usize = 16;
+/// Limit for concurrent searches for a baseline. Each sends three requests in sequence.
+const SEARCHES_MAX: usize = 64;
+
+/// The partitions whose jobs must not wait for the next interval. Holds each partition at most once.
+#[derive(Default)]
+pub(super) struct Requests {
+    keys: Mutex<BTreeSet<Key>>,
+    added: Notify,
+}
+
+impl Requests {
+    pub(super) fn add(&self, key: Key) {
+        lock(&self.keys).insert(key);
+        self.added.notify_one();
+    }
+}
+
+struct Schedule {
+    remote: Arc<Remote>,
+    partitions: Partitions,
+    resources: Arc<Resources>,
+    /// The jobs that have run before and are not running now.
+    jobs: BTreeMap<Key, Job>,
+    queue: VecDeque<Key>,
+    /// The partitions that are queued, or whose job has left the queue and is running.
+    active: BTreeSet<Key>,
+    /// The partitions whose job is running, or is searching for a baseline.
+    taken: BTreeSet<Key>,
+}
+
+/// Runs jobs until the future is dropped.
+pub(super) async fn run(remote: Arc<Remote>, partitions: Partitions) {
+    let mut schedule = Schedule::new(remote.clone(), partitions);
+    let (mut running, mut searches) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut tick = pin!(sleep(remote.start_delay()));
+    loop {
+        while running.len() < JOBS_MAX
+            && let Some((job, partition)) = schedule.take_next()
+        {
+            running.push(run_job(job, partition));
+        }
+        while searches.len() < SEARCHES_MAX
+            && let Some((job, partition)) = schedule.take_search()
+        {
+            searches.push(run_search(job, partition));
+        }
+        tokio::select! {
+            biased;
+            () = &mut tick => {
+                schedule.queue_all();
+                tick.set(sleep(schedule.remote.interval));
+            }
+            () = remote.requests.added.notified() => schedule.queue_requested(),
+            () = remote.baseline_requests.added.notified() => {}
+            Some((key, job)) = searches.next() => schedule.finish_search(key, job),
+            Some((key, job, outcome)) = running.next() => schedule.finish(key, job, outcome),
+        }
+    }
+}
+
+async fn run_job(mut job: Job, partition: Arc<Partition>) -> (Key, Job, Outcome) {
+    // The job of an idle replica never waits, and a broker can have 100,000 of them.
+    tokio::task::yield_now().await;
+    let outcome = job.run(&partition).await;
+    (partition.remote_key(), job, outcome)
+}
+
+async fn run_search(mut job: Job, partition: Arc<Partition>) -> (Key, Job) {
+    tokio::task::yield_now().await;
+    job.find_baseline(&partition).await;
+    (partition.remote_key(), job)
+}
+
+impl Schedule {
+    fn new(remote: Arc<Remote>, partitions: Partitions) -> Self {
+        Self {
+            resources: Resources::new(&remote),
+            remote,
+            partitions,
+            jobs: BTreeMap::new(),
+            queue: VecDeque::new(),
+            active: BTreeSet::new(),
+            taken: BTreeSet::new(),
+        }
+    }
+
+    /// Also drops the state of the partitions that no longer need a job.
+    fn queue_all(&mut self) {
+        let stored = self.remote.stored_topics.load();
+        let mut needed = BTreeSet::new();
+        for partition in self.partitions.all() {
+            let state = partition.tier_state();
+            if partition.is_backed_up()
+                || state.is_tiered
+                || !state.remote.is_empty()
+                || stored.contains(&partition.topic_id)
+            {
+                needed.insert(partition.remote_key());
+            }
+        }
+        self.jobs.retain(|key, _| needed.contains(key));
+        self.remote.catalogs.retain(|key| needed.contains(key));
+        self.queue.extend(needed.into_iter().filter(|key| self.active.insert(*key)));
+    }
+
+    fn queue_requested(&mut self) {
+        let keys = std::mem::take(&mut *lock(&self.remote.requests.keys));
+        self.queue.extend(keys.into_iter().filter(|key| self.active.insert(*key)));
+    }
+
+    fn take_next(&mut self) -> Option<(Job, Arc<Partition>)> {
+        loop {
+            let key = self.queue.pop_front()?;
+            if let Some(taken) = self.take(key) {
+                return Some(taken);
+            }
+            self.active.remove(&key);
+        }
+    }
+
+    /// Skips a running job. The journal repeats its request at the next tick.
+    fn take_search(&mut self) -> Option<(Job, Arc<Partition>)> {
+        loop {
+            let key = lock(&self.remote.baseline_requests.keys).pop_first()?;
+            if let Some(taken) = self.take(key) {
+                return Some(taken);
+            }
+        }
+    }
+
+    fn take(&mut self, key: Key) -> Option<(Job, Arc<Partition>)> {
+        let previous = self.jobs.remove(&key);
+        let partition = self.partitions.by_id(key.topic_id, key.partition).ok()?;
+        if !self.taken.insert(key) {
+            return None;
+        }
+        let entry = self.remote.catalogs.entry(&partition);
+        let job = match previous {
+            Some(job) if job.uses(&entry) => job,
+            _ => Job::new(self.remote.clone(), self.resources.clone(), entry),
+        };
+        Some((job, partition))
+    }
+
+    /// Queues the job for its other steps.
+    fn finish_search(&mut self, key: Key, job: Job) {
+        self.taken.remove(&key);
+        self.jobs.insert(key, job);
+        if self.active.insert(key) {
+            self.queue.push_back(key);
+        }
+    }
+
+    fn finish(&mut self, key: Key, job: Job, outcome: Outcome) {
+        self.taken.remove(&key);
+        self.jobs.insert(key, job);
+        if outcome == Outcome::More {
+            self.queue.push_back(key);
+        } else {
+            self.active.remove(&key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::PartitionIndex;
+    use milena_storage::MemDisk;
+
+    use super::*;
+    use crate::object_storage::tests::{append_record, mk_remote};
+    use crate::replica::registry::tests::{mk_image_of, open};
+    use milena_bucket::MemoryBucket;
+
+    #[tokio::test]
+    async fn new_leader_is_covered_before_its_turn_in_the_queue() {
+        let remote = mk_remote(Arc::new(MemoryBucket::new(1))).await;
+        let partitions = open(&MemDisk::new(), &mk_image_of("orders", 1)).await;
+        let partition = partitions.by_name("orders", PartitionIndex(0)).unwrap();
+        partition.back_up();
+        append_record(&partition);
+        let mut schedule = Schedule::new(remote.clone(), partitions);
+        schedule.queue_all();
+        assert_eq!(remote.coverage(&partition), None);
+        let (job, _) = schedule.take_search().unwrap();
+        assert!(schedule.take_next().is_none(), "a partition has one job");
+        let (key, job) = run_search(job, partition.clone()).await;
+        schedule.finish_search(key, job);
+        assert!(remote.coverage(&partition).is_some() && schedule.take_next().is_some());
+    }
+}

@@ -1,0 +1,307 @@
+//! The read cache: verified footers and blocks of chunks, and the GETs that load them.
+//!
+//! No function here waits. A miss starts a GET in its own task, so the GET outlives the request and all readers share it. A
+//! failure is cached until its back-off ends.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use milena_backup::source::check_footer;
+use milena_bucket::{Bucket, BucketError};
+use milena_core::fetcher::Key;
+use milena_core::remote::Chunk;
+use milena_protocol::Offset;
+use milena_storage::pack::{self, BLOCK_BYTES, ChunkFooter};
+use tokio::time::{Instant, sleep};
+
+use crate::metrics::ObjectStorageMetrics;
+use crate::object_storage::restore::import::Import;
+use crate::object_storage::tiering::Loading;
+use crate::replica::throttle::Throttle;
+use crate::runtime::task;
+
+mod table;
+
+use table::{Content, Id, Load, Table};
+
+/// Size of the first GET for a footer.
+const TAIL_BYTES: usize = 64 << 10;
+/// Maximum size of a GET of several blocks.
+const GET_BYTES_MAX: usize = 4 << 20;
+/// The pause before another attempt, if a limit has prevented a request.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The reason why data is not available now.
+pub(crate) enum Miss {
+    Pending(Loading),
+    Failed { error: BucketError, retry_at: Instant },
+}
+
+impl From<BucketError> for Miss {
+    fn from(error: BucketError) -> Self {
+        Self::Failed { error, retry_at: Instant::now() + RETRY_PAUSE }
+    }
+}
+
+pub(crate) struct Cache {
+    table: Mutex<Table>,
+    get_bytes_max: usize,
+    metrics: Arc<ObjectStorageMetrics>,
+}
+
+impl Cache {
+    pub(crate) fn new(capacity_bytes: usize, metrics: Arc<ObjectStorageMetrics>) -> Self {
+        Self {
+            table: Mutex::new(Table::new(capacity_bytes)),
+            get_bytes_max: GET_BYTES_MAX.min(capacity_bytes / 4),
+            metrics,
+        }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn report_size(&self, table: &Table) {
+        self.metrics.cache_bytes.store(table.bytes() as u64, Ordering::Relaxed);
+    }
+}
+
+/// Consecutive verified blocks.
+#[derive(Default)]
+pub(crate) struct Blocks {
+    pub(crate) contents: Vec<Bytes>,
+    /// The largest window that loaded one of them, or 0 if all have been read before.
+    pub(crate) window_bytes: usize,
+}
+
+/// Reads one chunk through the cache.
+#[derive(Clone)]
+pub(crate) struct ChunkReader {
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) bucket: Arc<dyn Bucket>,
+    pub(crate) object_key: String,
+    pub(crate) key: Key,
+    pub(crate) chunk: Chunk,
+    pub(crate) throttle: Option<Arc<Throttle>>,
+    /// Set while the chunk can be in the source of a restore.
+    pub(crate) import: Option<Arc<Import>>,
+}
+
+impl ChunkReader {
+    pub(crate) fn footer(&self) -> Result<Arc<ChunkFooter>, Miss> {
+        self.find_footer(false)
+    }
+
+    /// Returns the first of the blocks `indexes`, and the cached ones after it until those have `bytes_max`.
+    pub(crate) fn blocks(
+        &self,
+        footer: &Arc<ChunkFooter>,
+        indexes: Range<usize>,
+        bytes_max: usize,
+    ) -> Result<Blocks, Miss> {
+        let (mut table, now) = (self.cache.table(), Instant::now());
+        // The reader may skip most of the first block.
+        let wanted =
+            bytes_max.saturating_add(footer.blocks.get(indexes.start).map_or(0, |it| it.size_bytes as usize));
+        let (mut blocks, mut total) = (Blocks::default(), 0);
+        for index in indexes.clone() {
+            let id = self.id(Some(index));
+            match table.peek(id, now) {
+                Some(Content::Block(bytes)) if total < wanted => {
+                    total += bytes.len();
+                    blocks.contents.push(bytes);
+                    blocks.window_bytes = blocks.window_bytes.max(table.touch(id, now));
+                }
+                _ if index > indexes.start => break,
+                Some(content) => return Err(miss(content)),
+                None => {
+                    let parts = self.missing_blocks(&table, footer, indexes, wanted);
+                    let window_bytes = wanted.clamp(BLOCK_BYTES, GET_BYTES_MAX);
+                    let load = Load { parts, footer: Some(footer.clone()), window_bytes, is_ahead: false };
+                    return Err(pending(self.start(&mut table, load, Some(footer.clone()))));
+                }
+            }
+        }
+        Ok(blocks)
+    }
+
+    /// Loads the blocks of `offsets` that are within a reader's window. `distance` is the number of bytes between the reader and
+    /// `offsets`. Returns the distance after these blocks, or `None` if the read-ahead ends in this chunk.
+    pub(crate) fn read_ahead(
+        &self,
+        offsets: Range<Offset>,
+        mut distance: usize,
+        window_bytes: usize,
+    ) -> Option<usize> {
+        let footer = self.find_footer(true).ok()?;
+        let (indexes, get_bytes) = (blocks_of(&footer, offsets), GET_BYTES_MAX.min(window_bytes / 2));
+        let mut table = self.cache.table();
+        for index in indexes.clone() {
+            // Waiting until a whole GET fits avoids one small GET for each fetch.
+            if distance + get_bytes > window_bytes {
+                return None;
+            }
+            let parts = self.missing_blocks(&table, &footer, index..indexes.end, get_bytes);
+            if !parts.is_empty() {
+                let load = Load { parts, footer: None, window_bytes, is_ahead: true };
+                drop(self.start(&mut table, load, Some(footer.clone()))?);
+            }
+            distance += footer.blocks.get(index)?.size_bytes as usize;
+        }
+        Some(distance)
+    }
+
+    fn id(&self, block: Option<usize>) -> Id {
+        Id { key: self.key, chunk: self.chunk, block }
+    }
+
+    fn find_footer(&self, is_ahead: bool) -> Result<Arc<ChunkFooter>, Miss> {
+        if self.chunk.size_bytes == 0 {
+            return Err(damaged("the object is empty").into());
+        }
+        let (mut table, id, now) = (self.cache.table(), self.id(None), Instant::now());
+        let bytes = match table.peek(id, now) {
+            Some(Content::Footer(footer)) => {
+                table.touch(id, now);
+                return Ok(footer);
+            }
+            Some(Content::FooterSize(bytes)) => {
+                table.touch(id, now);
+                bytes
+            }
+            Some(content) => return Err(miss(content)),
+            None => self.chunk.size_bytes.min(TAIL_BYTES as u64) as usize,
+        };
+        let load = Load { parts: vec![(id, bytes)], footer: None, window_bytes: 0, is_ahead };
+        Err(pending(self.start(&mut table, load, None)))
+    }
+
+    /// Returns the missing blocks at the start of `indexes` that fit into one GET. The first may exceed `bytes_max`.
+    fn missing_blocks(
+        &self,
+        table: &Table,
+        footer: &ChunkFooter,
+        indexes: Range<usize>,
+        bytes_max: usize,
+    ) -> Vec<(Id, usize)> {
+        let (mut parts, mut total, now) = (Vec::new(), 0, Instant::now());
+        for (index, block) in footer.blocks.iter().enumerate().take(indexes.end).skip(indexes.start) {
+            let (id, bytes) = (self.id(Some(index)), block.size_bytes as usize);
+            total += bytes;
+            if table.peek(id, now).is_some()
+                || !parts.is_empty() && total > bytes_max.min(self.cache.get_bytes_max)
+            {
+                break;
+            }
+            parts.push((id, bytes));
+        }
+        parts
+    }
+
+    /// Starts a GET, unless a limit prevents it. `footer` is `None` if the GET is for the footer.
+    fn start(&self, table: &mut Table, load: Load, footer: Option<Arc<ChunkFooter>>) -> Option<Loading> {
+        if self.throttle.as_ref().is_some_and(|throttle| throttle.is_exceeded()) {
+            return None;
+        }
+        let admitted = table.admit(&load, Instant::now());
+        self.cache.report_size(table);
+        let (done, reader, parts) = (admitted?, self.clone(), load.parts);
+        let bytes: usize = parts.iter().map(|(_, bytes)| bytes).sum();
+        if let Some(throttle) = &self.throttle {
+            throttle.record(bytes);
+        }
+        let loading = done.clone().cancelled_owned().boxed();
+        task::spawn(async move {
+            let results = match footer {
+                Some(footer) => reader.load_blocks(&footer, &parts, bytes).await,
+                None => vec![(reader.id(None), reader.load_footer(bytes).await)],
+            };
+            reader.finish(results);
+            done.cancel();
+        });
+        Some(loading)
+    }
+
+    fn finish(&self, results: Vec<(Id, Result<Content, BucketError>)>) {
+        let mut table = self.cache.table();
+        let new_error = table.finish(results, Instant::now());
+        self.cache.report_size(&table);
+        drop(table);
+        if let Some(error) = new_error {
+            tracing::warn!(%error, object = %self.object_key, "cannot read a chunk");
+        }
+    }
+
+    async fn get(&self, range: Range<u64>) -> Result<Bytes, BucketError> {
+        match &self.import {
+            Some(import) => import.get(self.key, self.chunk, range).await,
+            None => self.bucket.get(&self.object_key, Some(range)).await,
+        }
+    }
+
+    async fn load_footer(&self, bytes: usize) -> Result<Content, BucketError> {
+        let size = self.chunk.size_bytes;
+        let tail = self.get(size.saturating_sub(bytes as u64)..size).await?;
+        let needed = pack::footer_bytes(&tail).map_err(damaged)?;
+        if needed > bytes && needed as u64 <= size {
+            return Ok(Content::FooterSize(needed));
+        }
+        let footer = ChunkFooter::decode(&tail, size).map_err(damaged)?;
+        check_footer(&footer, self.key, self.chunk).map_err(damaged)?;
+        Ok(Content::Footer(Arc::new(footer)))
+    }
+
+    async fn load_blocks(
+        &self,
+        footer: &ChunkFooter,
+        parts: &[(Id, usize)],
+        bytes: usize,
+    ) -> Vec<(Id, Result<Content, BucketError>)> {
+        let first = parts.first().and_then(|(id, _)| id.block).unwrap_or(0);
+        let start = footer.blocks.get(first).map_or(0, |block| block.position);
+        let mut body = self.get(start..start + bytes as u64).await;
+        let mut results = Vec::new();
+        for (&(id, bytes), block) in parts.iter().zip(footer.blocks.iter().skip(first)) {
+            let content = body.as_mut().map_err(|error| error.clone()).and_then(|rest| {
+                let content = rest.split_to(bytes.min(rest.len()));
+                block.verify(&content).map_err(damaged)?;
+                // A slice would keep the memory of the other blocks after their eviction.
+                Ok(Content::Block(Bytes::copy_from_slice(&content)))
+            });
+            results.push((id, content));
+        }
+        results
+    }
+}
+
+/// Returns the indexes of the blocks that can have records in `offsets`.
+pub(crate) fn blocks_of(footer: &ChunkFooter, offsets: Range<Offset>) -> Range<usize> {
+    let count = footer.blocks.len();
+    footer.block_at(offsets.start).unwrap_or(count)
+        ..footer.block_at(offsets.end + -1).map_or(count, |last| last + 1)
+}
+
+pub(crate) fn damaged(reason: impl ToString) -> BucketError {
+    BucketError::Damaged(reason.to_string())
+}
+
+/// Waits for `loading`, or pauses if there is none.
+pub(crate) fn pending(loading: Option<Loading>) -> Miss {
+    Miss::Pending(loading.unwrap_or_else(|| sleep(RETRY_PAUSE).boxed()))
+}
+
+fn miss(content: Content) -> Miss {
+    match content {
+        Content::Loading { done, .. } => Miss::Pending(done.cancelled_owned().boxed()),
+        Content::Failed { error, retry_at } => Miss::Failed { error, retry_at },
+        Content::FooterSize(_) | Content::Footer(_) | Content::Block(_) => pending(None),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,87 @@
+//! Chooses the offset at which a follower continues after OFFSET_MOVED_TO_TIERED_STORAGE (KIP-405, KIP-1023).
+//!
+//! The follower's own epochs do not show which chunks are valid. The footer of the leader's last chunk does, because two logs
+//! with the same epoch at one offset are equal below that offset.
+
+use std::sync::Arc;
+
+use milena_bucket::BucketError;
+use milena_core::config::broker::tier::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE;
+use milena_core::remote::{Catalog, History};
+use milena_protocol::{LeaderEpoch, Offset};
+use milena_storage::log::{ProducersAt, Resume};
+
+use crate::object_storage::Remote;
+use crate::replica::partition::Partition;
+
+/// After this number of resumes in one leader epoch, a follower continues after the last chunk. It would never reach the local
+/// start of a leader that offloads during each lookup.
+const RESUMES_AT_LOCAL_START_MAX: u32 = 2;
+
+/// The leader's responses to ListOffsets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LeaderTier {
+    pub(crate) log_start: Offset,
+    pub(crate) local_start: Offset,
+    /// The last offset in the leader's chunks.
+    pub(crate) last_tiered: Offset,
+    /// The epoch of `last_tiered`.
+    pub(crate) last_epoch: LeaderEpoch,
+}
+
+impl Remote {
+    /// Returns the state with which the follower restarts its log. Fails if the follower would discard or skip a record that is
+    /// on its own disk or the leader's, but not in the bucket.
+    pub(crate) async fn find_resume(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        leader: LeaderTier,
+    ) -> Result<Resume, BucketError> {
+        let resumes = self.catalogs.entry(partition).begin_lookup(partition.log_end_offset());
+        let (catalog, log_start) = self.catalog_of_leader(partition, leader).await?;
+        let is_empty = partition.log_start_offset() == partition.log_end_offset();
+        let prefers_last = resumes >= RESUMES_AT_LOCAL_START_MAX
+            || (is_empty && self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE));
+        let takes_last = prefers_last && {
+            let listed = self.generations_if_any(partition.remote_key()).await?;
+            listed.superseded(&catalog, leader.local_start).is_empty()
+        };
+        let from = if takes_last { leader.last_tiered + 1 } else { leader.local_start.max(log_start) };
+        let chunk = catalog.resume_point(from).ok_or(BucketError::NotFound)?;
+        let footer = self.footer(partition.remote_key(), chunk).await?;
+        let log_start = log_start.max(footer.info.log_start);
+        if log_start > chunk.end {
+            return Err(BucketError::NotFound);
+        }
+        let discarded = partition.local_start_offset()..partition.log_end_offset();
+        let skipped = leader.local_start..chunk.end;
+        for offsets in [discarded, skipped] {
+            let end = catalog.covered_end(offsets.start.max(log_start));
+            if end < offsets.end {
+                return Err(self.failed_check(format!("no chunk has offset {end}")));
+            }
+        }
+        let producers = ProducersAt { offset: chunk.end, entries: footer.info.producers.clone() };
+        Ok(Resume { log_start, epochs: footer.info.epochs.clone(), producers })
+    }
+
+    /// Returns the catalog for the leader's history, and the log start from which that history is known.
+    async fn catalog_of_leader(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        leader: LeaderTier,
+    ) -> Result<(Catalog, Offset), BucketError> {
+        let chunks = self.refresh(partition).await?.chunks().to_vec();
+        let last = *chunks
+            .iter()
+            .filter(|chunk| {
+                chunk.epoch == leader.last_epoch && (chunk.base..chunk.end).contains(&leader.last_tiered)
+            })
+            .max_by_key(|chunk| chunk.end)
+            .ok_or(BucketError::NotFound)?;
+        let footer = self.footer(partition.remote_key(), last).await?;
+        let epochs = footer.info.epochs.iter().map(|start| (start.epoch, start.start_offset)).collect();
+        let history = History { epochs, end: leader.last_tiered + 1 };
+        Ok((Catalog::new(chunks, &history), leader.log_start.max(footer.info.log_start)))
+    }
+}
