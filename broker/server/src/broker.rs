@@ -30,7 +30,7 @@ use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::object_storage::restore::seed;
-use crate::object_storage::{Remote, check_logs_are_local};
+use crate::object_storage::{RemoteStorage, check_logs_are_local};
 use crate::quorum::{self, QuorumHandle};
 use crate::replica::partition::{Watcher, wake_fetches_on_stalls};
 use crate::replica::registry::Partitions;
@@ -64,7 +64,7 @@ pub(crate) struct Broker {
     pub(crate) disk_io: DiskIo,
     pub(crate) partitions: Partitions,
     /// `None` unless tiered storage is enabled.
-    pub(crate) remote: Option<Arc<Remote>>,
+    pub(crate) remote: Option<Arc<RemoteStorage>>,
     pub(crate) isr_changes: IsrChanges,
     pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) throttles: Throttles,
@@ -117,7 +117,8 @@ impl Broker {
         let partitions =
             Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
         let cluster_id = quorum.identity().cluster_id.clone();
-        let remote = bucket.map(|it| Remote::new(it, &live, cluster_id.clone(), quorum.bucket_metrics()));
+        let remote =
+            bucket.map(|it| RemoteStorage::new(it, &live, cluster_id.clone(), quorum.bucket_metrics()));
         let remote = remote.inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local_controller = || LocalChannel::controller(broker.clone(), &config);

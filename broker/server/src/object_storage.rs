@@ -56,7 +56,7 @@ use restore::import;
 use tiering::read;
 
 /// The bucket, and this process's view of its contents. Exists only if tiered storage is enabled.
-pub(crate) struct Remote {
+pub(crate) struct RemoteStorage {
     pub(crate) bucket: Arc<dyn Bucket>,
     pub(crate) metrics: Arc<ObjectStorageMetrics>,
     live: LiveProperties,
@@ -92,7 +92,7 @@ enum TaskError {
     Rejected(#[from] ErrorCode),
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Sends no request to the bucket.
     pub(crate) fn new(
         bucket: Arc<dyn Bucket>,

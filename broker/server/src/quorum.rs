@@ -5,7 +5,7 @@
 //! records are on the disks of a majority and this broker has applied the image that contains them. A log failure stops the
 //! quorum, and [`QuorumHandle::failed`] returns the cause.
 //!
-//! A disk that hangs blocks the thread. The broker then gets images and leaders from `remote_reader`, and calls to the thread end
+//! A disk that hangs blocks the thread. The broker then gets images and leaders from `peer_reader`, and calls to the thread end
 //! with a retriable error once the directory is stalled.
 //!
 //! Startup order: format the directory if it is empty, load the latest snapshot, follow the leader or win the election, replay
@@ -39,9 +39,9 @@ use crate::metrics::ObjectStorageMetrics;
 use crate::runtime::{mailbox, task};
 pub(crate) use format::{Directory, random_id as random_directory_id};
 use node::Node;
+use peer_reader::{PeerReader, ReplicaState};
 use peers::Peers;
 use publisher::Publisher;
-use remote_reader::{RemoteReader, ReplicaState};
 use restore::{RestoreError, Restorer};
 pub(crate) use voters::is_alone;
 
@@ -52,10 +52,10 @@ mod format;
 mod log;
 mod new_log;
 mod node;
+mod peer_reader;
 mod peers;
 mod publisher;
 mod registration;
-mod remote_reader;
 mod restore;
 mod serve;
 mod snapshot;
@@ -166,8 +166,8 @@ pub(crate) async fn start(
     }
     let clock = publisher.clock.subscribe();
     let transport = Peers::new(&config, identity.cluster_id.clone()).into_transport();
-    let reader = RemoteReader { config, dir: dir.clone(), replica: replica.clone(), publisher, transport };
-    task::spawn_essential("remote metadata reader", reader.run());
+    let reader = PeerReader { config, dir: dir.clone(), replica: replica.clone(), publisher, transport };
+    task::spawn_essential("peer metadata reader", reader.run());
     let (applied, _) = watch::channel(Offset(0));
     let image = ArcSwap::default();
     let (is_followed, stopping) = (AtomicBool::new(false), AtomicBool::new(false));

@@ -18,7 +18,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
@@ -48,7 +48,7 @@ pub(crate) struct Shares {
     config: Arc<Config>,
     quorum: QuorumHandle,
     partitions: Partitions,
-    remote: Option<Arc<Remote>>,
+    remote: Option<Arc<RemoteStorage>>,
     pub(crate) persister: Persister,
     pub(crate) dead_letters: DeadLetters,
     table: Mutex<Table>,
@@ -67,7 +67,7 @@ impl Shares {
         quorum: QuorumHandle,
         partitions: Partitions,
         config: Arc<Config>,
-        remote: Option<Arc<Remote>>,
+        remote: Option<Arc<RemoteStorage>>,
     ) -> Arc<Self> {
         let max = clamp::count(config.properties.int(&keys::GROUP_SHARE_MAX_SHARE_SESSIONS));
         Arc::new(Self {

@@ -15,7 +15,7 @@ use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, History};
 use milena_protocol::{LeaderEpoch, Offset};
 use tokio::sync::Semaphore;
 
-use super::{Backoff, Remote};
+use super::{Backoff, RemoteStorage};
 use crate::object_storage::backup::coverage::Baseline;
 use crate::replica::partition::Partition;
 use crate::runtime::task;
@@ -78,7 +78,7 @@ struct Refreshes {
     resumes: u32,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Returns the cached catalog, or `None` if there has been no full listing in this leader epoch.
     pub(crate) fn catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
         let entry = lock(&self.catalogs.entries).get(&partition.remote_key()).cloned();

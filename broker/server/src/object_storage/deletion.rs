@@ -21,7 +21,7 @@ use milena_core::remote::{MARGIN_MS_MAX, Point, is_importing};
 use milena_protocol::Timestamp;
 use tokio::time::{Instant, sleep};
 
-use super::Remote;
+use super::RemoteStorage;
 use super::catalogs::lock;
 use crate::quorum::QuorumHandle;
 use crate::runtime::clock::now;
@@ -57,7 +57,7 @@ pub(super) enum Protected {
     Nothing,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Collects garbage and updates the status until the future is dropped. The timeline must be open.
     pub(super) async fn watch_bucket(&self, quorum: &QuorumHandle) {
         let Ok(timeline) = self.timeline() else { return };

@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::catalogs::Entry;
-use super::{Backoff, Remote, TaskError};
+use super::{Backoff, RemoteStorage, TaskError};
 use crate::object_storage::deletion::Collector;
 use crate::replica::partition::{CleanerGuard, Partition};
 use crate::replica::throttle::Throttle;
@@ -86,7 +86,7 @@ pub(super) struct Resources {
 }
 
 pub(super) struct Job {
-    remote: Arc<Remote>,
+    remote: Arc<RemoteStorage>,
     resources: Arc<Resources>,
     entry: Arc<Entry>,
     /// One for each of [`STEPS`].
@@ -108,7 +108,7 @@ pub(super) struct Job {
 }
 
 impl Resources {
-    pub(super) fn new(remote: &Remote) -> Arc<Self> {
+    pub(super) fn new(remote: &RemoteStorage) -> Arc<Self> {
         Arc::new(Self {
             uploads: Semaphore::new(UPLOADS_MAX),
             disk_calls: Semaphore::new(DISK_CALLS_MAX),
@@ -118,7 +118,7 @@ impl Resources {
 }
 
 impl Job {
-    pub(super) fn new(remote: Arc<Remote>, resources: Arc<Resources>, entry: Arc<Entry>) -> Self {
+    pub(super) fn new(remote: Arc<RemoteStorage>, resources: Arc<Resources>, entry: Arc<Entry>) -> Self {
         Self {
             backoffs: [remote.retry_backoff(); STEPS.len()],
             full_listings: Backoff::new(

@@ -15,7 +15,7 @@ use milena_core::fetcher::Key;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::Remote;
+use super::RemoteStorage;
 use super::catalogs::lock;
 use crate::object_storage::job::{Job, Outcome, Resources};
 use crate::replica::partition::Partition;
@@ -41,7 +41,7 @@ impl Requests {
 }
 
 struct Schedule {
-    remote: Arc<Remote>,
+    remote: Arc<RemoteStorage>,
     partitions: Partitions,
     resources: Arc<Resources>,
     /// The jobs that have run before and are not running now.
@@ -54,7 +54,7 @@ struct Schedule {
 }
 
 /// Runs jobs until the future is dropped.
-pub(super) async fn run(remote: Arc<Remote>, partitions: Partitions) {
+pub(super) async fn run(remote: Arc<RemoteStorage>, partitions: Partitions) {
     let mut schedule = Schedule::new(remote.clone(), partitions);
     let (mut running, mut searches) = (FuturesUnordered::new(), FuturesUnordered::new());
     let mut tick = pin!(sleep(remote.start_delay()));
@@ -97,7 +97,7 @@ async fn run_search(mut job: Job, partition: Arc<Partition>) -> (Key, Job) {
 }
 
 impl Schedule {
-    fn new(remote: Arc<Remote>, partitions: Partitions) -> Self {
+    fn new(remote: Arc<RemoteStorage>, partitions: Partitions) -> Self {
         Self {
             resources: Resources::new(&remote),
             remote,

@@ -25,13 +25,13 @@ pub(crate) mod driver;
 const CLUSTER_ID: &str = "shop";
 
 /// Returns a service with a verified timeline. Its task interval is zero, so that no step waits.
-pub(super) async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<Remote> {
+pub(super) async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<RemoteStorage> {
     let overrides = ["remote.log.manager.task.retry.backoff.ms=1".to_owned()];
     let config = Config::load(None, &overrides, std::iter::empty()).unwrap();
     let timeline = Timeline::new(Timestamp(1), 1);
     bucket.put(&timeline.start_key(), vec![pack::encode_start(CLUSTER_ID)]).await.unwrap();
     let live = LiveProperties::new(&config, &MetadataImage::default());
-    let mut remote = Remote::new(bucket, &live, CLUSTER_ID.into(), Arc::default());
+    let mut remote = RemoteStorage::new(bucket, &live, CLUSTER_ID.into(), Arc::default());
     Arc::get_mut(&mut remote).unwrap().interval = Duration::ZERO;
     remote.timeline.set(timeline).unwrap();
     remote.protected.store(Arc::new(collect::Protected::Nothing));
@@ -51,7 +51,7 @@ fn append_record_at(partition: &Arc<Partition>, timestamp: Timestamp) {
 
 struct Leader {
     bucket: MemoryBucket,
-    remote: Arc<Remote>,
+    remote: Arc<RemoteStorage>,
     partition: Arc<Partition>,
     job: Job,
 }

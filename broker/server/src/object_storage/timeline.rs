@@ -15,7 +15,7 @@ use milena_core::remote::Timeline;
 use milena_storage::pack;
 use tokio::time::sleep;
 
-use super::{Backoff, Remote, TaskError};
+use super::{Backoff, RemoteStorage, TaskError};
 use crate::quorum::QuorumHandle;
 use crate::runtime::clock::now;
 
@@ -42,7 +42,7 @@ impl Trailer {
     }
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Fails until this process has verified the timeline's `start` object.
     pub(crate) fn timeline(&self) -> Result<Timeline, BucketError> {
         let unverified = || BucketError::Unreachable("the cluster's timeline is not verified yet".to_owned());

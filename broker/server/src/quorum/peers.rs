@@ -16,10 +16,9 @@ use milena_core::config::broker::quorum;
 use milena_core::raft::{Address, PeerRequest, PeerResponse, RequestFailure};
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
 
-use super::remote_reader::Transport;
+use super::peer_reader::Transport;
 use super::wire;
-use crate::config::Config;
-use crate::config::dialer;
+use crate::config::{Config, dialer};
 
 /// The leader asks a new voter which levels of this feature it supports.
 const KRAFT_VERSION: &str = "kraft.version";

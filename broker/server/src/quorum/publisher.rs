@@ -1,6 +1,6 @@
 //! Publishes the committed image and the quorum leader to the rest of the process.
 //!
-//! The local replica and the [`RemoteReader`](super::remote_reader::RemoteReader) both publish, and either can be ahead. The
+//! The local replica and the [`PeerReader`](super::peer_reader::PeerReader) both publish, and either can be ahead. The
 //! image's offset and the leader's epoch never decrease.
 
 use std::sync::Arc;

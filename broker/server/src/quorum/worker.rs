@@ -20,9 +20,9 @@ use tokio::time::Instant;
 
 use super::Command;
 use super::node::{Action, Node};
+use super::peer_reader::ReplicaState;
 use super::peers::Peers;
 use super::publisher::Publisher;
-use super::remote_reader::ReplicaState;
 use super::snapshotting::Snapshotting;
 use crate::disk_io::DirStatus;
 use crate::runtime::task;

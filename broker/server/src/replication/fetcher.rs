@@ -18,7 +18,7 @@ use tracing::Instrument as _;
 
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
@@ -39,7 +39,7 @@ pub(crate) struct FetcherContext {
     pub(crate) partitions: Partitions,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) leader_liveness: Arc<LeaderLiveness>,
-    pub(crate) remote: Option<Arc<Remote>>,
+    pub(crate) remote: Option<Arc<RemoteStorage>>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -53,7 +53,7 @@ struct Shared {
     links: Links,
     partitions: Partitions,
     throttle: Arc<Throttle>,
-    remote: Option<Arc<Remote>>,
+    remote: Option<Arc<RemoteStorage>>,
     stop: CancellationToken,
     /// The latest image. The lock is held while the image is applied.
     image: Mutex<Arc<MetadataImage>>,

@@ -229,7 +229,7 @@ impl LeaderSharePartition {
                 let lookups = Lookups { remote: shares.remote.as_ref(), partition: &self.log, timeout_ms: 0 };
                 match lookups.by_time(Goal::Since(since), latest.offset).await? {
                     Lookup::Done(found) => found,
-                    Lookup::Remote(lookup) => lookup.await?,
+                    Lookup::RemoteStorage(lookup) => lookup.await?,
                 }
             }
         };

@@ -91,7 +91,7 @@ pub(crate) async fn handle(
             };
             let found = found.map(|lookup| match lookup {
                 Lookup::Done(found) => found,
-                Lookup::Remote(lookup) => {
+                Lookup::RemoteStorage(lookup) => {
                     places.push((topics.len(), partitions.len()));
                     remote_lookups.push(lookup);
                     None
@@ -148,7 +148,9 @@ async fn find(
         move |found: Option<ListedOffset>| if found.is_some() { Ok(found) } else { known.map(|()| None) };
     match lookups.by_time(goal, latest.offset).await? {
         Lookup::Done(found) => check(found).map(Lookup::Done),
-        Lookup::Remote(lookup) => Ok(Lookup::Remote(async move { check(lookup.await?) }.boxed())),
+        Lookup::RemoteStorage(lookup) => {
+            Ok(Lookup::RemoteStorage(async move { check(lookup.await?) }.boxed()))
+        }
     }
 }
 

@@ -101,7 +101,7 @@ impl Groups {
 
     async fn find_ends(&mut self, broker: &Broker, ends: &EndOffsetCache) {
         let image = broker.image();
-        let mut remote_leaders = BTreeMap::new();
+        let mut other_leaders = BTreeMap::new();
         for row in &mut self.offsets {
             // Yield regularly, because this thread also serves clients.
             consume_budget().await;
@@ -114,10 +114,10 @@ impl Groups {
                     .ok()
                     .map(|partition| partition.high_watermark());
             } else if partition.leader != NodeId::NONE {
-                remote_leaders.insert((row.topic.to_string(), index), partition.leader);
+                other_leaders.insert((row.topic.to_string(), index), partition.leader);
             }
         }
-        let ends = ends.lookup(broker, remote_leaders).await;
+        let ends = ends.lookup(broker, other_leaders).await;
         for row in self.offsets.iter_mut().filter(|row| row.end.is_none()) {
             consume_budget().await;
             let Ok(index) = row.partition.parse().map(PartitionIndex) else { continue };

@@ -11,7 +11,7 @@ use milena_core::fetcher::Key;
 use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation, History, Span};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 
 /// The remainder of an id by this number is that of the leader epoch, so that a deposed leader does not choose the same id.
 const ID_STEP_MS: i64 = 64;
@@ -32,7 +32,7 @@ pub(crate) struct Generations {
     chunks: Vec<Chunk>,
 }
 
-impl Remote {
+impl RemoteStorage {
     pub(crate) async fn load_generations(&self, key: Key) -> Result<Generations, BucketError> {
         let prefix = self.timeline()?.partition_generations_prefix(key);
         let objects = self.bucket.list(&prefix, None, CHUNKS_MAX + 1).await?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use milena_core::remote::Generation;
 use milena_protocol::{Offset, Timestamp};
 
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::backup::compacted_copies::StoredGeneration;
 use crate::object_storage::catalogs::Entry;
 use crate::replica::partition::Partition;
@@ -40,7 +40,7 @@ pub(crate) struct Baseline {
     pub(crate) cleanings: u64,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Returns the coverage in the current leader epoch, without I/O. If there is none yet, the partition's job runs at once.
     pub(crate) fn coverage(&self, partition: &Arc<Partition>) -> Option<Coverage> {
         if !partition.is_backed_up() {

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
@@ -95,7 +95,7 @@ impl Journals {
         }
     }
 
-    async fn keep_running(&self, remote: Arc<Remote>) {
+    async fn keep_running(&self, remote: Arc<RemoteStorage>) {
         let timeline = loop {
             if let Ok(timeline) = remote.timeline() {
                 break timeline;

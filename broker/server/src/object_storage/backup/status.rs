@@ -13,7 +13,7 @@ use milena_protocol::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::object_storage::{Backoff, Remote};
+use crate::object_storage::{Backoff, RemoteStorage};
 use crate::quorum::QuorumHandle;
 use crate::runtime::clock::now;
 
@@ -46,7 +46,7 @@ struct Points {
     error: Option<BucketError>,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Records the result of a journal's upload. A time means that all led partitions are stored up to it.
     pub(crate) fn report_journal(&self, result: Result<Option<Timestamp>, &BucketError>) {
         self.status.lock().record_journal(result);

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{DELETES_MAX, Protected};
 use crate::object_storage::catalogs::Entry;
 use crate::object_storage::job::Outcome;
-use crate::object_storage::{Remote, TaskError};
+use crate::object_storage::{RemoteStorage, TaskError};
 use crate::replica::partition::Partition;
 
 /// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
@@ -74,7 +74,7 @@ impl Collector {
     /// Deletes some garbage, if the replica still leads in the epoch of `entry`.
     pub(in crate::object_storage) async fn run(
         &mut self,
-        remote: &Remote,
+        remote: &RemoteStorage,
         entry: &Entry,
         partition: &Partition,
     ) -> Result<Outcome, TaskError> {
@@ -100,7 +100,7 @@ impl Collector {
     /// Returns the chunks to delete now, or `None` if nothing may be deleted.
     fn plan(
         &mut self,
-        remote: &Remote,
+        remote: &RemoteStorage,
         entry: &Entry,
         partition: &Partition,
     ) -> Option<(Vec<Chunk>, Limits)> {
@@ -124,7 +124,7 @@ impl Collector {
     }
 
     /// Returns the oldest chunks that have been garbage for [`GARBAGE_INTERVALS`] without interruption.
-    fn due_garbage(&mut self, remote: &Remote, garbage: Vec<Chunk>) -> Vec<Chunk> {
+    fn due_garbage(&mut self, remote: &RemoteStorage, garbage: Vec<Chunk>) -> Vec<Chunk> {
         let (known, now) = (std::mem::take(&mut self.garbage_since), Instant::now());
         let with_time = |chunk: Chunk| (chunk, known.get(&chunk).copied().unwrap_or(now));
         self.garbage_since = garbage.into_iter().map(with_time).collect();
@@ -135,7 +135,7 @@ impl Collector {
 
     pub(super) async fn collect_generations(
         &mut self,
-        remote: &Remote,
+        remote: &RemoteStorage,
         key: Key,
         limits: GenerationLimits,
     ) -> Result<(), BucketError> {

@@ -12,13 +12,13 @@ use milena_core::remote::{MARGIN_MS_MAX, Point};
 use milena_protocol::{NodeId, Timestamp};
 
 use super::{OBJECTS_MAX, PASS_INTERVALS, Protected, has_journals};
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::runtime::clock::now;
 
 /// Limit for the metadata objects of one node in a listing.
 const METADATA_OBJECTS_MAX: usize = 1 << 20;
 
-impl Remote {
+impl RemoteStorage {
     pub(super) async fn collect_backup(&self, archive: &Archive) -> Result<(), ArchiveError> {
         if !self.backs_up {
             return self.discard_backup(archive).await;

@@ -62,7 +62,7 @@ impl Bucket for FullBucket {
 
 struct Backup {
     bucket: MemoryBucket,
-    remote: Arc<Remote>,
+    remote: Arc<RemoteStorage>,
     archive: Archive,
 }
 
@@ -73,7 +73,7 @@ impl Backup {
         let (bucket, timeline) = (MemoryBucket::new(1), Timeline::new(Timestamp(1), 1));
         bucket.put(&timeline.start_key(), vec![pack::encode_start("shop")]).await.unwrap();
         let live = LiveProperties::new(&config, &MetadataImage::default());
-        let mut remote = Remote::new(Arc::new(bucket.clone()), &live, "shop".into(), Arc::default());
+        let mut remote = RemoteStorage::new(Arc::new(bucket.clone()), &live, "shop".into(), Arc::default());
         let fields = Arc::get_mut(&mut remote).unwrap();
         (fields.interval, fields.backs_up) = (Duration::ZERO, backs_up);
         remote.timeline.set(timeline.clone()).unwrap();

@@ -19,10 +19,10 @@ use milena_protocol::{ErrorCode, PartitionIndex, Timestamp, TopicId};
 
 use super::chunks::GenerationObject;
 use super::{OBJECTS_MAX, Protected};
-use crate::object_storage::{Remote, TaskError};
+use crate::object_storage::{RemoteStorage, TaskError};
 use crate::quorum::QuorumHandle;
 
-impl Remote {
+impl RemoteStorage {
     pub(super) async fn collect_topics(
         &self,
         timeline: &Timeline,

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::metrics::bucket::metered_opener;
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::Partition;
 use crate::runtime::task;
@@ -39,7 +39,7 @@ mod demand;
 mod finish;
 mod rebuild;
 
-/// Limit for [`Remote::start_delay`].
+/// Limit for [`RemoteStorage::start_delay`].
 const START_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// This process's part in an import. It is idle unless the metadata shows one.
@@ -60,7 +60,7 @@ struct Importer {
     source: Arc<Source>,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Lets this service take part in an import. Sends no request.
     pub(crate) fn enable_import(&self, config: &Config, quorum: &QuorumHandle) {
         let import = Import {

@@ -27,7 +27,7 @@ use milena_core::remote::{Plan, RESTORED_KEY, Timeline, awaits_first_leader, is_
 use milena_protocol::Timestamp;
 use milena_protocol::records::RecordBatch;
 
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::StagedLog;
 use crate::replica::registry::{Partitions, Seed, SeededLog};
@@ -44,7 +44,7 @@ type Batches = BoxStream<'static, Result<(Key, Vec<RecordBatch>), ArchiveError>>
 /// Seeds this broker's replicas if the cluster was restored. Returns the image with which recovery must run.
 pub(crate) async fn seed(
     partitions: &Partitions,
-    remote: Option<&Remote>,
+    remote: Option<&RemoteStorage>,
     quorum: &QuorumHandle,
     mut image: Arc<MetadataImage>,
 ) -> anyhow::Result<Arc<MetadataImage>> {
@@ -86,7 +86,7 @@ async fn find_seeds(partitions: &Partitions, image: &Arc<MetadataImage>) -> anyh
 
 async fn attempt(
     partitions: &Partitions,
-    remote: &Remote,
+    remote: &RemoteStorage,
     image: &Arc<MetadataImage>,
     seeds: Vec<Seed>,
 ) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use crate::object_storage::deletion::Protected;
 
 /// The state of one process.
 pub(crate) struct JobDriver {
-    pub(crate) remote: Arc<Remote>,
+    pub(crate) remote: Arc<RemoteStorage>,
     job: Option<Job>,
 }
 

@@ -17,7 +17,7 @@ use milena_protocol::records::{BatchError, batches};
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 use tokio::time::timeout;
 
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::cache::{Miss, blocks_of, damaged};
 use crate::object_storage::tiering::read::require_span;
 use crate::replica::partition::{ListedOffset, Partition};
@@ -38,12 +38,12 @@ pub(crate) enum Goal {
 pub(crate) enum Lookup {
     Done(Option<ListedOffset>),
     /// Waits for the bucket, within a time limit.
-    Remote(BoxFuture<'static, Found>),
+    RemoteStorage(BoxFuture<'static, Found>),
 }
 
 /// Starts lookups in one partition.
 pub(crate) struct Lookups<'a> {
-    pub(crate) remote: Option<&'a Arc<Remote>>,
+    pub(crate) remote: Option<&'a Arc<RemoteStorage>>,
     pub(crate) partition: &'a Arc<Partition>,
     /// Replaces `remote.list.offsets.request.timeout.ms` if it is positive (KIP-1075).
     pub(crate) timeout_ms: i32,
@@ -127,12 +127,16 @@ impl Lookups<'_> {
         }))
     }
 
-    fn with_timeout(&self, remote: &Remote, lookup: impl Future<Output = Found> + Send + 'static) -> Lookup {
+    fn with_timeout(
+        &self,
+        remote: &RemoteStorage,
+        lookup: impl Future<Output = Found> + Send + 'static,
+    ) -> Lookup {
         let limit = match self.timeout_ms {
             1.. => clamp::millis(self.timeout_ms),
             _ => clamp::millis(remote.live.current().long(&tier::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS)),
         };
-        Lookup::Remote(Box::pin(async move {
+        Lookup::RemoteStorage(Box::pin(async move {
             timeout(limit, lookup).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
         }))
     }
@@ -156,7 +160,7 @@ impl Search {
     /// Examines the most promising block of `offsets`, and then repeats that for the offsets before and after it.
     async fn run(
         mut self,
-        remote: &Arc<Remote>,
+        remote: &Arc<RemoteStorage>,
         partition: &Arc<Partition>,
         offsets: Range<Offset>,
     ) -> Found {
@@ -226,7 +230,7 @@ impl Search {
 
     fn candidate(
         mut self,
-        remote: &Arc<Remote>,
+        remote: &Arc<RemoteStorage>,
         partition: &Arc<Partition>,
         offsets: Range<Offset>,
     ) -> Result<Candidate, Miss> {

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::cache::{Cache, ChunkReader, Miss, blocks_of, damaged, pending};
 use crate::replica::partition::{Isolation, Partition, Read, ReadRequest};
 use crate::replica::throttle::Throttle;
@@ -74,7 +74,7 @@ enum Step {
     Moved,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Adds the records to `read`, the partition's result for `request`. Waits only for the local disk.
     pub(crate) async fn read(
         self: &Arc<Self>,

@@ -11,7 +11,7 @@ use milena_core::remote::{Catalog, History};
 use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::log::{ProducersAt, Resume};
 
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::replica::partition::Partition;
 
 /// After this number of resumes in one leader epoch, a follower continues after the last chunk. It would never reach the local
@@ -29,7 +29,7 @@ pub(crate) struct LeaderTier {
     pub(crate) last_epoch: LeaderEpoch,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Returns the state with which the follower restarts its log. Fails if the follower would discard or skip a record that is
     /// on its own disk or the leader's, but not in the bucket.
     pub(crate) async fn find_resume(

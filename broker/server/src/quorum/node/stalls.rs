@@ -4,7 +4,7 @@ use milena_protocol::Timestamp;
 use milena_protocol::messages::metadata_records::NoOpRecord;
 
 use super::Node;
-use crate::quorum::remote_reader::{Replayed, ReplicaState};
+use crate::quorum::peer_reader::{Replayed, ReplicaState};
 
 impl Node {
     /// Returns the state from which the remote reader continues if a later disk call blocks.

@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::{config, create, names, start};
 use crate::disk_io::{DirIo, DirStatus};
+use crate::quorum::peer_reader::{PeerReader, Replayed, ReplicaState, Transport};
 use crate::quorum::publisher::Publisher;
-use crate::quorum::remote_reader::{RemoteReader, Replayed, ReplicaState, Transport};
 use crate::quorum::{QuorumHandle, QuorumLeader, snapshot, voters};
 
 const STALLED: DirStatus = DirStatus { is_slow: true, is_stalled: true, is_unstable: true };
@@ -38,7 +38,7 @@ fn start_reader(leader: &QuorumHandle) -> (Publisher, watch::Sender<ReplicaState
         let reached = (&*to.host != "c").then(|| leader.clone());
         async move { reached?.handle_peer_request(request).await }.boxed()
     });
-    tokio::spawn(RemoteReader { config, dir, replica, publisher: publisher.clone(), transport }.run());
+    tokio::spawn(PeerReader { config, dir, replica, publisher: publisher.clone(), transport }.run());
     (publisher, state)
 }
 
@@ -102,7 +102,7 @@ async fn reader_asks_another_controller_after_each_failed_request_to_the_leader(
         requests.try_send(to).ok();
         std::future::ready(None).boxed()
     });
-    tokio::spawn(RemoteReader { config, dir, replica, publisher, transport }.run());
+    tokio::spawn(PeerReader { config, dir, replica, publisher, transport }.run());
     for expected in ["c", "a", "c", "a"] {
         let to: Address = tokio::time::timeout(DEADLINE, requested.recv()).await.unwrap().unwrap();
         assert_eq!(&*to.host, expected);

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, Links};
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
@@ -150,7 +150,7 @@ impl FetcherTask {
         &self,
         links: &Links,
         partitions: &Partitions,
-        remote: Option<Arc<Remote>>,
+        remote: Option<Arc<RemoteStorage>>,
         stop: &CancellationToken,
     ) {
         let find = move |partition, leader| resume::find_in(remote.clone(), partition, leader);

@@ -19,7 +19,7 @@ use milena_core::remote::{CHUNK_BYTES, Claim, EndedTransaction, Entry, OpenTrans
 use milena_protocol::records::{BatchError, ControlRecordType, RecordBatch, batches, control_record_type};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
 
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::backup::coverage::Coverage;
 use crate::replica::partition::{ChangedPartitions, Partition};
 use crate::runtime::clock::now;
@@ -37,7 +37,7 @@ pub(super) trait Chunks: Send + Sync {
     fn request(&self, partition: &Arc<Partition>);
 }
 
-impl Chunks for Remote {
+impl Chunks for RemoteStorage {
     fn covered(&self, partition: &Arc<Partition>) -> Option<Coverage> {
         self.coverage(partition)
     }

@@ -35,7 +35,7 @@ pub(super) struct Status {
     pub(super) stored_until: Timestamp,
 }
 
-/// See `Remote::report_journal`.
+/// See `RemoteStorage::report_journal`.
 type Report = Arc<dyn Fn(Result<Option<Timestamp>, &BucketError>) + Send + Sync>;
 
 /// The bucket, and the receivers of the results of its PUTs.

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Import;
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::Loading;
 use crate::object_storage::tiering::cache::RETRY_PAUSE;
 use crate::replica::partition::Partition;
@@ -51,7 +51,7 @@ impl Demands {
     }
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Requests the first gap in the remote part at or after `offset`. Returns `None` if the reader should not wait for it.
     pub(in crate::object_storage) fn request_rebuild(
         &self,

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{Import, Importer};
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumLeader;
 use crate::runtime::clock::now;
 
@@ -29,7 +29,7 @@ const PIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// After this number of failures, a pin stays until it expires.
 const UNPIN_ATTEMPTS_MAX: usize = 8;
 
-impl Remote {
+impl RemoteStorage {
     /// Returns when this node has finished the import, or the quorum has stopped.
     pub(super) async fn import_while_active(&self, import: &Import) {
         sleep(self.start_delay()).await;

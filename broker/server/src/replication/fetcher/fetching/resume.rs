@@ -16,7 +16,7 @@ use milena_storage::log::Resume;
 use tokio::time::Instant;
 
 use super::{FetcherTask, State};
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::LeaderTier;
 use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::Truncation;
@@ -124,7 +124,11 @@ impl State {
     }
 }
 
-pub(super) fn find_in(remote: Option<Arc<Remote>>, partition: Arc<Partition>, leader: LeaderTier) -> Finding {
+pub(super) fn find_in(
+    remote: Option<Arc<RemoteStorage>>,
+    partition: Arc<Partition>,
+    leader: LeaderTier,
+) -> Finding {
     Box::pin(async move {
         match remote {
             Some(remote) => remote.find_resume(&partition, leader).await.map_err(|error| error.to_string()),

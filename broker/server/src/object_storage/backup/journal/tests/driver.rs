@@ -6,7 +6,7 @@ use bytes::Bytes;
 use milena_core::remote::{Claim, Journal, JournalName};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::backup::journal::cursor::{Chunks, Copied, Cursor, Target, Tick, claim_only};
 use crate::object_storage::backup::journal::{JOURNAL_BYTES_MAX, with_footer};
 use crate::replica::partition::Partition;
@@ -26,7 +26,7 @@ impl JournalDriver {
     /// Longer than the three margins that a point needs after a new cursor or generation.
     pub(crate) const INTERVAL_MS: i64 = 200;
 
-    pub(crate) fn new(remote: Arc<Remote>, node: NodeId, run: u64) -> Self {
+    pub(crate) fn new(remote: Arc<RemoteStorage>, node: NodeId, run: u64) -> Self {
         let name = JournalName { node, time: Timestamp(0), run, sequence: 0 };
         Self { chunks: remote, name, cursor: Cursor::default(), epoch: LeaderEpoch::NONE, is_late: false }
     }

@@ -14,7 +14,7 @@ use milena_protocol::LeaderEpoch;
 use tokio::runtime::Builder;
 
 use super::Run;
-use crate::object_storage::Remote;
+use crate::object_storage::RemoteStorage;
 use crate::object_storage::backup::journal::tests::driver::JournalDriver;
 use crate::object_storage::tests::driver::JobDriver;
 use crate::replica::partition::tests::host::READS_INLINE;
@@ -213,7 +213,7 @@ impl Run {
     }
 }
 
-async fn compare_point(remote: &Remote, point: Point, mut expected: Expected) {
+async fn compare_point(remote: &RemoteStorage, point: Point, mut expected: Expected) {
     let (key, cut) = point.partitions.clone().pop_first().unwrap();
     let deadline = point.time.plus_ms(-2 * point.margin_ms);
     for reverted in &cut.reverted {

@@ -57,7 +57,7 @@ pub(super) struct ReplicaState {
     pub(super) voters: VoterSet,
 }
 
-pub(super) struct RemoteReader {
+pub(super) struct PeerReader {
     pub(super) config: Arc<Config>,
     pub(super) dir: Arc<DirIo>,
     pub(super) replica: watch::Receiver<ReplicaState>,
@@ -65,7 +65,7 @@ pub(super) struct RemoteReader {
     pub(super) transport: Transport,
 }
 
-impl RemoteReader {
+impl PeerReader {
     /// Runs until the quorum thread exits.
     pub(super) async fn run(self) {
         let (mut status, mut replica) = (self.dir.watch(), self.replica.clone());
