@@ -22,7 +22,7 @@ use milena_protocol::{LeaderEpoch, Timestamp};
 use super::plausibility::{check_clock, check_journals_exist};
 use super::search::{DISCARDED_MS_MAX, Search};
 use super::{
-    Archive, ArchiveError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
+    Backup, BackupError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
 };
 
 /// The difference between the clocks of two clusters that does not count as an overlap. The measured margin is added twice.
@@ -31,30 +31,30 @@ const OVERLAP_MS_MAX: i64 = 1000;
 /// The time of the newest journal of each timeline that has one.
 type Activity = Vec<(Timeline, Timestamp)>;
 
-/// Returns a plan whose epoch and producer id are not raised yet, or `None` if no timeline has a backup. `archives` are the
+/// Returns a plan whose epoch and producer id are not raised yet, or `None` if no timeline has a backup. `backups` are the
 /// timelines of `bucket`, oldest first.
 pub(super) async fn choose(
     bucket: &Arc<dyn Bucket>,
-    mut archives: Vec<Archive>,
+    mut backups: Vec<Backup>,
     opener: &Opener,
     settings: &RestoreSettings,
-) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
-    archives.retain(|it| settings.timeline.as_ref().is_none_or(|timeline| it.timeline == *timeline));
-    archives.retain(|it| settings.time.is_none_or(|time| it.timeline.started() <= time));
+) -> Result<Option<(Plan, MetadataImage)>, BackupError> {
+    backups.retain(|it| settings.timeline.as_ref().is_none_or(|timeline| it.timeline == *timeline));
+    backups.retain(|it| settings.time.is_none_or(|time| it.timeline.started() <= time));
     let mut searches =
-        concurrently(READERS_MAX, archives.into_iter().map(|it| open(it, settings.time))).await?;
+        concurrently(READERS_MAX, backups.into_iter().map(|it| open(it, settings.time))).await?;
     let activity: Activity =
-        searches.iter().filter_map(|(it, newest)| Some((it.archive.timeline.clone(), (*newest)?))).collect();
+        searches.iter().filter_map(|(it, newest)| Some((it.backup.timeline.clone(), (*newest)?))).collect();
     while let Some((mut search, newest)) = searches.pop() {
-        let archive = search.archive.clone();
+        let backup = search.backup.clone();
         // An empty directory is listed as a timeline.
-        if newest.is_none() && archive.is_empty().await? {
+        if newest.is_none() && backup.is_empty().await? {
             continue;
         }
-        let origin = archive.plan().await?;
-        match (overlapping(&archive.timeline, origin.as_ref(), newest.is_some(), &activity), newest) {
+        let origin = backup.plan().await?;
+        match (overlapping(&backup.timeline, origin.as_ref(), newest.is_some(), &activity), newest) {
             (Some(other), Some(_)) => {
-                return Err(archive.rejected(format!(
+                return Err(backup.rejected(format!(
                     "and timeline {other} were alive at the same time; set restore.timeline"
                 )));
             }
@@ -63,19 +63,19 @@ pub(super) async fn choose(
         }
         if let Some(restore) = own_plan(&mut search, origin.as_ref(), settings.is_partial).await? {
             if settings.time.is_none() {
-                check_clock(&archive, &restore.0.point).await?;
+                check_clock(&backup, &restore.0.point).await?;
             }
             return Ok(Some(restore));
         }
         check_never_had_points(&search).await?;
-        check_journals_exist(&archive, origin.is_some()).await?;
+        check_journals_exist(&backup, origin.is_some()).await?;
         if let Some(plan) = origin {
             let bucket = match &plan.url {
                 Some(url) => opener(url)?,
                 None => bucket.clone(),
             };
             let (source, (node, time)) =
-                (Archive { bucket, timeline: plan.source.clone() }, plan.point.metadata);
+                (Backup { bucket, timeline: plan.source.clone() }, plan.point.metadata);
             check_horizon(&source, plan.point.time).await?;
             let image = source.metadata(node, time).await?;
             return Ok(Some((plan, image)));
@@ -85,18 +85,15 @@ pub(super) async fn choose(
 }
 
 /// Fails if garbage collection may have deleted objects of the point at `time`.
-pub(super) async fn check_horizon(archive: &Archive, time: Timestamp) -> Result<(), ArchiveError> {
-    if archive.horizon().await?.is_some_and(|horizon| horizon > time) {
-        return Err(archive.rejected(format!("no longer keeps its backup of {}", format_time(time))));
+pub(super) async fn check_horizon(backup: &Backup, time: Timestamp) -> Result<(), BackupError> {
+    if backup.horizon().await?.is_some_and(|horizon| horizon > time) {
+        return Err(backup.rejected(format!("no longer keeps its backup of {}", format_time(time))));
     }
     Ok(())
 }
 
-async fn open(
-    archive: Archive,
-    limit: Option<Timestamp>,
-) -> Result<(Search, Option<Timestamp>), ArchiveError> {
-    let mut search = Search::open(archive, limit).await?;
+async fn open(backup: Backup, limit: Option<Timestamp>) -> Result<(Search, Option<Timestamp>), BackupError> {
+    let mut search = Search::open(backup, limit).await?;
     let newest = search.newest().await?;
     Ok((search, newest))
 }
@@ -122,7 +119,7 @@ async fn own_plan(
     search: &mut Search,
     origin: Option<&Plan>,
     is_partial: bool,
-) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
+) -> Result<Option<(Plan, MetadataImage)>, BackupError> {
     let point = if is_partial { partial_point(search, origin).await? } else { search.last_point().await? };
     if point.is_none() || !is_partial {
         check_discarded(search, point.as_ref(), is_partial).await?;
@@ -130,19 +127,19 @@ async fn own_plan(
     let Some(point) = point else { return Ok(None) };
     let image = search.image(point.metadata).await?;
     let epoch = point.partitions.values().map(|cut| cut.epoch).max().unwrap_or(LeaderEpoch(0));
-    let (source, next_producer_id) = (search.archive.timeline.clone(), point.next_producer_id);
+    let (source, next_producer_id) = (search.backup.timeline.clone(), point.next_producer_id);
     Ok(Some((Plan { url: None, source, point, is_partial, epoch, next_producer_id }, image)))
 }
 
-async fn partial_point(search: &mut Search, origin: Option<&Plan>) -> Result<Option<Point>, ArchiveError> {
+async fn partial_point(search: &mut Search, origin: Option<&Plan>) -> Result<Option<Point>, BackupError> {
     let Some(mut point) = search.partial().await? else { return Ok(None) };
-    check_horizon(&search.archive, point.time).await?;
+    check_horizon(&search.backup, point.time).await?;
     let image = search.image(point.metadata).await?;
-    let unfinished = if search.archive.is_imported().await? { None } else { origin };
+    let unfinished = if search.backup.is_imported().await? { None } else { origin };
     if let Some(origin) = unfinished {
         partial::inherit(&mut point, &image, origin);
     }
-    partial::extend(&search.archive, &mut point, &image, search.limit).await?;
+    partial::extend(&search.backup, &mut point, &image, search.limit).await?;
     if unfinished.is_some_and(|origin| partial::lacks_restored_records(&point, &image, origin)) {
         search.reason = "some restored partitions exist only in its source".to_owned();
         return Ok(None);
@@ -154,7 +151,7 @@ async fn check_discarded(
     search: &mut Search,
     point: Option<&Point>,
     is_partial: bool,
-) -> Result<(), ArchiveError> {
+) -> Result<(), BackupError> {
     let from = point.map_or(search.horizon.unwrap_or(EARLIEST), |point| point.time.plus_ms(1));
     let (Some(first), Some(last)) = (search.oldest(from).await?, search.newest().await?) else {
         return Ok(());
@@ -169,15 +166,15 @@ async fn check_discarded(
     };
     let alternative = if is_partial { "" } else { ", or restore.partial=true to restore all that exist" };
     let (first, last) = (format_time(first), format_time(last));
-    Err(search.archive.rejected(format!(
+    Err(search.backup.rejected(format!(
         "has no complete backup from {first} to {last} ({reason}); set {choice} to discard these records{alternative}"
     )))
 }
 
 /// An older timeline must not replace one that has served for long.
-async fn check_never_had_points(search: &Search) -> Result<(), ArchiveError> {
-    if search.horizon.is_some() || search.archive.is_imported().await? {
-        return Err(search.archive.rejected(
+async fn check_never_had_points(search: &Search) -> Result<(), BackupError> {
+    if search.horizon.is_some() || search.backup.is_imported().await? {
+        return Err(search.backup.rejected(
             "has no backup of the requested time; set restore.timeline or restore.time to values from `milena backup list`, \
              or restore.enable=false to start empty",
         ));

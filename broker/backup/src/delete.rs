@@ -7,15 +7,15 @@ use milena_protocol::Timestamp;
 
 use super::index::Order;
 use super::search::Search;
-use super::{Archive, ArchiveError, EARLIEST, LATEST, REQUESTS_MAX, concurrently, format_time};
+use super::{Backup, BackupError, EARLIEST, LATEST, REQUESTS_MAX, concurrently, format_time};
 
 /// A timeline is live for this long after its start, or after its next journal was due.
 const LIVE_MS: i64 = 60_000;
 const OBJECTS_PER_LISTING: usize = 10_000;
 
-impl Archive {
+impl Backup {
     /// Fails if the timeline does not exist, may be live, or is needed by another timeline.
-    pub async fn check_unused(&self, now: Timestamp) -> Result<(), ArchiveError> {
+    pub async fn check_unused(&self, now: Timestamp) -> Result<(), BackupError> {
         if self.is_empty().await? {
             return Err(self.rejected("does not exist"));
         }
@@ -48,7 +48,7 @@ impl Archive {
     }
 
     /// Deletes all objects of an unused timeline, and its pins in the same bucket.
-    pub async fn delete(&self, now: Timestamp) -> Result<(), ArchiveError> {
+    pub async fn delete(&self, now: Timestamp) -> Result<(), BackupError> {
         self.check_unused(now).await?;
         let key = self.timeline.start_key();
         if let Some(start) = self.object(&key).await? {
@@ -66,7 +66,7 @@ impl Archive {
         self.delete_below(&self.timeline.prefix()).await
     }
 
-    async fn delete_below(&self, prefix: &str) -> Result<(), ArchiveError> {
+    async fn delete_below(&self, prefix: &str) -> Result<(), BackupError> {
         let mut deleted = Vec::new();
         loop {
             let objects = self.bucket.list(prefix, None, OBJECTS_PER_LISTING).await?;
@@ -85,7 +85,7 @@ impl Archive {
         }
     }
 
-    async fn check_unpinned(&self, now: Timestamp) -> Result<(), ArchiveError> {
+    async fn check_unpinned(&self, now: Timestamp) -> Result<(), BackupError> {
         if let Some(owner) = self.pinned_by(now).await? {
             return Err(self.rejected(format!(
                 "is pinned by timeline {owner}; if its cluster is gone, delete that timeline or its objects in {}",
@@ -95,20 +95,20 @@ impl Archive {
         Ok(())
     }
 
-    async fn imports(&self, source: &Self) -> Result<bool, ArchiveError> {
+    async fn imports(&self, source: &Self) -> Result<bool, BackupError> {
         if self.is_imported().await? || !self.has_start().await? {
             return Ok(false);
         }
         Ok(self.plan().await?.is_some_and(|plan| plan.source == source.timeline))
     }
 
-    async fn has_start(&self) -> Result<bool, ArchiveError> {
+    async fn has_start(&self) -> Result<bool, BackupError> {
         Ok(self.object(&self.timeline.start_key()).await?.is_some())
     }
 }
 
 /// Returns the times of the last three ticks, newest first. A long interval has two ticks, and a tick can have many journals.
-async fn last_ticks(search: &mut Search) -> Result<Vec<Timestamp>, ArchiveError> {
+async fn last_ticks(search: &mut Search) -> Result<Vec<Timestamp>, BackupError> {
     let mut times: Vec<Timestamp> = Vec::new();
     for _ in 0..3 {
         let until = times.last().map_or(LATEST, |time| time.plus_ms(-1));

@@ -10,7 +10,7 @@ use milena_core::remote::{Journal, JournalName};
 use milena_protocol::{NodeId, Timestamp};
 
 use super::source::retried;
-use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently};
+use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -45,7 +45,7 @@ pub(super) struct Index {
     pub(super) footers: BTreeMap<JournalName, Arc<Journal>>,
     /// Whether a damaged journal counts as missing.
     pub(super) skips_damage: bool,
-    archive: Archive,
+    backup: Backup,
     segments: BTreeMap<String, Vec<String>>,
     minutes: BTreeMap<String, Vec<Listed>>,
     /// The last `depth` journals up to this time are loaded.
@@ -54,13 +54,13 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn new(archive: Archive, node: NodeId) -> Self {
+    pub(super) fn new(backup: Backup, node: NodeId) -> Self {
         let (footers, segments, minutes) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self {
             node,
             footers,
             skips_damage: false,
-            archive,
+            backup,
             segments,
             minutes,
             older_until: EARLIEST,
@@ -74,8 +74,8 @@ impl Index {
         times: RangeInclusive<Timestamp>,
         order: Order,
         count_max: usize,
-    ) -> Result<Vec<Listed>, ArchiveError> {
-        let prefix = format!("{}{}/", self.archive.timeline.journals_prefix(), self.node);
+    ) -> Result<Vec<Listed>, BackupError> {
+        let prefix = format!("{}{}/", self.backup.timeline.journals_prefix(), self.node);
         let mut found: Vec<Listed> = Vec::new();
         'hours: for hour in self.children(&prefix, HOUR_MS, &times, order).await? {
             let minutes = self.children(&hour, MINUTE_MS, &times, order).await?;
@@ -100,7 +100,7 @@ impl Index {
         first: Timestamp,
         last: Timestamp,
         limit: Timestamp,
-    ) -> Result<(), ArchiveError> {
+    ) -> Result<(), BackupError> {
         (self.older_until, self.depth) = (first.plus_ms(-1), DEPTH);
         let mut listed = self.scan(first..=last, Order::OldestFirst, DEPTH_MAX).await?;
         listed.extend(self.scan(EARLIEST..=self.older_until, Order::NewestFirst, DEPTH).await?);
@@ -119,7 +119,7 @@ impl Index {
     }
 
     /// Loads older footers. Returns false if there are none, or at the limit.
-    pub(super) async fn load_older(&mut self) -> Result<bool, ArchiveError> {
+    pub(super) async fn load_older(&mut self) -> Result<bool, BackupError> {
         let depth = (2 * self.depth).min(DEPTH_MAX);
         let listed = self.scan(EARLIEST..=self.older_until, Order::NewestFirst, depth).await?;
         let older = listed.get(self.depth..).unwrap_or_default();
@@ -129,7 +129,7 @@ impl Index {
     }
 
     /// Loads older footers if one at or after `time` is missing. Returns whether it did.
-    pub(super) async fn load_towards(&mut self, time: Timestamp) -> Result<bool, ArchiveError> {
+    pub(super) async fn load_towards(&mut self, time: Timestamp) -> Result<bool, BackupError> {
         let listed = self.scan(time..=self.older_until, Order::NewestFirst, self.depth + 1).await?;
         Ok(listed.len() > self.depth && self.load_older().await?)
     }
@@ -138,21 +138,21 @@ impl Index {
         self.footers.values().any(|journal| journal.name.time >= time && !journal.is_partial)
     }
 
-    async fn read(&mut self, listed: &[Listed]) -> Result<(), ArchiveError> {
+    async fn read(&mut self, listed: &[Listed]) -> Result<(), BackupError> {
         let missing = listed.iter().filter(|it| !self.footers.contains_key(&it.0));
         let journals = concurrently(REQUESTS_MAX, missing.map(|it| self.footer(*it))).await?;
         self.footers.extend(journals.into_iter().flatten().map(|journal| (journal.name, Arc::new(journal))));
         Ok(())
     }
 
-    async fn footer(&self, (name, size_bytes): Listed) -> Result<Option<Journal>, ArchiveError> {
-        match self.archive.journal(name, size_bytes).await {
+    async fn footer(&self, (name, size_bytes): Listed) -> Result<Option<Journal>, BackupError> {
+        match self.backup.journal(name, size_bytes).await {
             // Garbage collection deletes only journals before the horizon.
-            Err(ArchiveError::Bucket(BucketError::NotFound)) => match self.archive.horizon().await? {
+            Err(BackupError::Bucket(BucketError::NotFound)) => match self.backup.horizon().await? {
                 Some(horizon) if name.time < horizon => Ok(None),
-                _ => Err(super::damaged(&self.archive.timeline.journal_key(name), "the object is missing")),
+                _ => Err(super::damaged(&self.backup.timeline.journal_key(name), "the object is missing")),
             },
-            Err(ArchiveError::Bucket(BucketError::Damaged(_))) if self.skips_damage => Ok(None),
+            Err(BackupError::Bucket(BucketError::Damaged(_))) if self.skips_damage => Ok(None),
             result => result.map(Some),
         }
     }
@@ -164,9 +164,9 @@ impl Index {
         unit_ms: i64,
         times: &RangeInclusive<Timestamp>,
         order: Order,
-    ) -> Result<Vec<String>, ArchiveError> {
+    ) -> Result<Vec<String>, BackupError> {
         if !self.segments.contains_key(prefix) {
-            let segments = retried(|| self.archive.bucket.list_prefixes(prefix)).await?;
+            let segments = retried(|| self.backup.bucket.list_prefixes(prefix)).await?;
             self.segments.insert(prefix.to_owned(), segments);
         }
         let numbers = times.start().0 / unit_ms..=times.end().0 / unit_ms;
@@ -177,15 +177,15 @@ impl Index {
         Ok(children.iter().map(|(_, segment)| format!("{prefix}{segment}/")).collect())
     }
 
-    async fn list_minutes(&mut self, prefixes: &[String]) -> Result<(), ArchiveError> {
+    async fn list_minutes(&mut self, prefixes: &[String]) -> Result<(), BackupError> {
         let missing: Vec<&String> = prefixes.iter().filter(|it| !self.minutes.contains_key(*it)).collect();
-        let listings = concurrently(REQUESTS_MAX, missing.iter().map(|it| self.archive.list(it))).await?;
+        let listings = concurrently(REQUESTS_MAX, missing.iter().map(|it| self.backup.list(it))).await?;
         for (prefix, objects) in missing.into_iter().zip(listings) {
             let parsed = objects
                 .iter()
                 .filter_map(|it| Some((JournalName::parse(self.node, &it.name)?, it.size_bytes)));
             let listed = parsed
-                .filter(|it| self.archive.timeline.journal_key(it.0).starts_with(prefix.as_str()))
+                .filter(|it| self.backup.timeline.journal_key(it.0).starts_with(prefix.as_str()))
                 .collect();
             self.minutes.insert(prefix.clone(), listed);
         }

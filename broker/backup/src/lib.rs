@@ -50,7 +50,7 @@ const LATEST: Timestamp = Timestamp(i64::MAX);
 
 /// Why a backup cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ArchiveError {
+pub enum BackupError {
     /// A request failed, or an object is damaged or missing.
     #[error(transparent)]
     Bucket(#[from] BucketError),
@@ -61,39 +61,39 @@ pub enum ArchiveError {
 
 /// The objects of one timeline.
 #[derive(Debug, Clone)]
-pub struct Archive {
+pub struct Backup {
     /// The bucket that has the timeline.
     pub bucket: Arc<dyn Bucket>,
     /// The timeline.
     pub timeline: Timeline,
 }
 
-impl Archive {
+impl Backup {
     /// Lists the timelines of a bucket, oldest first.
-    pub async fn all(bucket: &Arc<dyn Bucket>) -> Result<Vec<Self>, ArchiveError> {
+    pub async fn all(bucket: &Arc<dyn Bucket>) -> Result<Vec<Self>, BackupError> {
         let timelines = prefixes(bucket, "").await?.into_iter().filter_map(|name| Timeline::parse(&name));
         Ok(timelines.map(|timeline| Self { bucket: bucket.clone(), timeline }).collect())
     }
 
     /// Returns whether the timeline has no object.
-    pub async fn is_empty(&self) -> Result<bool, ArchiveError> {
+    pub async fn is_empty(&self) -> Result<bool, BackupError> {
         self.has_no_objects(&self.timeline.prefix()).await
     }
 
     /// Returns the plan of the restore that began this timeline. A missing `start` object is an error.
-    pub async fn plan(&self) -> Result<Option<Plan>, ArchiveError> {
+    pub async fn plan(&self) -> Result<Option<Plan>, BackupError> {
         let key = self.timeline.start_key();
         let plan = pack::start_plan(&self.required(&key).await?).map_err(|error| damaged(&key, error))?;
         plan.map(|plan| Plan::decode(plan).map_err(|error| damaged(&key, error))).transpose()
     }
 
     /// Returns whether this timeline has copied all objects that it needs from its source.
-    pub async fn is_imported(&self) -> Result<bool, ArchiveError> {
+    pub async fn is_imported(&self) -> Result<bool, BackupError> {
         Ok(self.object(&self.timeline.imported_key()).await?.is_some())
     }
 
     /// Lists the nodes that have journals, in ascending order.
-    pub async fn nodes(&self) -> Result<Vec<NodeId>, ArchiveError> {
+    pub async fn nodes(&self) -> Result<Vec<NodeId>, BackupError> {
         let names = prefixes(&self.bucket, &self.timeline.journals_prefix()).await?;
         let mut nodes: Vec<NodeId> = names.iter().filter_map(|name| name.parse().ok().map(NodeId)).collect();
         nodes.sort();
@@ -106,7 +106,7 @@ impl Archive {
         &self,
         node: NodeId,
         times: RangeInclusive<Timestamp>,
-    ) -> Result<Vec<(JournalName, u64)>, ArchiveError> {
+    ) -> Result<Vec<(JournalName, u64)>, BackupError> {
         let journals = Index::new(self.clone(), node).scan(times, Order::OldestFirst, LISTED_MAX).await?;
         below_limit(journals, LISTED_MAX, &self.timeline.journals_prefix())
     }
@@ -117,14 +117,14 @@ impl Archive {
         node: NodeId,
         before: Timestamp,
         count_max: usize,
-    ) -> Result<Vec<JournalName>, ArchiveError> {
+    ) -> Result<Vec<JournalName>, BackupError> {
         let times = EARLIEST..=before.plus_ms(-1);
         let journals = Index::new(self.clone(), node).scan(times, Order::OldestFirst, count_max).await?;
         Ok(journals.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Reads a journal's footer. The error is [`BucketError::NotFound`] if the journal was deleted after the listing.
-    pub async fn journal(&self, name: JournalName, size_bytes: u64) -> Result<Journal, ArchiveError> {
+    pub async fn journal(&self, name: JournalName, size_bytes: u64) -> Result<Journal, BackupError> {
         let key = self.timeline.journal_key(name);
         let tail = self.tail(&key, size_bytes).await?;
         let payload = pack::unwrap_footer(Kind::Journal, &tail).map_err(|error| damaged(&key, error))?;
@@ -137,7 +137,7 @@ impl Archive {
     }
 
     /// Reads the metadata that a node stored at `time`.
-    pub async fn metadata(&self, node: NodeId, time: Timestamp) -> Result<MetadataImage, ArchiveError> {
+    pub async fn metadata(&self, node: NodeId, time: Timestamp) -> Result<MetadataImage, BackupError> {
         let key = self.timeline.metadata_key(node, time);
         let object = self.required(&key).await?;
         let payload = pack::unwrap_footer(Kind::Metadata, &object).map_err(|error| damaged(&key, error))?;
@@ -145,52 +145,52 @@ impl Archive {
     }
 
     /// Returns the horizon, if one is stored.
-    pub async fn horizon(&self) -> Result<Option<Timestamp>, ArchiveError> {
+    pub async fn horizon(&self) -> Result<Option<Timestamp>, BackupError> {
         let objects = self.list(&self.timeline.horizon_prefix()).await?;
         Ok(objects.iter().filter_map(|object| object.name.parse().ok().map(Timestamp)).max())
     }
 
-    /// Returns the point at exactly `time`. The error is [`ArchiveError::Rejected`] if there is none.
-    pub async fn point_at(&self, time: Timestamp) -> Result<Point, ArchiveError> {
+    /// Returns the point at exactly `time`. The error is [`BackupError::Rejected`] if there is none.
+    pub async fn point_at(&self, time: Timestamp) -> Result<Point, BackupError> {
         Search::open(self.clone(), None).await?.point_at(time).await
     }
 
     /// Returns the newest point from the horizon on, using only journals that were taken by `until`. If the last minute of these
     /// journals has no point, the search takes samples and can miss a short series of points.
-    pub async fn last_point(&self, until: Option<Timestamp>) -> Result<Option<Point>, ArchiveError> {
+    pub async fn last_point(&self, until: Option<Timestamp>) -> Result<Option<Point>, BackupError> {
         Search::open(self.clone(), until).await?.last_point().await
     }
 
     /// Returns the values of `restore.time` that select the oldest and the newest point.
-    pub async fn range(&self) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
+    pub async fn range(&self) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
         Search::open(self.clone(), None).await?.range().await
     }
 
-    fn rejected(&self, predicate: impl Display) -> ArchiveError {
-        ArchiveError::Rejected(format!("timeline {} {predicate}", self.timeline))
+    fn rejected(&self, predicate: impl Display) -> BackupError {
+        BackupError::Rejected(format!("timeline {} {predicate}", self.timeline))
     }
 
-    async fn has_no_objects(&self, prefix: &str) -> Result<bool, ArchiveError> {
+    async fn has_no_objects(&self, prefix: &str) -> Result<bool, BackupError> {
         Ok(retried(|| self.bucket.list(prefix, None, 1)).await?.is_empty())
     }
 
-    async fn object(&self, key: &str) -> Result<Option<Bytes>, ArchiveError> {
+    async fn object(&self, key: &str) -> Result<Option<Bytes>, BackupError> {
         match retried(|| self.bucket.get(key, None)).await {
             Err(BucketError::NotFound) => Ok(None),
             result => Ok(Some(result?)),
         }
     }
 
-    async fn required(&self, key: &str) -> Result<Bytes, ArchiveError> {
+    async fn required(&self, key: &str) -> Result<Bytes, BackupError> {
         self.object(key).await?.ok_or_else(|| damaged(key, "the object is missing"))
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<Object>, ArchiveError> {
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, BackupError> {
         below_limit(retried(|| self.bucket.list(prefix, None, LISTED_MAX)).await?, LISTED_MAX, prefix)
     }
 
     /// Reads a suffix of an object that includes its footer.
-    async fn tail(&self, key: &str, size_bytes: u64) -> Result<Bytes, ArchiveError> {
+    async fn tail(&self, key: &str, size_bytes: u64) -> Result<Bytes, BackupError> {
         let last = |bytes: u64| self.bucket.get(key, Some(size_bytes.saturating_sub(bytes)..size_bytes));
         let tail = retried(|| last(TAIL_BYTES)).await?;
         let footer_bytes = pack::footer_bytes(&tail).map_err(|error| damaged(key, error))?;
@@ -203,17 +203,17 @@ pub fn format_time(time: Timestamp) -> String {
     jiff::Timestamp::from_millisecond(time.0).map_or_else(|_| time.to_string(), |time| format!("{time:.3}"))
 }
 
-fn damaged(key: &str, reason: impl Display) -> ArchiveError {
+fn damaged(key: &str, reason: impl Display) -> BackupError {
     BucketError::Damaged(format!("{key}: {reason}")).into()
 }
 
-async fn prefixes(bucket: &Arc<dyn Bucket>, prefix: &str) -> Result<Vec<String>, ArchiveError> {
+async fn prefixes(bucket: &Arc<dyn Bucket>, prefix: &str) -> Result<Vec<String>, BackupError> {
     let mut names = below_limit(retried(|| bucket.list_prefixes(prefix)).await?, PREFIXES_MAX, prefix)?;
     names.sort();
     Ok(names)
 }
 
-fn below_limit<T>(entries: Vec<T>, count_max: usize, prefix: &str) -> Result<Vec<T>, ArchiveError> {
+fn below_limit<T>(entries: Vec<T>, count_max: usize, prefix: &str) -> Result<Vec<T>, BackupError> {
     if entries.len() >= count_max {
         return Err(damaged(prefix, format!("the listing reaches the limit of {count_max} entries")));
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::index::{Index, Order};
 use super::prepare::check_listing;
-use super::{Archive, ArchiveError, EARLIEST, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
+use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
 
 /// A journal is expected in the bucket this long after it was due.
 const UPLOAD_MS: i64 = 500;
@@ -23,16 +23,16 @@ const UPLOAD_MS: i64 = 500;
 /// After a failed attempt to restore, the brokers can be alive but unable to upload. The caller then sets `extra_wait`, which
 /// also applies without a recent journal. That wait begins when the bucket has accepted a write.
 pub async fn check_stopped(
-    own: &Archive,
+    own: &Backup,
     settings: &RestoreSettings,
     cluster_id: &str,
     interval_ms: i64,
     extra_wait: Duration,
-) -> Result<(), ArchiveError> {
+) -> Result<(), BackupError> {
     if !settings.is_automatic() {
         return Ok(());
     }
-    let Some((archive, nodes)) = last_with_journals(own).await? else { return Ok(()) };
+    let Some((backup, nodes)) = last_with_journals(own).await? else { return Ok(()) };
     let now = own.timeline.started();
     let margin_ms = interval_ms.saturating_add(MARGIN_MS_MAX);
     let from = now.plus_ms(-margin_ms);
@@ -42,18 +42,18 @@ pub async fn check_stopped(
         // A retried upload has the time at which the node's uploads began to fail.
         for (node, start) in &mut starts {
             let newest =
-                Index::new(archive.clone(), *node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
+                Index::new(backup.clone(), *node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
             *start = newest.first().map_or(from, |(name, _)| name.time.plus_ms(-margin_ms).min(from));
         }
     }
-    let known = journals_from(&archive, starts.clone()).await?;
+    let known = journals_from(&backup, starts.clone()).await?;
     let listed_at = Instant::now();
     if known.is_empty() && extra_wait.is_zero() {
         return Ok(());
     }
     let newest = known.iter().map(|name| name.time).max().unwrap_or(from);
-    let key = archive.timeline.start_key();
-    if pack::decode_start(&archive.required(&key).await?).map_err(|error| damaged(&key, error))? != cluster_id
+    let key = backup.timeline.start_key();
+    if pack::decode_start(&backup.required(&key).await?).map_err(|error| damaged(&key, error))? != cluster_id
     {
         return Ok(());
     }
@@ -61,40 +61,40 @@ pub async fn check_stopped(
     let due_ms =
         interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
     let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait;
-    tracing::info!(timeline = %archive.timeline, ?wait, "checking that the brokers of the backup have stopped");
+    tracing::info!(timeline = %backup.timeline, ?wait, "checking that the brokers of the backup have stopped");
     sleep(wait.saturating_sub(listed_at.elapsed())).await;
-    let (mut current, all_nodes) = try_join(journals_from(&archive, starts), archive.nodes()).await?;
+    let (mut current, all_nodes) = try_join(journals_from(&backup, starts), backup.nodes()).await?;
     let new_nodes = all_nodes.into_iter().filter(|node| !nodes.contains(node));
     let starts = new_nodes.map(|node| (node, EARLIEST)).collect();
-    current.extend(journals_from(&archive, starts).await?);
+    current.extend(journals_from(&backup, starts).await?);
     let running: BTreeSet<i32> = current.difference(&known).map(|name| name.node.0).collect();
     if running.is_empty() {
         return Ok(());
     }
-    Err(archive.rejected(format!(
+    Err(backup.rejected(format!(
         "is still written by the brokers {running:?} of this cluster; recover the controllers' metadata log, \
          or stop all old nodes to restore the backup"
     )))
 }
 
-async fn last_with_journals(own: &Archive) -> Result<Option<(Archive, Vec<NodeId>)>, ArchiveError> {
-    let mut archives = Archive::all(&own.bucket).await?;
-    while let Some(archive) = archives.pop() {
-        let nodes = archive.nodes().await?;
+async fn last_with_journals(own: &Backup) -> Result<Option<(Backup, Vec<NodeId>)>, BackupError> {
+    let mut backups = Backup::all(&own.bucket).await?;
+    while let Some(backup) = backups.pop() {
+        let nodes = backup.nodes().await?;
         if !nodes.is_empty() {
-            return Ok(Some((archive, nodes)));
+            return Ok(Some((backup, nodes)));
         }
     }
     Ok(None)
 }
 
 async fn journals_from(
-    archive: &Archive,
+    backup: &Backup,
     starts: Vec<(NodeId, Timestamp)>,
-) -> Result<BTreeSet<JournalName>, ArchiveError> {
+) -> Result<BTreeSet<JournalName>, BackupError> {
     let listings = concurrently(
         READERS_MAX,
-        starts.into_iter().map(|(node, from)| archive.journals(node, from..=LATEST)),
+        starts.into_iter().map(|(node, from)| backup.journals(node, from..=LATEST)),
     )
     .await?;
     Ok(listings.into_iter().flatten().map(|(name, _)| name).collect())

@@ -12,7 +12,7 @@ use milena_protocol::{NodeId, Offset, Timestamp};
 use milena_storage::pack::ChunkFooter;
 
 use super::source::{check_footer, list_chunks};
-use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently, damaged};
+use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently, damaged};
 
 /// The journal of a cut that needs none.
 const NO_JOURNAL: JournalName = JournalName { node: NodeId::NONE, time: EARLIEST, run: 0, sequence: 0 };
@@ -40,16 +40,16 @@ pub(super) fn inherit(point: &mut Point, image: &MetadataImage, origin: &Plan) {
 
 /// Replaces each cut that the chunks from up to `limit` exceed, and adds the partitions that have only chunks.
 pub(super) async fn extend(
-    archive: &Archive,
+    backup: &Backup,
     point: &mut Point,
     image: &MetadataImage,
     limit: Timestamp,
-) -> Result<(), ArchiveError> {
+) -> Result<(), BackupError> {
     let mut calls = Vec::new();
     for topic in image.topics().filter(|topic| &*topic.name != TRANSACTION_STATE) {
         for (partition, _) in topic.partitions() {
             let key = Key { topic_id: topic.id, partition };
-            calls.push(cut_from_chunks(archive, key, point.partitions.get(&key), limit));
+            calls.push(cut_from_chunks(backup, key, point.partitions.get(&key), limit));
         }
     }
     let cuts = concurrently(REQUESTS_MAX, calls.into_iter()).await?;
@@ -79,19 +79,19 @@ pub(super) fn lacks_restored_records(point: &Point, image: &MetadataImage, origi
 }
 
 async fn cut_from_chunks(
-    archive: &Archive,
+    backup: &Backup,
     key: Key,
     claimed: Option<&PartitionCut>,
     limit: Timestamp,
-) -> Result<Option<(Key, PartitionCut)>, ArchiveError> {
-    let mut prefix = archive.timeline.partition_prefix(key);
-    let mut chunks = list_chunks(&archive.bucket, &prefix).await?;
+) -> Result<Option<(Key, PartitionCut)>, BackupError> {
+    let mut prefix = backup.timeline.partition_prefix(key);
+    let mut chunks = list_chunks(&backup.bucket, &prefix).await?;
     chunks.retain(|chunk| chunk.written <= limit);
-    let generation = newest_generation(archive, key, limit).await?;
+    let generation = newest_generation(backup, key, limit).await?;
     let mut last = newest(&chunks);
     if let Some(generation) = generation {
-        let generation_prefix = archive.timeline.generation_prefix(key, generation.id);
-        let cleaned = list_chunks(&archive.bucket, &generation_prefix).await?;
+        let generation_prefix = backup.timeline.generation_prefix(key, generation.id);
+        let cleaned = list_chunks(&backup.bucket, &generation_prefix).await?;
         // The generation replaces these chunks, so they must not hide a gap in it.
         let base = cleaned.iter().map(|chunk| chunk.base).min().unwrap_or(Offset::ZERO);
         chunks.retain(|chunk| chunk.base < base || chunk.end > generation.end);
@@ -105,7 +105,7 @@ async fn cut_from_chunks(
         return Ok(None);
     };
     let name = format!("{prefix}{}", last.name());
-    let tail = archive.tail(&name, last.size_bytes).await?;
+    let tail = backup.tail(&name, last.size_bytes).await?;
     let footer = ChunkFooter::decode(&tail, last.size_bytes).map_err(|error| damaged(&name, error))?;
     check_footer(&footer, key, last).map_err(|error| damaged(&name, error))?;
     let mut cut = cut_at(last, &footer);
@@ -136,11 +136,11 @@ fn continues(chunk: &Chunk, cut: &PartitionCut) -> bool {
 }
 
 async fn newest_generation(
-    archive: &Archive,
+    backup: &Backup,
     key: Key,
     limit: Timestamp,
-) -> Result<Option<Generation>, ArchiveError> {
-    let objects = archive.list(&archive.timeline.partition_generations_prefix(key)).await?;
+) -> Result<Option<Generation>, BackupError> {
+    let objects = backup.list(&backup.timeline.partition_generations_prefix(key)).await?;
     let complete = objects.iter().filter_map(|object| {
         let (id, end) = object.name.split_once("/end-")?;
         Some(Generation { id: Timestamp(id.parse().ok()?), end: Offset(end.parse().ok()?) })

@@ -7,36 +7,36 @@ use bytes::Bytes;
 use milena_core::remote::Timeline;
 use milena_protocol::Timestamp;
 
-use super::{Archive, ArchiveError, LATEST, REQUESTS_MAX, concurrently};
+use super::{Backup, BackupError, LATEST, REQUESTS_MAX, concurrently};
 
 /// How long a pin counts after its last renewal.
 const PIN_LIFETIME_MS: i64 = 7 * 24 * 3_600_000;
 /// How long a pin stays after a renewal. A listing that runs during a renewal can miss the new object.
 const PIN_OVERLAP_MS: i64 = 3_600_000;
 
-impl Archive {
+impl Backup {
     /// Returns whether the timeline has a pin that has not expired.
-    pub async fn is_pinned(&self, now: Timestamp) -> Result<bool, ArchiveError> {
+    pub async fn is_pinned(&self, now: Timestamp) -> Result<bool, BackupError> {
         Ok(self.pinned_by(now).await?.is_some())
     }
 
-    pub(super) async fn pinned_by(&self, now: Timestamp) -> Result<Option<Timeline>, ArchiveError> {
+    pub(super) async fn pinned_by(&self, now: Timestamp) -> Result<Option<Timeline>, BackupError> {
         let pins = self.pins().await?;
         Ok(pins.into_iter().find(|(_, renewed)| now.ms_since(*renewed) < PIN_LIFETIME_MS).map(|it| it.0))
     }
 
     /// Creates or renews the pin of the timeline `by`.
-    pub async fn pin(&self, by: &Timeline, now: Timestamp) -> Result<(), ArchiveError> {
+    pub async fn pin(&self, by: &Timeline, now: Timestamp) -> Result<(), BackupError> {
         self.bucket.put(&self.timeline.pin_key(by, now), vec![Bytes::new()]).await?;
         self.remove_pins(by, now.plus_ms(-PIN_OVERLAP_MS)).await
     }
 
     /// Removes the pin of the timeline `by`.
-    pub async fn unpin(&self, by: &Timeline) -> Result<(), ArchiveError> {
+    pub async fn unpin(&self, by: &Timeline) -> Result<(), BackupError> {
         self.remove_pins(by, LATEST).await
     }
 
-    async fn remove_pins(&self, by: &Timeline, before: Timestamp) -> Result<(), ArchiveError> {
+    async fn remove_pins(&self, by: &Timeline, before: Timestamp) -> Result<(), BackupError> {
         let mut pins = self.pins().await?;
         pins.retain(|(owner, renewed)| owner == by && *renewed < before);
         concurrently(
@@ -47,7 +47,7 @@ impl Archive {
         Ok(())
     }
 
-    async fn pins(&self) -> Result<Vec<(Timeline, Timestamp)>, ArchiveError> {
+    async fn pins(&self) -> Result<Vec<(Timeline, Timestamp)>, BackupError> {
         let objects = self.list(&self.timeline.pins_prefix()).await?;
         let pins = objects.iter().filter_map(|object| {
             let (owner, renewed) = object.name.rsplit_once('-')?;

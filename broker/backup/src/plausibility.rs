@@ -9,7 +9,7 @@ use milena_protocol::{NodeId, Offset, Timestamp};
 use super::index::{Index, Order};
 use super::search::DISCARDED_MS_MAX;
 use super::source::retried;
-use super::{Archive, ArchiveError, EARLIEST, REQUESTS_MAX, concurrently, format_time};
+use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently, format_time};
 
 /// The most metadata objects at whose times the check looks for a later run.
 const SAMPLED_METADATA_MAX: usize = 16;
@@ -20,21 +20,20 @@ const JOURNALS_PER_TIME_MAX: usize = 4;
 const FIRST_JOURNAL_MS: i64 = 1000;
 
 /// Fails if a journal from long before the point has newer metadata. Its broker was restarted with an earlier clock.
-pub(super) async fn check_clock(archive: &Archive, point: &Point) -> Result<(), ArchiveError> {
+pub(super) async fn check_clock(backup: &Backup, point: &Point) -> Result<(), BackupError> {
     let node = point.metadata.0;
-    let mut times =
-        metadata_times(archive, &format!("{}{node}/", archive.timeline.metadata_prefix())).await?;
+    let mut times = metadata_times(backup, &format!("{}{node}/", backup.timeline.metadata_prefix())).await?;
     times.retain(|time| point.time.ms_since(*time) > DISCARDED_MS_MAX);
     Order::NewestFirst.sort(&mut times);
     times.truncate(SAMPLED_METADATA_MAX);
     if times.is_empty() {
         return Ok(());
     }
-    let earlier = concurrently(REQUESTS_MAX, times.iter().map(|time| metadata_offset(archive, node, *time)));
-    let (at_point, earlier) = try_join(metadata_offset(archive, node, point.time), earlier).await?;
+    let earlier = concurrently(REQUESTS_MAX, times.iter().map(|time| metadata_offset(backup, node, *time)));
+    let (at_point, earlier) = try_join(metadata_offset(backup, node, point.time), earlier).await?;
     let newer = earlier.into_iter().zip(times).find(|(offset, _)| at_point.is_some() && *offset > at_point);
     let Some((_, time)) = newer else { return Ok(()) };
-    Err(archive.rejected(format!(
+    Err(backup.rejected(format!(
         "has newer data at {} than at its last point {}, because the clock of broker {node} was set back; \
          set restore.time to the time at which the cluster stopped",
         format_time(time),
@@ -43,14 +42,14 @@ pub(super) async fn check_clock(archive: &Archive, point: &Point) -> Result<(), 
 }
 
 /// Fails if the timeline has no journals, although its cluster had backups and kept storing other objects.
-pub(super) async fn check_journals_exist(archive: &Archive, is_restored: bool) -> Result<(), ArchiveError> {
-    let (journals, chunks) = (archive.timeline.journals_prefix(), archive.timeline.chunks_prefix());
-    let mut times = metadata_times(archive, &archive.timeline.metadata_prefix()).await?;
+pub(super) async fn check_journals_exist(backup: &Backup, is_restored: bool) -> Result<(), BackupError> {
+    let (journals, chunks) = (backup.timeline.journals_prefix(), backup.timeline.chunks_prefix());
+    let mut times = metadata_times(backup, &backup.timeline.metadata_prefix()).await?;
     let Some(first) = times.iter().copied().min() else { return Ok(()) };
-    if !archive.has_no_objects(&journals).await? {
+    if !backup.has_no_objects(&journals).await? {
         return Ok(());
     }
-    let objects = retried(|| archive.bucket.list(&chunks, None, SAMPLED_CHUNKS_MAX)).await?;
+    let objects = retried(|| backup.bucket.list(&chunks, None, SAMPLED_CHUNKS_MAX)).await?;
     times.extend(
         objects
             .iter()
@@ -61,33 +60,33 @@ pub(super) async fn check_journals_exist(archive: &Archive, is_restored: bool) -
     if times.iter().all(|time| time.ms_since(first) <= span_ms_max) {
         return Ok(());
     }
-    Err(archive.rejected(format!(
+    Err(backup.rejected(format!(
         "has objects of a backup but no journals; recover the objects in {journals}, \
          or set restore.timeline to an older timeline, or restore.enable=false to start empty"
     )))
 }
 
-async fn metadata_times(archive: &Archive, prefix: &str) -> Result<Vec<Timestamp>, ArchiveError> {
-    let objects = archive.list(prefix).await?;
+async fn metadata_times(backup: &Backup, prefix: &str) -> Result<Vec<Timestamp>, BackupError> {
+    let objects = backup.list(prefix).await?;
     Ok(objects.iter().filter_map(|it| it.name.rsplit('/').next()?.parse().ok().map(Timestamp)).collect())
 }
 
 /// Returns the highest metadata offset of the node's last tick up to `time`. Skips damage, because the point may not need the tick.
 async fn metadata_offset(
-    archive: &Archive,
+    backup: &Backup,
     node: NodeId,
     time: Timestamp,
-) -> Result<Option<Offset>, ArchiveError> {
-    let mut listed = Index::new(archive.clone(), node)
+) -> Result<Option<Offset>, BackupError> {
+    let mut listed = Index::new(backup.clone(), node)
         .scan(EARLIEST..=time, Order::NewestFirst, JOURNALS_PER_TIME_MAX)
         .await?;
     let last = listed.first().map(|it| it.0.time);
     listed.retain(|it| Some(it.0.time) == last);
     let mut highest: Option<Offset> = None;
     for (name, size_bytes) in listed {
-        match archive.journal(name, size_bytes).await {
+        match backup.journal(name, size_bytes).await {
             Ok(journal) => highest = highest.max(Some(journal.metadata_offset)),
-            Err(ArchiveError::Bucket(BucketError::NotFound | BucketError::Damaged(_))) => {}
+            Err(BackupError::Bucket(BucketError::NotFound | BucketError::Damaged(_))) => {}
             Err(error) => return Err(error),
         }
     }

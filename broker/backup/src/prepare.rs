@@ -12,7 +12,7 @@ use milena_storage::pack;
 
 use super::choose::{check_horizon, choose};
 use super::search::Search;
-use super::{Archive, ArchiveError, READERS_MAX, Source, concurrently, damaged};
+use super::{Backup, BackupError, READERS_MAX, Source, concurrently, damaged};
 
 /// Clients can know leader epochs and producer ids that no journal has. A restore skips this many.
 const SKIPPED_EPOCHS: i32 = 1000;
@@ -60,14 +60,14 @@ impl Used {
 #[derive(Debug, Clone)]
 pub struct Attempt {
     /// The new timeline.
-    pub own: Archive,
+    pub own: Backup,
     /// The source and the ancestors that it needs.
-    pub sources: Vec<Archive>,
+    pub sources: Vec<Backup>,
 }
 
 impl Attempt {
     /// Pins the sources and writes the `start` object. A failure can leave both.
-    pub async fn begin(&self, plan: &Plan, cluster_id: &str) -> Result<(), ArchiveError> {
+    pub async fn begin(&self, plan: &Plan, cluster_id: &str) -> Result<(), BackupError> {
         let (Self { own, sources }, now) = (self, self.own.timeline.started());
         let encoded = plan.encode();
         // The plan has values from the bucket, and all brokers must be able to read it.
@@ -85,8 +85,8 @@ impl Attempt {
     }
 
     /// Deletes the objects of [`Self::begin`]. No cluster may use the timeline.
-    pub async fn discard(&self) -> Result<(), ArchiveError> {
-        let Archive { bucket, timeline } = &self.own;
+    pub async fn discard(&self) -> Result<(), BackupError> {
+        let Backup { bucket, timeline } = &self.own;
         let removals: Vec<_> = self.sources.iter().map(|source| source.unpin(timeline)).collect();
         // The buckets can differ, so one failure must not cancel the other requests.
         let (deleted, unpinned) = join(bucket.delete(&timeline.start_key()), join_all(removals)).await;
@@ -97,10 +97,10 @@ impl Attempt {
 
 /// Plans the restore into `own`, and leaves no object. Returns `None` if there is no backup.
 pub async fn prepare(
-    own: &Archive,
+    own: &Backup,
     opener: &Opener,
     settings: &RestoreSettings,
-) -> Result<Option<(Attempt, Plan, MetadataImage)>, ArchiveError> {
+) -> Result<Option<(Attempt, Plan, MetadataImage)>, BackupError> {
     let Some((plan, image)) = plan_restore(&own.bucket, opener, settings).await? else {
         check_listing(own, &own.timeline.to_string()).await?;
         return Ok(None);
@@ -109,7 +109,7 @@ pub async fn prepare(
     if plan.url.is_none() && own.timeline <= plan.source {
         return Err(own.rejected(format!("would begin before its source {}; check the clocks", plan.source)));
     }
-    let sources = Source::open(own.bucket.clone(), opener, plan.clone()).await?.archives();
+    let sources = Source::open(own.bucket.clone(), opener, plan.clone()).await?.backups();
     Ok(Some((Attempt { own: own.clone(), sources }, plan, image)))
 }
 
@@ -119,19 +119,19 @@ pub async fn plan_restore(
     own: &Arc<dyn Bucket>,
     opener: &Opener,
     settings: &RestoreSettings,
-) -> Result<Option<(Plan, MetadataImage)>, ArchiveError> {
+) -> Result<Option<(Plan, MetadataImage)>, BackupError> {
     let (bucket, replaced) = match &settings.from {
-        Some(url) => (opener(url)?, Archive::all(own).await?),
+        Some(url) => (opener(url)?, Backup::all(own).await?),
         None => (own.clone(), Vec::new()),
     };
-    let archives = Archive::all(&bucket).await?;
-    let chosen = choose(&bucket, archives.clone(), opener, settings);
-    let (chosen, mut used, other) = try_join3(Box::pin(chosen), used_by(archives), used_by(replaced)).await?;
+    let backups = Backup::all(&bucket).await?;
+    let chosen = choose(&bucket, backups.clone(), opener, settings);
+    let (chosen, mut used, other) = try_join3(Box::pin(chosen), used_by(backups), used_by(replaced)).await?;
     let Some((mut plan, image)) = chosen else {
         if settings.is_automatic() {
             return Ok(None);
         }
-        return Err(ArchiveError::Rejected(
+        return Err(BackupError::Rejected(
             "no backup matches restore.from, restore.timeline and restore.time; see `milena backup list`"
                 .to_owned(),
         ));
@@ -148,15 +148,15 @@ pub async fn plan_restore(
 }
 
 /// Reads the timelines back to the newest one with journals. Skips damage, which must not prevent the restore of another point.
-async fn used_by(mut archives: Vec<Archive>) -> Result<Used, ArchiveError> {
+async fn used_by(mut backups: Vec<Backup>) -> Result<Used, BackupError> {
     let mut used = Used::default();
-    while let Some(archive) = archives.pop() {
-        match archive.plan().await {
+    while let Some(backup) = backups.pop() {
+        match backup.plan().await {
             Ok(Some(plan)) => used.raise(plan.epoch, plan.next_producer_id),
-            Ok(None) | Err(ArchiveError::Bucket(BucketError::Damaged(_))) => {}
+            Ok(None) | Err(BackupError::Bucket(BucketError::Damaged(_))) => {}
             Err(error) => return Err(error),
         }
-        let mut search = Search::open(archive, None).await?;
+        let mut search = Search::open(backup, None).await?;
         search.load_newest().await?;
         for journal in search.footers() {
             let epoch = journal.entries.iter().map(|entry| entry.epoch).max();
@@ -171,7 +171,7 @@ async fn used_by(mut archives: Vec<Archive>) -> Result<Used, ArchiveError> {
 
 /// Checks that listings show stored objects. A server that is no object store can respond with what looks like an empty listing.
 /// Concurrent checks need different values of `name`.
-pub(super) async fn check_listing(own: &Archive, name: &str) -> Result<(), ArchiveError> {
+pub(super) async fn check_listing(own: &Backup, name: &str) -> Result<(), BackupError> {
     let key = format!("{PROBES_PREFIX}{name}");
     own.bucket.put(&key, vec![Bytes::new()]).await?;
     let listed = own.list(PROBES_PREFIX).await;

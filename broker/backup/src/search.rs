@@ -13,7 +13,7 @@ use milena_core::remote::{Journal, NoPoint, Point, Window};
 use milena_protocol::{NodeId, Timestamp};
 
 use super::index::{Index, Order};
-use super::{Archive, ArchiveError, EARLIEST, LATEST, READERS_MAX, concurrently, format_time};
+use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently, format_time};
 
 /// The longest span of journals that a restore discards without being told to.
 pub(super) const DISCARDED_MS_MAX: i64 = 60_000;
@@ -28,7 +28,7 @@ enum Probe {
 }
 
 pub(super) struct Search {
-    pub(super) archive: Archive,
+    pub(super) backup: Backup,
     pub(super) horizon: Option<Timestamp>,
     /// Journals that were taken later do not count.
     pub(super) limit: Timestamp,
@@ -39,32 +39,32 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) async fn open(archive: Archive, limit: Option<Timestamp>) -> Result<Self, ArchiveError> {
-        let (nodes, horizon) = try_join(archive.nodes(), archive.horizon()).await?;
-        let indexes = nodes.into_iter().map(|node| Index::new(archive.clone(), node)).collect();
+    pub(super) async fn open(backup: Backup, limit: Option<Timestamp>) -> Result<Self, BackupError> {
+        let (nodes, horizon) = try_join(backup.nodes(), backup.horizon()).await?;
+        let indexes = nodes.into_iter().map(|node| Index::new(backup.clone(), node)).collect();
         let reason = "there are no journals".to_owned();
-        Ok(Self { archive, horizon, limit: limit.unwrap_or(LATEST), reason, indexes, image: None })
+        Ok(Self { backup, horizon, limit: limit.unwrap_or(LATEST), reason, indexes, image: None })
     }
 
     /// Returns the time of the newest journal.
-    pub(super) async fn newest(&mut self) -> Result<Option<Timestamp>, ArchiveError> {
+    pub(super) async fn newest(&mut self) -> Result<Option<Timestamp>, BackupError> {
         Ok(self.times(EARLIEST..=self.limit, Order::NewestFirst, 1).await?.pop())
     }
 
     /// Returns the time of the oldest journal at or after `from`.
-    pub(super) async fn oldest(&mut self, from: Timestamp) -> Result<Option<Timestamp>, ArchiveError> {
+    pub(super) async fn oldest(&mut self, from: Timestamp) -> Result<Option<Timestamp>, BackupError> {
         Ok(self.times(from..=self.limit, Order::OldestFirst, 1).await?.pop())
     }
 
-    pub(super) async fn point_at(&mut self, time: Timestamp) -> Result<Point, ArchiveError> {
+    pub(super) async fn point_at(&mut self, time: Timestamp) -> Result<Point, BackupError> {
         self.load(time, time).await?;
         let point = self.evaluate(Some(time), self.limit).await?;
         point.ok_or_else(|| {
-            self.archive.rejected(format!("cannot be restored to {}: {}", format_time(time), self.reason))
+            self.backup.rejected(format!("cannot be restored to {}: {}", format_time(time), self.reason))
         })
     }
 
-    pub(super) async fn last_point(&mut self) -> Result<Option<Point>, ArchiveError> {
+    pub(super) async fn last_point(&mut self) -> Result<Option<Point>, BackupError> {
         let Some(newest) = self.newest().await? else { return Ok(None) };
         let (floor, mut until) = (self.horizon.unwrap_or(EARLIEST), newest);
         loop {
@@ -77,7 +77,7 @@ impl Search {
         }
     }
 
-    pub(super) async fn range(&mut self) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
+    pub(super) async fn range(&mut self) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
         let Some(Point { time: last, .. }) = self.last_point().await? else { return Ok(None) };
         let until = self.restore_time(last).await?;
         let (mut from, mut distance_ms) = (self.horizon.unwrap_or(EARLIEST), 1_i64);
@@ -94,10 +94,10 @@ impl Search {
     }
 
     /// Returns the lowest `restore.time` at which all journals of the point count.
-    pub(super) async fn restore_time(&mut self, point: Timestamp) -> Result<Timestamp, ArchiveError> {
+    pub(super) async fn restore_time(&mut self, point: Timestamp) -> Result<Timestamp, BackupError> {
         self.load(point, point).await?;
         // An earlier time selects an older timeline. A broker's clock can be behind that of the controller.
-        let started = self.archive.timeline.started();
+        let started = self.backup.timeline.started();
         let mut limits: Vec<Timestamp> = self
             .footers()
             .filter(|it| it.name.time >= point)
@@ -115,7 +115,7 @@ impl Search {
     }
 
     /// Combines the newest usable claims of all nodes, for `restore.partial`. No partition is older than at the last point.
-    pub(super) async fn partial(&mut self) -> Result<Option<Point>, ArchiveError> {
+    pub(super) async fn partial(&mut self) -> Result<Option<Point>, BackupError> {
         self.load_newest().await?;
         let newest = self.evaluate(None, self.limit).await?;
         // The newest footers have no usable claim for a partition that has been pending for long.
@@ -136,7 +136,7 @@ impl Search {
     }
 
     /// Loads the newest footers of each node. From then on, this search skips damaged journals.
-    pub(super) async fn load_newest(&mut self) -> Result<(), ArchiveError> {
+    pub(super) async fn load_newest(&mut self) -> Result<(), BackupError> {
         for index in &mut self.indexes {
             index.skips_damage = true;
         }
@@ -147,10 +147,10 @@ impl Search {
         self.indexes.iter().flat_map(|index| index.footers.values())
     }
 
-    pub(super) async fn image(&mut self, name: (NodeId, Timestamp)) -> Result<MetadataImage, ArchiveError> {
+    pub(super) async fn image(&mut self, name: (NodeId, Timestamp)) -> Result<MetadataImage, BackupError> {
         let image = match self.image.take() {
             Some((cached, image)) if cached == name => image,
-            _ => self.archive.metadata(name.0, name.1).await?,
+            _ => self.backup.metadata(name.0, name.1).await?,
         };
         self.image = Some((name, image.clone()));
         Ok(image)
@@ -161,7 +161,7 @@ impl Search {
         &mut self,
         floor: Timestamp,
         mut missed: Timestamp,
-    ) -> Result<Option<Point>, ArchiveError> {
+    ) -> Result<Option<Point>, BackupError> {
         let Some(oldest) = self.oldest(floor).await? else { return Ok(None) };
         for time in sample_times(oldest, missed) {
             match self.probe(oldest..=time.min(missed.plus_ms(-1)), Order::NewestFirst).await? {
@@ -173,7 +173,7 @@ impl Search {
         Ok(None)
     }
 
-    async fn bisect(&mut self, mut best: Point, mut missed: Timestamp) -> Result<Point, ArchiveError> {
+    async fn bisect(&mut self, mut best: Point, mut missed: Timestamp) -> Result<Point, BackupError> {
         let mut searched = best.time;
         while missed.ms_since(searched) > 1 {
             let middle = searched.plus_ms(missed.ms_since(searched) / 2);
@@ -186,7 +186,7 @@ impl Search {
         Ok(best)
     }
 
-    async fn probe(&mut self, range: RangeInclusive<Timestamp>, order: Order) -> Result<Probe, ArchiveError> {
+    async fn probe(&mut self, range: RangeInclusive<Timestamp>, order: Order) -> Result<Probe, BackupError> {
         let times = self.times(range, order, TIMES_PER_PROBE).await?;
         let (Some(&first), Some(&last)) = (times.first(), times.last()) else { return Ok(Probe::NoJournals) };
         self.load(first.min(last), first.max(last)).await?;
@@ -206,7 +206,7 @@ impl Search {
         range: RangeInclusive<Timestamp>,
         order: Order,
         count_max: usize,
-    ) -> Result<Vec<Timestamp>, ArchiveError> {
+    ) -> Result<Vec<Timestamp>, BackupError> {
         let scans = self.indexes.iter_mut().map(|index| index.scan(range.clone(), order, count_max));
         let listings = concurrently(READERS_MAX, scans).await?;
         let mut times: Vec<Timestamp> = listings.iter().flatten().map(|it| it.0.time).collect();
@@ -221,7 +221,7 @@ impl Search {
         Ok(times)
     }
 
-    async fn load(&mut self, first: Timestamp, last: Timestamp) -> Result<(), ArchiveError> {
+    async fn load(&mut self, first: Timestamp, last: Timestamp) -> Result<(), BackupError> {
         let limit = self.limit;
         concurrently(READERS_MAX, self.indexes.iter_mut().map(|index| index.load(first, last, limit)))
             .await?;
@@ -233,7 +233,7 @@ impl Search {
         &mut self,
         time: Option<Timestamp>,
         limit: Timestamp,
-    ) -> Result<Option<Point>, ArchiveError> {
+    ) -> Result<Option<Point>, BackupError> {
         self.reason = loop {
             let node = match self.cut(time, limit).await? {
                 Ok(point) => return Ok(Some(point)),
@@ -250,7 +250,7 @@ impl Search {
     }
 
     /// Loads all footers that count for the margin at `time`, so that the result does not depend on earlier probes.
-    async fn window(&mut self, time: Option<Timestamp>, limit: Timestamp) -> Result<Window, ArchiveError> {
+    async fn window(&mut self, time: Option<Timestamp>, limit: Timestamp) -> Result<Window, BackupError> {
         loop {
             let mut window = Window::default();
             for journal in self.footers().filter(|journal| journal.taken <= limit) {
@@ -268,7 +268,7 @@ impl Search {
         &mut self,
         time: Option<Timestamp>,
         limit: Timestamp,
-    ) -> Result<Result<Point, NoPoint>, ArchiveError> {
+    ) -> Result<Result<Point, NoPoint>, BackupError> {
         let window = self.window(time, limit).await?;
         let metadata = match time {
             Some(time) => window.metadata_at(time),

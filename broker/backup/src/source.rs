@@ -21,7 +21,7 @@ use milena_core::remote::{CHUNKS_MAX, Chunk, PartitionCut, Plan};
 use milena_protocol::Offset;
 use milena_protocol::records::RecordBatch;
 
-use super::{Archive, ArchiveError};
+use super::{Backup, BackupError};
 
 mod download;
 mod layout;
@@ -52,7 +52,7 @@ pub struct Source {
 
 /// A plan and the timeline that it restores.
 struct Level {
-    archive: Archive,
+    backup: Backup,
     plan: Plan,
 }
 
@@ -72,22 +72,22 @@ impl Source {
         mut holder: Arc<dyn Bucket>,
         opener: &Opener,
         plan: Plan,
-    ) -> Result<Arc<Self>, ArchiveError> {
+    ) -> Result<Arc<Self>, BackupError> {
         let (mut levels, mut next) = (Vec::new(), Some(plan));
         while let Some(plan) = next {
             if levels.len() == LEVELS_MAX {
-                return Err(ArchiveError::Rejected(format!(
+                return Err(BackupError::Rejected(format!(
                     "the backup depends on more than {LEVELS_MAX} timelines"
                 )));
             }
             if let Some(url) = &plan.url {
                 holder = opener(url)?;
             }
-            let archive = Archive { bucket: holder.clone(), timeline: plan.source.clone() };
+            let backup = Backup { bucket: holder.clone(), timeline: plan.source.clone() };
             let (earlier, is_imported) =
-                futures::future::try_join(archive.plan(), archive.is_imported()).await?;
+                futures::future::try_join(backup.plan(), backup.is_imported()).await?;
             next = earlier.filter(|_| !is_imported);
-            levels.push(Level { archive, plan });
+            levels.push(Level { backup, plan });
         }
         Ok(Arc::new(Self { levels }))
     }
@@ -98,8 +98,8 @@ impl Source {
     }
 
     /// Returns the source, and then each ancestor that it still needs.
-    pub fn archives(&self) -> Vec<Archive> {
-        self.levels.iter().map(|level| level.archive.clone()).collect()
+    pub fn backups(&self) -> Vec<Backup> {
+        self.levels.iter().map(|level| level.backup.clone()).collect()
     }
 
     /// Streams the verified batches of the restored logs, with the changed and added markers. The batches of one partition are
@@ -108,7 +108,7 @@ impl Source {
     pub fn read(
         self: &Arc<Self>,
         keys: Vec<Key>,
-    ) -> BoxStream<'static, Result<(Key, Vec<RecordBatch>), ArchiveError>> {
+    ) -> BoxStream<'static, Result<(Key, Vec<RecordBatch>), BackupError>> {
         let groups: Vec<_> =
             keys.chunks(PARTITIONS_MAX).map(|keys| self.clone().read_group(keys.to_vec())).collect();
         let items = stream::iter(groups).buffered(1).flatten().boxed();
@@ -116,7 +116,7 @@ impl Source {
             let mut items = items?;
             let item = items.next().await?;
             let rest = item.is_ok().then_some(items);
-            Some((item.map_err(ArchiveError::from), rest))
+            Some((item.map_err(BackupError::from), rest))
         })
         .boxed()
     }
@@ -151,13 +151,13 @@ impl Source {
     }
 
     /// Lists the *inherited* chunks of a partition, each with its timeline. The new timeline can use them without a change.
-    pub async fn inherited(&self, key: Key) -> Result<Vec<(Chunk, &Archive)>, BucketError> {
+    pub async fn inherited(&self, key: Key) -> Result<Vec<(Chunk, &Backup)>, BucketError> {
         let mut found = BTreeMap::new();
-        for (archive, end) in self.inherited_ends(key) {
-            for chunk in list_chunks(&archive.bucket, &archive.timeline.partition_prefix(key)).await? {
+        for (backup, end) in self.inherited_ends(key) {
+            for chunk in list_chunks(&backup.bucket, &backup.timeline.partition_prefix(key)).await? {
                 // An ancestor's chunk replaces its copy, which can be incomplete.
                 if chunk.end <= end && self.is_in_history(key, chunk) {
-                    found.insert(Chunk { size_bytes: 0, ..chunk }, (chunk, archive));
+                    found.insert(Chunk { size_bytes: 0, ..chunk }, (chunk, backup));
                 }
             }
         }
@@ -165,18 +165,18 @@ impl Source {
     }
 
     /// Returns the timelines from which `chunk` can be inherited, the oldest first.
-    pub fn holders(&self, key: Key, chunk: Chunk) -> Vec<&Archive> {
+    pub fn holders(&self, key: Key, chunk: Chunk) -> Vec<&Backup> {
         let ends = self.inherited_ends(key).into_iter().rev();
         ends.filter(|(_, end)| chunk.end <= *end && self.is_in_history(key, chunk)).map(|it| it.0).collect()
     }
 
     /// A chunk that ends above `chunked` can be newer than the point, and its footer can have a later log start.
-    fn inherited_ends(&self, key: Key) -> Vec<(&Archive, Offset)> {
+    fn inherited_ends(&self, key: Key) -> Vec<(&Backup, Offset)> {
         let mut end = Offset(i64::MAX);
         let ends = self.levels.iter().map_while(|level| {
             let cut = level.remote_cut(key)?;
             end = end.min(cut.unchanged_end()).min(cut.chunked);
-            (cut.log_start < end).then_some((&level.archive, end))
+            (cut.log_start < end).then_some((&level.backup, end))
         });
         ends.collect()
     }
@@ -229,10 +229,10 @@ pub fn is_damage(error: &BucketError) -> bool {
     matches!(error, BucketError::NotFound | BucketError::Damaged(_))
 }
 
-pub fn bucket_error(error: ArchiveError) -> BucketError {
+pub fn bucket_error(error: BackupError) -> BucketError {
     match error {
-        ArchiveError::Bucket(error) => error,
-        ArchiveError::Rejected(reason) => BucketError::Damaged(reason),
+        BackupError::Bucket(error) => error,
+        BackupError::Rejected(reason) => BucketError::Damaged(reason),
     }
 }
 

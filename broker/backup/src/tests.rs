@@ -29,8 +29,8 @@ fn key(partition: i32) -> Key {
     Key { topic_id: TopicId(TOPIC), partition: PartitionIndex(partition) }
 }
 
-fn mk_archive(memory: &MemoryBucket, second: i64) -> Archive {
-    Archive { bucket: Arc::new(memory.clone()), timeline: Timeline::new(at(second), 7) }
+fn mk_backup(memory: &MemoryBucket, second: i64) -> Backup {
+    Backup { bucket: Arc::new(memory.clone()), timeline: Timeline::new(at(second), 7) }
 }
 
 /// Node `n` leads partition `n`.
@@ -72,34 +72,34 @@ fn mk_journal(name: JournalName) -> Journal {
     }
 }
 
-async fn put(archive: &Archive, key: String, object: Bytes) {
-    archive.bucket.put(&key, vec![object]).await.unwrap();
+async fn put(backup: &Backup, key: String, object: Bytes) {
+    backup.bucket.put(&key, vec![object]).await.unwrap();
 }
 
-async fn put_journal(archive: &Archive, journal: Journal) {
+async fn put_journal(backup: &Backup, journal: Journal) {
     let object = pack::wrap(Kind::Journal, &journal.encode()).unwrap();
-    put(archive, archive.timeline.journal_key(journal.name), object).await;
+    put(backup, backup.timeline.journal_key(journal.name), object).await;
 }
 
 /// Stores a second run of both nodes, with newer metadata.
-async fn restart(archive: &Archive, seconds: Range<i64>) {
+async fn restart(backup: &Backup, seconds: Range<i64>) {
     let metadata = at(seconds.start);
     for node in [NodeId(0), NodeId(1)] {
-        let object = archive.required(&archive.timeline.metadata_key(node, at(0))).await.unwrap();
-        put(archive, archive.timeline.metadata_key(node, metadata), object).await;
+        let object = backup.required(&backup.timeline.metadata_key(node, at(0))).await.unwrap();
+        put(backup, backup.timeline.metadata_key(node, metadata), object).await;
         for (sequence, second) in (0..).zip(seconds.clone()) {
             let name = JournalName { node, time: at(second), run: 2, sequence };
-            put_journal(archive, Journal { metadata, metadata_offset: Offset(20), ..mk_journal(name) }).await;
+            put_journal(backup, Journal { metadata, metadata_offset: Offset(20), ..mk_journal(name) }).await;
         }
     }
 }
 
 /// Stores a timeline in which each node has a journal for each of its seconds.
-async fn backup(memory: &MemoryBucket, seconds: [Range<i64>; 2]) -> Archive {
-    fill(mk_archive(memory, seconds[0].start), seconds).await
+async fn mk_filled(memory: &MemoryBucket, seconds: [Range<i64>; 2]) -> Backup {
+    fill(mk_backup(memory, seconds[0].start), seconds).await
 }
 
-async fn fill(archive: Archive, seconds: [Range<i64>; 2]) -> Archive {
+async fn fill(backup: Backup, seconds: [Range<i64>; 2]) -> Backup {
     let mut image = MetadataImage::default();
     image.replay(Offset(0), &TopicRecord { name: "orders".into(), topic_id: TOPIC }.into()).unwrap();
     for partition_id in 0..2 {
@@ -112,24 +112,24 @@ async fn fill(archive: Archive, seconds: [Range<i64>; 2]) -> Archive {
         image.replay(image.next_offset(), &record.into()).unwrap();
     }
     let metadata = pack::wrap(Kind::Metadata, &encode_metadata(&image)).unwrap();
-    put(&archive, archive.timeline.start_key(), pack::encode_start("old")).await;
+    put(&backup, backup.timeline.start_key(), pack::encode_start("old")).await;
     for (node, seconds) in (0..).map(NodeId).zip(seconds) {
-        put(&archive, archive.timeline.metadata_key(node, at(0)), metadata.clone()).await;
+        put(&backup, backup.timeline.metadata_key(node, at(0)), metadata.clone()).await;
         for (sequence, second) in (0..).zip(seconds) {
             let name = JournalName { node, time: at(second), run: 1, sequence };
-            put_journal(&archive, mk_journal(name)).await;
+            put_journal(&backup, mk_journal(name)).await;
         }
     }
-    archive
+    backup
 }
 
 async fn restore(
     memory: &MemoryBucket,
     second: i64,
     settings: RestoreSettings,
-) -> Result<Option<Plan>, ArchiveError> {
+) -> Result<Option<Plan>, BackupError> {
     let opener: Opener = Arc::new(|url: &str| Err(BucketError::Denied(url.to_owned())));
-    let Some((attempt, plan, _)) = prepare(&mk_archive(memory, second), &opener, &settings).await? else {
+    let Some((attempt, plan, _)) = prepare(&mk_backup(memory, second), &opener, &settings).await? else {
         return Ok(None);
     };
     attempt.begin(&plan, "new").await?;
@@ -145,7 +145,7 @@ fn until(time: Timestamp) -> RestoreSettings {
 }
 
 #[track_caller]
-fn assert_fails<T: std::fmt::Debug>(result: Result<T, ArchiveError>, text: &str) {
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, BackupError>, text: &str) {
     let error = result.unwrap_err().to_string();
     assert!(error.contains(text), "{error}");
 }
@@ -162,36 +162,33 @@ async fn only_a_working_bucket_without_an_explicit_choice_means_no_backup() {
 
 #[tokio::test]
 async fn journals_are_listed_in_order_across_minutes_and_hours() {
-    let archive = backup(&MemoryBucket::new(0), [0..200, 0..1]).await;
-    let listed = archive.journals(NodeId(0), at(8)..=at(190)).await.unwrap();
+    let backup = mk_filled(&MemoryBucket::new(0), [0..200, 0..1]).await;
+    let listed = backup.journals(NodeId(0), at(8)..=at(190)).await.unwrap();
     assert!(listed.iter().map(|it| it.0.time).eq((8..=190).map(at)));
-    let oldest = archive.oldest_journals(NodeId(0), at(12), 99).await.unwrap();
+    let oldest = backup.oldest_journals(NodeId(0), at(12), 99).await.unwrap();
     assert!(oldest.iter().map(|it| it.time).eq((0..12).map(at)));
 }
 
 #[tokio::test]
 async fn search_and_single_check_agree_after_a_clock_error() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..10, 0..45]).await;
+    let backup = mk_filled(&memory, [0..10, 0..45]).await;
     // Node 0 pauses, so its last full journal is older than the footers that are first loaded for node 1.
     for (sequence, second) in (10..).zip(40..45) {
-        put_journal(
-            &archive,
-            mk_journal(JournalName { node: NodeId(0), time: at(second), run: 1, sequence }),
-        )
-        .await;
+        put_journal(&backup, mk_journal(JournalName { node: NodeId(0), time: at(second), run: 1, sequence }))
+            .await;
     }
     let clock = Some(ClockOffset { controller_epoch: LeaderEpoch(1), clock_offset_ms: 20_000 });
     let name = JournalName { node: NodeId(1), time: at(15), run: 1, sequence: 15 };
-    put_journal(&archive, Journal { clock, ..mk_journal(name) }).await;
+    put_journal(&backup, Journal { clock, ..mk_journal(name) }).await;
     assert_eq!(restore(&memory, 100, latest()).await.unwrap().unwrap().point.time, at(14));
-    assert_fails(archive.point_at(at(44)).await, "the clocks of the brokers differ");
+    assert_fails(backup.point_at(at(44)).await, "the clocks of the brokers differ");
 }
 
 #[tokio::test]
 async fn timeline_without_a_point_stands_for_its_plan() {
     let memory = MemoryBucket::new(0);
-    let source = backup(&memory, [0..50, 0..30]).await;
+    let source = mk_filled(&memory, [0..50, 0..30]).await;
     let first = restore(&memory, 100, latest()).await.unwrap().unwrap();
     assert_eq!(
         (first.point.time, first.epoch, first.next_producer_id),
@@ -205,17 +202,17 @@ async fn timeline_without_a_point_stands_for_its_plan() {
 #[tokio::test]
 async fn plan_of_a_deposed_controller_does_not_hide_the_cluster_that_ran() {
     let memory = MemoryBucket::new(0);
-    backup(&memory, [0..9, 0..9]).await;
+    mk_filled(&memory, [0..9, 0..9]).await;
     restore(&memory, 101, latest()).await.unwrap();
-    let served = backup(&memory, [100..109, 100..109]).await;
+    let served = mk_filled(&memory, [100..109, 100..109]).await;
     assert_eq!(restore(&memory, 200, latest()).await.unwrap().unwrap().source, served.timeline);
 }
 
 #[tokio::test]
 async fn overlapping_timelines_need_a_choice() {
     let memory = MemoryBucket::new(0);
-    let timeline = backup(&memory, [0..20, 0..20]).await.timeline;
-    backup(&memory, [10..20, 10..20]).await;
+    let timeline = mk_filled(&memory, [0..20, 0..20]).await.timeline;
+    mk_filled(&memory, [10..20, 10..20]).await;
     assert_fails(restore(&memory, 100, latest()).await, "set restore.timeline");
     let settings = RestoreSettings { timeline: Some(timeline.clone()), ..latest() };
     assert_eq!(restore(&memory, 100, settings).await.unwrap().unwrap().source, timeline);
@@ -224,13 +221,13 @@ async fn overlapping_timelines_need_a_choice() {
 #[tokio::test]
 async fn both_ends_of_the_range_can_be_restored_and_no_earlier_time() {
     let memory = MemoryBucket::new(0);
-    backup(&memory, [0..9, 0..9]).await;
-    let archive = backup(&memory, [20..60, 20..60]).await;
-    put(&archive, archive.timeline.horizon_key(at(30)), Bytes::new()).await;
-    assert_eq!(archive.range().await, Ok(Some((taken_at(30), taken_at(59)))));
+    mk_filled(&memory, [0..9, 0..9]).await;
+    let backup = mk_filled(&memory, [20..60, 20..60]).await;
+    put(&backup, backup.timeline.horizon_key(at(30)), Bytes::new()).await;
+    assert_eq!(backup.range().await, Ok(Some((taken_at(30), taken_at(59)))));
     for second in [30, 59] {
         let plan = restore(&memory, 100 + second, until(taken_at(second))).await.unwrap().unwrap();
-        assert_eq!(plan.point, archive.point_at(at(second)).await.unwrap());
+        assert_eq!(plan.point, backup.point_at(at(second)).await.unwrap());
     }
     assert_fails(restore(&memory, 200, until(at(30))).await, "no backup of the requested time");
 }
@@ -238,17 +235,17 @@ async fn both_ends_of_the_range_can_be_restored_and_no_earlier_time() {
 #[tokio::test]
 async fn range_selects_its_timeline_if_the_clocks_of_the_brokers_are_behind() {
     let memory = MemoryBucket::new(0);
-    backup(&memory, [0..9, 0..9]).await;
-    let archive = fill(mk_archive(&memory, 25), [20..30, 20..30]).await;
-    let (from, _) = archive.range().await.unwrap().unwrap();
-    assert_eq!(restore(&memory, 100, until(from)).await.unwrap().unwrap().source, archive.timeline);
+    mk_filled(&memory, [0..9, 0..9]).await;
+    let backup = fill(mk_backup(&memory, 25), [20..30, 20..30]).await;
+    let (from, _) = backup.range().await.unwrap().unwrap();
+    assert_eq!(restore(&memory, 100, until(from)).await.unwrap().unwrap().source, backup.timeline);
 }
 
 #[tokio::test]
 async fn point_before_a_long_outage_is_found_by_samples_and_needs_consent() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..3000, 0..700]).await;
-    assert_eq!(archive.last_point(None).await.unwrap().unwrap().time, at(699));
+    let backup = mk_filled(&memory, [0..3000, 0..700]).await;
+    assert_eq!(backup.last_point(None).await.unwrap().unwrap().time, at(699));
     assert!(memory.get_count() < 1500);
     assert_fails(
         restore(&memory, 4000, latest()).await,
@@ -258,7 +255,7 @@ async fn point_before_a_long_outage_is_found_by_samples_and_needs_consent() {
 }
 
 /// Stores a chunk of partition 1.
-async fn put_chunk(archive: &Archive, base: Offset, end: Offset) {
+async fn put_chunk(backup: &Backup, base: Offset, end: Offset) {
     let (Key { topic_id, partition }, epoch) = (key(1), LeaderEpoch(8));
     let epochs = vec![EpochStart { epoch, start_offset: base }];
     let info = ChunkInfo {
@@ -273,17 +270,17 @@ async fn put_chunk(archive: &Archive, base: Offset, end: Offset) {
     };
     let object = ChunkFooter::build(info, &Bytes::new()).unwrap().encode().unwrap();
     let chunk = Chunk { base, end, epoch, max_timestamp: Timestamp::NONE, written: at(5), size_bytes: 0 };
-    put(archive, archive.timeline.chunk_key(key(1), &chunk), object).await;
+    put(backup, backup.timeline.chunk_key(key(1), &chunk), object).await;
 }
 
 #[tokio::test]
 async fn partial_restore_keeps_the_records_that_an_import_has_not_copied() {
     for (base, end, is_downloaded) in [(0, 10, false), (30, 40, false), (0, 10, true)] {
         let (memory, partial) = (MemoryBucket::new(0), RestoreSettings { is_partial: true, ..latest() });
-        put_chunk(&backup(&memory, [0..9, 0..0]).await, Offset::ZERO, Offset(40)).await;
+        put_chunk(&mk_filled(&memory, [0..9, 0..0]).await, Offset::ZERO, Offset(40)).await;
         let mut origin = restore(&memory, 100, partial.clone()).await.unwrap().unwrap();
         origin.point.partitions.get_mut(&key(1)).unwrap().is_downloaded = is_downloaded;
-        let importing = backup(&memory, [100..109, 0..0]).await;
+        let importing = mk_filled(&memory, [100..109, 0..0]).await;
         let start = pack::encode_restored_start("new", &origin.encode()).unwrap();
         put(&importing, importing.timeline.start_key(), start).await;
         put_chunk(&importing, Offset(base), Offset(end)).await;
@@ -297,20 +294,20 @@ async fn partial_restore_keeps_the_records_that_an_import_has_not_copied() {
 #[tokio::test]
 async fn partial_restore_uses_the_chunks_of_a_node_without_journals() {
     let (memory, end) = (MemoryBucket::new(0), Offset(40));
-    put_chunk(&backup(&memory, [0..70, 0..0]).await, Offset::ZERO, end).await;
+    put_chunk(&mk_filled(&memory, [0..70, 0..0]).await, Offset::ZERO, end).await;
     assert_fails(restore(&memory, 100, latest()).await, "restore.partial");
     let plan =
         restore(&memory, 100, RestoreSettings { is_partial: true, ..latest() }).await.unwrap().unwrap();
     assert_eq!((plan.point.partitions[&key(1)].end, plan.epoch), (end, LeaderEpoch(1008)));
-    assert_eq!(mk_archive(&memory, 100).plan().await, Ok(Some(plan)));
+    assert_eq!(mk_backup(&memory, 100).plan().await, Ok(Some(plan)));
 }
 
 #[tokio::test]
 async fn damaged_journal_is_named_and_leaves_earlier_points_restorable() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..9, 0..9]).await;
-    let key = archive.timeline.journal_key(JournalName { node: NodeId(1), time: at(8), run: 1, sequence: 8 });
-    put(&archive, key.clone(), Bytes::from("damaged")).await;
+    let backup = mk_filled(&memory, [0..9, 0..9]).await;
+    let key = backup.timeline.journal_key(JournalName { node: NodeId(1), time: at(8), run: 1, sequence: 8 });
+    put(&backup, key.clone(), Bytes::from("damaged")).await;
     assert_fails(restore(&memory, 100, latest()).await, &key);
     assert_eq!(restore(&memory, 100, until(taken_at(7))).await.unwrap().unwrap().point.time, at(7));
 }
@@ -318,42 +315,42 @@ async fn damaged_journal_is_named_and_leaves_earlier_points_restorable() {
 #[tokio::test]
 async fn timeline_is_deleted_only_if_it_is_neither_live_nor_needed() {
     let (memory, next_week) = (MemoryBucket::new(0), at(8 * 86_400));
-    let archive = backup(&memory, [0..9, 0..9]).await;
-    assert_fails(archive.delete(at(30)).await, "is live");
+    let backup = mk_filled(&memory, [0..9, 0..9]).await;
+    assert_fails(backup.delete(at(30)).await, "is live");
     restore(&memory, 100, latest()).await.unwrap();
     assert_fails(
-        archive.delete(at(200)).await,
-        &format!("is pinned by timeline {}", mk_archive(&memory, 100).timeline),
+        backup.delete(at(200)).await,
+        &format!("is pinned by timeline {}", mk_backup(&memory, 100).timeline),
     );
-    assert!(!archive.is_pinned(next_week).await.unwrap());
-    assert_fails(archive.delete(next_week).await, "unfinished import");
-    mk_archive(&memory, 100).delete(at(200)).await.unwrap();
-    archive.delete(at(200)).await.unwrap();
+    assert!(!backup.is_pinned(next_week).await.unwrap());
+    assert_fails(backup.delete(next_week).await, "unfinished import");
+    mk_backup(&memory, 100).delete(at(200)).await.unwrap();
+    backup.delete(at(200)).await.unwrap();
     assert!(memory.keys().is_empty());
 }
 
 #[tokio::test]
 async fn timeline_is_live_during_a_long_interval() {
     for seconds in [[298, 300], [300, 300]] {
-        let archive = backup(&MemoryBucket::new(0), [0..1, 0..1]).await;
+        let backup = mk_filled(&MemoryBucket::new(0), [0..1, 0..1]).await;
         for (sequence, second) in (1..).zip(seconds) {
             let name = JournalName { node: NodeId(0), time: at(second), run: 1, sequence };
             let object = pack::wrap(Kind::Journal, &mk_journal(name).encode()).unwrap();
-            put(&archive, archive.timeline.journal_key(name), object).await;
+            put(&backup, backup.timeline.journal_key(name), object).await;
         }
-        assert_fails(archive.delete(at(590)).await, "is live");
-        archive.delete(at(700)).await.unwrap();
+        assert_fails(backup.delete(at(590)).await, "is live");
+        backup.delete(at(700)).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn journals_of_a_timeline_are_deleted_after_its_chunks() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..40, 0..40]).await;
-    put_chunk(&archive, Offset::ZERO, Offset(40)).await;
+    let backup = mk_filled(&memory, [0..40, 0..40]).await;
+    put_chunk(&backup, Offset::ZERO, Offset(40)).await;
     memory.set_faults(Faults { delay_ms_max: 4, ..Faults::default() });
     let count = |part: &str| memory.keys().iter().filter(|key| key.contains(part)).count();
-    let mut deletion = std::pin::pin!(archive.delete(at(200)));
+    let mut deletion = std::pin::pin!(backup.delete(at(200)));
     let checked = std::future::poll_fn(|context| {
         assert!(count("/chunks/") == 0 || count("/journal/") == 80);
         deletion.as_mut().poll(context)
@@ -365,21 +362,21 @@ async fn journals_of_a_timeline_are_deleted_after_its_chunks() {
 #[tokio::test]
 async fn timeline_without_its_start_object_is_deleted_only_if_it_is_not_live() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..9, 0..9]).await;
-    archive.bucket.delete(&archive.timeline.start_key()).await.unwrap();
-    assert_fails(archive.delete(at(30)).await, "is live");
-    archive.delete(at(200)).await.unwrap();
+    let backup = mk_filled(&memory, [0..9, 0..9]).await;
+    backup.bucket.delete(&backup.timeline.start_key()).await.unwrap();
+    assert_fails(backup.delete(at(30)).await, "is live");
+    backup.delete(at(200)).await.unwrap();
     assert!(memory.keys().is_empty());
 }
 
 #[tokio::test]
 async fn attempt_has_no_objects_before_it_begins_or_after_it_is_discarded() {
     let memory = MemoryBucket::new(0);
-    backup(&memory, [0..9, 0..9]).await;
+    mk_filled(&memory, [0..9, 0..9]).await;
     restore(&memory, 50, latest()).await.unwrap();
     let before = memory.keys();
     let opener: Opener = Arc::new(|url: &str| Err(BucketError::Denied(url.to_owned())));
-    let (attempt, plan, _) = prepare(&mk_archive(&memory, 100), &opener, &latest()).await.unwrap().unwrap();
+    let (attempt, plan, _) = prepare(&mk_backup(&memory, 100), &opener, &latest()).await.unwrap().unwrap();
     assert_eq!(memory.keys(), before);
     attempt.begin(&plan, "new").await.unwrap();
     assert_eq!(memory.keys().len(), before.len() + 2);
@@ -390,20 +387,20 @@ async fn attempt_has_no_objects_before_it_begins_or_after_it_is_discarded() {
 #[tokio::test]
 async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..9, 0..9]).await;
+    let backup = mk_filled(&memory, [0..9, 0..9]).await;
     // With this interval, a wait would exceed the timeout.
     for (second, settings, id) in [(200, latest(), "old"), (9, latest(), "new"), (9, until(at(5)), "old")] {
-        let own = mk_archive(&memory, second);
+        let own = mk_backup(&memory, second);
         let check = tokio::time::timeout(
             Duration::from_secs(30),
             check_stopped(&own, &settings, id, 100_000, Duration::ZERO),
         );
         check.await.unwrap().unwrap();
     }
-    let (own, settings) = (mk_archive(&memory, 9), latest());
+    let (own, settings) = (mk_backup(&memory, 9), latest());
     let broker = async {
         for sequence in 9..3000 {
-            put_journal(&archive, mk_journal(JournalName { node: NodeId(1), time: at(9), run: 1, sequence }))
+            put_journal(&backup, mk_journal(JournalName { node: NodeId(1), time: at(9), run: 1, sequence }))
                 .await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -420,18 +417,18 @@ async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
 async fn repeated_attempt_finds_brokers_that_resume_their_uploads() {
     for (node, second) in [(1, 205), (1, 9), (7, 9)] {
         let memory = MemoryBucket::new(0);
-        let archive = backup(&memory, [0..9, 0..9]).await;
-        let (own, settings) = (mk_archive(&memory, 200), latest());
+        let backup = mk_filled(&memory, [0..9, 0..9]).await;
+        let (own, settings) = (mk_backup(&memory, 200), latest());
         let broker = async {
             tokio::time::sleep(Duration::from_millis(600)).await;
             let name = JournalName { node: NodeId(node), time: at(second), run: 1, sequence: 9 };
-            put_journal(&archive, mk_journal(name)).await;
+            put_journal(&backup, mk_journal(name)).await;
         };
         let check = || check_stopped(&own, &settings, "old", 20, Duration::from_secs(1));
         assert_fails(futures::future::join(broker, check()).await.1, &format!("by the brokers {{{node}}}"));
         // While writes fail, the absence of new journals proves nothing.
         memory.set_faults(Faults { late_percent: 100, ..Faults::default() });
-        assert!(matches!(check().await, Err(ArchiveError::Bucket(_))));
+        assert!(matches!(check().await, Err(BackupError::Bucket(_))));
     }
 }
 
@@ -439,8 +436,8 @@ async fn repeated_attempt_finds_brokers_that_resume_their_uploads() {
 async fn point_from_before_a_clock_was_set_back_needs_a_time() {
     for first_run in [3600..3609, 0..200] {
         let memory = MemoryBucket::new(0);
-        let archive = fill(mk_archive(&memory, 0), [first_run.clone(), first_run]).await;
-        restart(&archive, 20..30).await;
+        let backup = fill(mk_backup(&memory, 0), [first_run.clone(), first_run]).await;
+        restart(&backup, 20..30).await;
         for second in [40, 9000] {
             assert_fails(restore(&memory, second, latest()).await, "was set back; set restore.time");
         }
@@ -452,20 +449,20 @@ async fn point_from_before_a_clock_was_set_back_needs_a_time() {
 #[tokio::test]
 async fn run_that_has_passed_the_times_of_an_earlier_run_needs_no_time() {
     let memory = MemoryBucket::new(0);
-    restart(&backup(&memory, [0..90, 0..90]).await, 20..100).await;
+    restart(&mk_filled(&memory, [0..90, 0..90]).await, 20..100).await;
     assert_eq!(restore(&memory, 200, latest()).await.unwrap().unwrap().point.time, at(99));
 }
 
 #[tokio::test]
 async fn missing_journals_are_an_error_if_a_backup_stored_later_objects() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..0, 0..0]).await;
+    let backup = mk_filled(&memory, [0..0, 0..0]).await;
     assert_eq!(restore(&memory, 100, latest()).await, Ok(None));
-    put_chunk(&archive, Offset::ZERO, Offset(40)).await;
+    put_chunk(&backup, Offset::ZERO, Offset(40)).await;
     assert_fails(restore(&memory, 100, latest()).await, "but no journals");
     // A cluster without backups stores no metadata.
     for node in [NodeId(0), NodeId(1)] {
-        archive.bucket.delete(&archive.timeline.metadata_key(node, at(0))).await.unwrap();
+        backup.bucket.delete(&backup.timeline.metadata_key(node, at(0))).await.unwrap();
     }
     assert_eq!(restore(&memory, 100, latest()).await, Ok(None));
 }
@@ -473,14 +470,14 @@ async fn missing_journals_are_an_error_if_a_backup_stored_later_objects() {
 #[tokio::test]
 async fn undamaged_range_ends_before_a_damaged_journal_or_metadata_object() {
     let memory = MemoryBucket::new(0);
-    let archive = backup(&memory, [0..9, 0..9]).await;
-    restart(&archive, 20..30).await;
+    let backup = mk_filled(&memory, [0..9, 0..9]).await;
+    restart(&backup, 20..30).await;
     let journal =
-        archive.timeline.journal_key(JournalName { node: NodeId(1), time: at(29), run: 2, sequence: 9 });
-    for (key, second) in [(journal, 28), (archive.timeline.metadata_key(NodeId(1), at(20)), 8)] {
-        put(&archive, key, Bytes::from("damaged")).await;
-        assert!(archive.range().await.is_err());
-        let (from, last) = archive.undamaged_range().await.unwrap().unwrap();
+        backup.timeline.journal_key(JournalName { node: NodeId(1), time: at(29), run: 2, sequence: 9 });
+    for (key, second) in [(journal, 28), (backup.timeline.metadata_key(NodeId(1), at(20)), 8)] {
+        put(&backup, key, Bytes::from("damaged")).await;
+        assert!(backup.range().await.is_err());
+        let (from, last) = backup.undamaged_range().await.unwrap().unwrap();
         assert!(from < last && last == taken_at(second), "{from} {last}");
         for (time, start) in [(from, 100 + second), (last, 200 + second)] {
             assert!(restore(&memory, start, until(time)).await.unwrap().is_some());

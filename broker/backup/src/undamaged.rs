@@ -4,7 +4,7 @@ use milena_bucket::BucketError;
 use milena_protocol::Timestamp;
 
 use super::search::Search;
-use super::{Archive, ArchiveError, EARLIEST, LATEST};
+use super::{Backup, BackupError, EARLIEST, LATEST};
 
 const FIRST_DISTANCE_MS: i64 = 250;
 
@@ -17,9 +17,9 @@ enum Trial {
     Damaged,
 }
 
-impl Archive {
+impl Backup {
     /// Like [`Self::range`], but moves each end past the damaged objects. The search takes samples, so it can miss some points.
-    pub async fn undamaged_range(&self) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
+    pub async fn undamaged_range(&self) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
         let mut search = Search::open(self.clone(), None).await?;
         let floor = search.horizon.unwrap_or(EARLIEST);
         let (Some(oldest), Some(newest)) = (search.oldest(floor).await?, search.newest().await?) else {
@@ -38,7 +38,7 @@ impl Archive {
 }
 
 /// Goes back by doubling distances until no damaged object is read, and then bisects.
-async fn last_undamaged(search: &mut Search, newest: Timestamp) -> Result<Trial, ArchiveError> {
+async fn last_undamaged(search: &mut Search, newest: Timestamp) -> Result<Trial, BackupError> {
     let mut best = try_time(search, LATEST).await?;
     let (mut time, mut damaged, mut distance_ms) = (newest, newest, FIRST_DISTANCE_MS);
     while best == Trial::Damaged && time > EARLIEST {
@@ -56,14 +56,14 @@ async fn last_undamaged(search: &mut Search, newest: Timestamp) -> Result<Trial,
     Ok(best)
 }
 
-async fn try_time(search: &mut Search, time: Timestamp) -> Result<Trial, ArchiveError> {
+async fn try_time(search: &mut Search, time: Timestamp) -> Result<Trial, BackupError> {
     search.limit = time;
     let result = match search.last_point().await {
         Ok(Some(point)) => search.restore_time(point.time).await.map(Trial::Found),
         other => other.map(|_| Trial::NoPoint),
     };
     match result {
-        Err(ArchiveError::Bucket(BucketError::Damaged(_))) => Ok(Trial::Damaged),
+        Err(BackupError::Bucket(BucketError::Damaged(_))) => Ok(Trial::Damaged),
         other => other,
     }
 }

@@ -96,7 +96,7 @@ fn plan_gets(mut parts: Vec<(usize, Part)>) -> VecDeque<Get> {
             get.range.end = get.range.end.max(range.end);
             get.parts.push((index, part));
         } else {
-            let (bucket, object) = (part.archive.bucket.clone(), part.object());
+            let (bucket, object) = (part.backup.bucket.clone(), part.object());
             gets.push_back(Get { bucket, object, range, parts: vec![(index, part)] });
         }
     }
@@ -167,7 +167,7 @@ impl Part {
     fn object(&self) -> String {
         match &self.data {
             Data::Chunk { prefix, chunk, .. } => format!("{prefix}{}", chunk.name()),
-            Data::Journal { name, .. } => self.archive.timeline.journal_key(*name),
+            Data::Journal { name, .. } => self.backup.timeline.journal_key(*name),
             Data::Markers(_) => "the plan".to_owned(),
         }
     }

@@ -81,7 +81,7 @@ pub(super) async fn put_chunk(
     bucket.put(&format!("{prefix}{}", chunk.name()), vec![batches, footer.encode().unwrap()]).await.unwrap();
 }
 
-async fn put_journal(archive: &Archive, sequence: u64, offsets: Range<i64>, ended: &[EndedTransaction]) {
+async fn put_journal(backup: &Backup, sequence: u64, offsets: Range<i64>, ended: &[EndedTransaction]) {
     let (name, batches) = (journal_name(sequence), data(offsets.clone()));
     let entries = KEYS.map(|key| Entry {
         key,
@@ -118,20 +118,20 @@ async fn put_journal(archive: &Archive, sequence: u64, offsets: Range<i64>, ende
         entries: entries.to_vec(),
     };
     let parts = vec![batches.clone(), batches, pack::wrap(Kind::Journal, &journal.encode()).unwrap()];
-    archive.bucket.put(&archive.timeline.journal_key(name), parts).await.unwrap();
+    backup.bucket.put(&backup.timeline.journal_key(name), parts).await.unwrap();
 }
 
 /// Writes the backup, and returns the plan that restores it.
 pub async fn mk_backup(bucket: &Arc<dyn Bucket>) -> Plan {
-    let archive = Archive { bucket: bucket.clone(), timeline: Timeline::new(Timestamp(1), 1) };
-    bucket.put(&archive.timeline.start_key(), vec![pack::encode_start("shop")]).await.unwrap();
+    let backup = Backup { bucket: bucket.clone(), timeline: Timeline::new(Timestamp(1), 1) };
+    bucket.put(&backup.timeline.start_key(), vec![pack::encode_start("shop")]).await.unwrap();
     for key in KEYS {
-        put_chunk(bucket, &archive.timeline.partition_prefix(key), key, 0..1, data(0..1)).await;
-        put_chunk(bucket, &archive.timeline.partition_prefix(key), key, 1..3, data(1..3)).await;
+        put_chunk(bucket, &backup.timeline.partition_prefix(key), key, 0..1, data(0..1)).await;
+        put_chunk(bucket, &backup.timeline.partition_prefix(key), key, 1..3, data(1..3)).await;
     }
-    put_journal(&archive, 0, 2..5, &[ended(1, false), ended(2, true)]).await;
-    put_journal(&archive, 1, 5..7, &[]).await;
-    put_journal(&archive, 2, 7..9, &[]).await;
+    put_journal(&backup, 0, 2..5, &[ended(1, false), ended(2, true)]).await;
+    put_journal(&backup, 1, 5..7, &[]).await;
+    put_journal(&backup, 2, 7..9, &[]).await;
     let open = |id: i64| OpenTransaction {
         producer: ProducerId(id),
         epoch: ProducerEpoch(0),
@@ -161,7 +161,7 @@ pub async fn mk_backup(bucket: &Arc<dyn Bucket>) -> Plan {
     };
     Plan {
         url: None,
-        source: archive.timeline,
+        source: backup.timeline,
         point,
         is_partial: false,
         epoch: LeaderEpoch(1000),
@@ -185,7 +185,7 @@ pub async fn open(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Arc<Source> {
 }
 
 /// Describes the restored partitions like [`RESTORED`].
-pub async fn read(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Result<[String; 2], ArchiveError> {
+pub async fn read(bucket: &Arc<dyn Bucket>, plan: &Plan) -> Result<[String; 2], BackupError> {
     let (mut items, mut logs) =
         (open(bucket, plan).await.read(KEYS.to_vec()), [String::new(), String::new()]);
     while let Some((key, batches)) = items.next().await.transpose()? {

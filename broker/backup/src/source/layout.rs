@@ -21,7 +21,7 @@ use milena_storage::AbortedTransaction;
 use super::{
     Extent, GETS_MAX, LISTS_MAX, Level, Source, bucket_error, concurrently, is_damage, list_chunks, missing,
 };
-use crate::Archive;
+use crate::Backup;
 
 /// The parts that cover an extent without a gap.
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub(super) struct Part {
     pub(super) offsets: Range<Offset>,
     /// 0 for the source, and higher for its ancestors.
     pub(super) depth: usize,
-    pub(super) archive: Arc<Archive>,
+    pub(super) backup: Arc<Backup>,
     pub(super) data: Data,
 }
 
@@ -76,7 +76,7 @@ struct Tail {
 
 struct Search<'a> {
     level: &'a Level,
-    archive: Arc<Archive>,
+    backup: Arc<Backup>,
     depth: usize,
     shares: Vec<Share<'a>>,
 }
@@ -88,7 +88,7 @@ impl Source {
         let (mut remaining, mut damage) = (extents.to_vec(), None);
         for (depth, level) in self.levels.iter().enumerate() {
             let shares = self.take_shares(depth, &mut remaining);
-            let search = Search { level, archive: Arc::new(level.archive.clone()), depth, shares };
+            let search = Search { level, backup: Arc::new(level.backup.clone()), depth, shares };
             let chunks = concurrently(LISTS_MAX, search.shares.iter().map(|share| search.chunks(share)));
             let chunks = chunks.try_collect::<Vec<_>>().boxed();
             let (chunks, tails) = try_join(chunks, search.journals(&mut damage)).await?;
@@ -128,7 +128,7 @@ impl Source {
 
 impl Search<'_> {
     fn part(&self, offsets: Range<Offset>, data: Data) -> Part {
-        Part { offsets, depth: self.depth, archive: self.archive.clone(), data }
+        Part { offsets, depth: self.depth, backup: self.backup.clone(), data }
     }
 
     async fn chunks(&self, share: &Share<'_>) -> Result<Vec<Part>, BucketError> {
@@ -137,7 +137,7 @@ impl Search<'_> {
         if offsets.is_empty() {
             return Ok(Vec::new());
         }
-        let Archive { bucket, timeline } = &*self.archive;
+        let Backup { bucket, timeline } = &*self.backup;
         let mut parts = Vec::new();
         let mut add = |prefix: &Arc<str>, chunk: Chunk, used: Range<Offset>| {
             let used = overlap(&used, &offsets);
@@ -211,7 +211,7 @@ impl Search<'_> {
         (node, run): (NodeId, u64),
         (from, until): (Timestamp, Timestamp),
     ) -> Result<Vec<(JournalName, u64)>, BucketError> {
-        let listed = self.archive.journals(node, from..=until).await.map_err(bucket_error)?;
+        let listed = self.backup.journals(node, from..=until).await.map_err(bucket_error)?;
         Ok(listed.into_iter().filter(|(name, _)| name.run == run).collect())
     }
 
@@ -221,7 +221,7 @@ impl Search<'_> {
         size_bytes: u64,
         wanted: &BTreeMap<Key, Vec<usize>>,
     ) -> Result<(JournalName, Vec<Entry>), BucketError> {
-        let mut entries = self.archive.journal(name, size_bytes).await.map_err(bucket_error)?.entries;
+        let mut entries = self.backup.journal(name, size_bytes).await.map_err(bucket_error)?.entries;
         entries.retain(|entry| wanted.contains_key(&entry.key));
         entries.shrink_to_fit();
         Ok((name, entries))

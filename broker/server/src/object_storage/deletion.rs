@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use futures::future::{join3, try_join_all};
-use milena_backup::{Archive, ArchiveError, format_time};
+use milena_backup::{Backup, BackupError, format_time};
 use milena_bucket::BucketError;
 use milena_core::clamp;
 use milena_core::config::broker::quorum::METADATA_MAX_IDLE_INTERVAL_MS;
@@ -61,16 +61,16 @@ impl RemoteStorage {
     /// Collects garbage and updates the status until the future is dropped. The timeline must be open.
     pub(super) async fn watch_bucket(&self, quorum: &QuorumHandle) {
         let Ok(timeline) = self.timeline() else { return };
-        let archive = Archive { bucket: self.bucket.clone(), timeline };
+        let backup = Backup { bucket: self.bucket.clone(), timeline };
         join3(
-            self.watch_protection(&archive, quorum),
-            self.run_passes(&archive, quorum),
-            self.watch_points(&archive, quorum),
+            self.watch_protection(&backup, quorum),
+            self.run_passes(&backup, quorum),
+            self.watch_points(&backup, quorum),
         )
         .await;
     }
 
-    async fn watch_protection(&self, archive: &Archive, quorum: &QuorumHandle) {
+    async fn watch_protection(&self, backup: &Backup, quorum: &QuorumHandle) {
         let idle_max =
             clamp::millis(self.live.current().int(&METADATA_MAX_IDLE_INTERVAL_MS)) * MISSED_NO_OPS_MAX;
         let (mut offset, mut current_at) = (quorum.committed().next_offset(), Instant::now());
@@ -82,7 +82,7 @@ impl RemoteStorage {
             // An isolated node would miss that a topic has become tiered, and needs the chunks below its generation.
             let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
             let may_delete = is_current && !is_importing(&quorum.committed());
-            let result = self.update_protection(archive, may_delete).await;
+            let result = self.update_protection(backup, may_delete).await;
             if let Err(error) = &result {
                 tracing::warn!(%error, "cannot read the horizon or the pins in object storage; retrying");
             }
@@ -92,28 +92,28 @@ impl RemoteStorage {
     }
 
     /// A failure protects all objects until the next call.
-    async fn update_protection(&self, archive: &Archive, may_delete: bool) -> Result<(), BucketError> {
-        let read = self.read_protection(archive).await.map_err(|error| self.count_archive_error(error));
+    async fn update_protection(&self, backup: &Backup, may_delete: bool) -> Result<(), BucketError> {
+        let read = self.read_protection(backup).await.map_err(|error| self.count_backup_error(error));
         // A directory that has been unmounted has no pins and no journals.
-        let verified = self.verify_start(&archive.timeline).await.and(read);
+        let verified = self.verify_start(&backup.timeline).await.and(read);
         let protected = verified.clone().ok().filter(|_| may_delete);
         self.protected.store(Arc::new(protected.unwrap_or_default()));
         verified.map(drop)
     }
 
-    async fn read_protection(&self, archive: &Archive) -> Result<Protected, ArchiveError> {
+    async fn read_protection(&self, backup: &Backup) -> Result<Protected, BackupError> {
         let protected = if self.backs_up {
-            self.read_horizon(archive).await?
-        } else if has_journals(archive, now()).await? {
+            self.read_horizon(backup).await?
+        } else if has_journals(backup, now()).await? {
             Protected::AllObjects
         } else {
             Protected::Nothing
         };
-        Ok(if archive.is_pinned(self.steady_time()).await? { Protected::AllObjects } else { protected })
+        Ok(if backup.is_pinned(self.steady_time()).await? { Protected::AllObjects } else { protected })
     }
 
-    async fn read_horizon(&self, archive: &Archive) -> Result<Protected, ArchiveError> {
-        let Some(horizon) = archive.horizon().await? else { return Ok(Protected::AllPoints) };
+    async fn read_horizon(&self, backup: &Backup) -> Result<Protected, BackupError> {
+        let Some(horizon) = backup.horizon().await? else { return Ok(Protected::AllPoints) };
         if horizon.ms_since(now()) > MARGIN_MS_MAX {
             let horizon = format_time(horizon);
             tracing::warn!(%horizon, "the backup's horizon is in the future; check the clocks");
@@ -123,10 +123,10 @@ impl RemoteStorage {
         if matches!(&known, Protected::PointsFrom(point) if point.time == horizon) {
             return Ok(known);
         }
-        match archive.point_at(horizon).await {
+        match backup.point_at(horizon).await {
             Ok(point) => Ok(Protected::PointsFrom(Arc::new(point))),
             // The horizon of a discarded backup is no point. The next horizon is one.
-            Err(ArchiveError::Rejected(_)) => Ok(Protected::AllPoints),
+            Err(BackupError::Rejected(_)) => Ok(Protected::AllPoints),
             Err(error) => Err(error),
         }
     }
@@ -140,14 +140,14 @@ impl RemoteStorage {
         Protected::clone(&self.protected.load_full())
     }
 
-    async fn run_passes(&self, archive: &Archive, quorum: &QuorumHandle) {
+    async fn run_passes(&self, backup: &Backup, quorum: &QuorumHandle) {
         loop {
-            if let Err(error) = self.collect_topics(&archive.timeline, quorum).await {
+            if let Err(error) = self.collect_topics(&backup.timeline, quorum).await {
                 tracing::warn!(%error, "cannot list or delete topics in object storage; retrying");
             }
             let may_collect = quorum.leader().borrow().is_local && !is_importing(&quorum.committed());
-            if may_collect && let Err(error) = self.collect_backup(archive).await {
-                let error = self.count_archive_error(error);
+            if may_collect && let Err(error) = self.collect_backup(backup).await {
+                let error = self.count_backup_error(error);
                 tracing::warn!(%error, "cannot delete the expired part of the backup; retrying");
             }
             sleep(self.intervals(PASS_INTERVALS)).await;
@@ -163,19 +163,19 @@ impl RemoteStorage {
     }
 
     /// Counts an error as a failed check, unless it is already counted as a failed request.
-    pub(super) fn count_archive_error(&self, error: ArchiveError) -> BucketError {
+    pub(super) fn count_backup_error(&self, error: BackupError) -> BucketError {
         match error {
-            ArchiveError::Rejected(reason) | ArchiveError::Bucket(BucketError::Damaged(reason)) => {
+            BackupError::Rejected(reason) | BackupError::Bucket(BucketError::Damaged(reason)) => {
                 self.failed_check(reason)
             }
-            ArchiveError::Bucket(error) => error,
+            BackupError::Bucket(error) => error,
         }
     }
 }
 
-async fn has_journals(archive: &Archive, before: Timestamp) -> Result<bool, ArchiveError> {
-    for node in archive.nodes().await? {
-        if !archive.oldest_journals(node, before, 1).await?.is_empty() {
+async fn has_journals(backup: &Backup, before: Timestamp) -> Result<bool, BackupError> {
+    for node in backup.nodes().await? {
+        if !backup.oldest_journals(node, before, 1).await?.is_empty() {
             return Ok(true);
         }
     }

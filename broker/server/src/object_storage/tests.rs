@@ -34,7 +34,7 @@ pub(super) async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<RemoteStorage> {
     let mut remote = RemoteStorage::new(bucket, &live, CLUSTER_ID.into(), Arc::default());
     Arc::get_mut(&mut remote).unwrap().interval = Duration::ZERO;
     remote.timeline.set(timeline).unwrap();
-    remote.protected.store(Arc::new(collect::Protected::Nothing));
+    remote.protected.store(Arc::new(deletion::Protected::Nothing));
     remote
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytestring::ByteString;
 use futures::future::join;
-use milena_backup::{Archive, ArchiveError, Attempt};
+use milena_backup::{Attempt, Backup, BackupError};
 use milena_bucket::BucketError;
 use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
@@ -99,7 +99,7 @@ impl Restorer {
         let (settings, brokers) = (self.config.restore_settings()?, self.config.restore_brokers()?);
         let (opener, now) = (metered_opener(self.config.opener(), self.metrics.clone()), wall_clock());
         let bucket = self.config.open_bucket()?.context("object.storage.url is not set")?;
-        let own = Archive {
+        let own = Backup {
             bucket: metered(bucket, self.metrics.clone()),
             timeline: Timeline::new(now, rand::random()),
         };
@@ -133,8 +133,8 @@ impl Restorer {
     }
 
     fn report(&self, error: &anyhow::Error) {
-        let cause = match error.downcast_ref::<ArchiveError>() {
-            Some(ArchiveError::Bucket(cause)) => Some(cause.clone()),
+        let cause = match error.downcast_ref::<BackupError>() {
+            Some(BackupError::Bucket(cause)) => Some(cause.clone()),
             _ => None,
         };
         // The bucket has counted the failed requests.

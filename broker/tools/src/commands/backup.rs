@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use clap::Subcommand;
 use futures::TryStreamExt as _;
-use milena_backup::{Archive, ArchiveError, RestoreSettings, Source, format_time, plan_restore};
+use milena_backup::{Backup, BackupError, RestoreSettings, Source, format_time, plan_restore};
 use milena_bucket::{Bucket, BucketError, BucketSettings, Opener};
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
@@ -79,12 +79,12 @@ pub(super) async fn run(command: Command, format: Format, out: &mut Out) -> Resu
         Command::Describe(selection) => describe(&selection, format, out).await,
         Command::Verify(selection) => verify(&selection, format, out).await,
         Command::Delete { location, timeline, confirm } => {
-            let archive = Archive { bucket: location.open()?, timeline };
+            let backup = Backup { bucket: location.open()?, timeline };
             let now = || Timestamp(jiff::Timestamp::now().as_millisecond());
-            archive.check_unused(now()).await?;
-            if confirm.confirm(&format!("delete timeline {} with all its records", archive.timeline))? {
-                archive.delete(now()).await?;
-                eprintln!("Deleted timeline {}.", archive.timeline);
+            backup.check_unused(now()).await?;
+            if confirm.confirm(&format!("delete timeline {} with all its records", backup.timeline))? {
+                backup.delete(now()).await?;
+                eprintln!("Deleted timeline {}.", backup.timeline);
             }
             Ok(())
         }
@@ -97,24 +97,24 @@ async fn list(
     format: Format,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let mut archives = Archive::all(&location.open()?).await?;
+    let mut backups = Backup::all(&location.open()?).await?;
     if let Some(timeline) = only {
-        archives.retain(|archive| archive.timeline == timeline);
-        if archives.is_empty() {
+        backups.retain(|backup| backup.timeline == timeline);
+        if backups.is_empty() {
             return Err(Failure::Failed(format!("timeline {timeline} does not exist")));
         }
     }
     let (mut table, mut failed) = (Table::new(["timeline", "from", "until"]), Vec::new());
-    for archive in archives {
-        match restorable_range(&archive, &mut failed).await {
+    for backup in backups {
+        match restorable_range(&backup, &mut failed).await {
             // Some servers still list the prefix of a deleted timeline.
-            Ok(None) if archive.is_empty().await? => {}
+            Ok(None) if backup.is_empty().await? => {}
             Ok(range) => {
                 let (from, until) =
                     range.map(|(from, until)| (format_time(from), format_time(until))).unzip();
-                table.row([archive.timeline.to_string().into(), from.into(), until.into()]);
+                table.row([backup.timeline.to_string().into(), from.into(), until.into()]);
             }
-            Err(error) => failed.push(format!("{}: {error}", archive.timeline)),
+            Err(error) => failed.push(format!("{}: {error}", backup.timeline)),
         }
     }
     table.print(format, out)?;
@@ -123,19 +123,19 @@ async fn list(
 
 /// Adds a damaged object to `failed`, and returns the times that do not need it.
 async fn restorable_range(
-    archive: &Archive,
+    backup: &Backup,
     failed: &mut Vec<String>,
-) -> Result<Option<(Timestamp, Timestamp)>, ArchiveError> {
-    let range = match archive.range().await {
-        Err(error @ ArchiveError::Bucket(BucketError::Damaged(_))) => {
-            failed.push(format!("{}: {error}", archive.timeline));
-            archive.undamaged_range().await?
+) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
+    let range = match backup.range().await {
+        Err(error @ BackupError::Bucket(BucketError::Damaged(_))) => {
+            failed.push(format!("{}: {error}", backup.timeline));
+            backup.undamaged_range().await?
         }
         result => result?,
     };
     if range.is_some() {
         // Each restore also needs the `start` object.
-        archive.plan().await?;
+        backup.plan().await?;
     }
     Ok(range)
 }
@@ -224,8 +224,8 @@ impl Selection {
     }
 }
 
-impl From<ArchiveError> for Failure {
-    fn from(error: ArchiveError) -> Self {
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
         Self::Failed(error.to_string())
     }
 }

@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use milena_backup::{Archive, RestoreSettings, plan_restore};
+use milena_backup::{Backup, RestoreSettings, plan_restore};
 use milena_core::remote::Timeline;
 use milena_protocol::Timestamp;
 use milena_sim_runtime::{Random, task};
@@ -139,7 +139,7 @@ impl Backup {
     /// this, while all coordinators respond. Random faults that delay a marker usually also block a coordinator.
     async fn interrupt_commit(&self, faults: &mut Faults) -> Result<(), String> {
         let Some(settings) = self.tier.backup else { return Ok(()) };
-        let timeline = self.archive().ok_or("the cluster has no timeline")?.timeline;
+        let timeline = self.backup().ok_or("the cluster has no timeline")?.timeline;
         // Each margin includes the errors of two clocks.
         let length_ms =
             TWO_MARGINS_MS + 4 * settings.skew_ms_max.min(SMALL_SKEW_MS_MAX) + settings.interval_ms;
@@ -147,8 +147,8 @@ impl Backup {
             await_commit().await;
             faults.suspend_network(length_ms).await;
             self.after_faults.set(Some((self.tier.snapshot(), clock::now())));
-            let archive = Archive { bucket: self.tier.snapshot().objects(), timeline: timeline.clone() };
-            let point = archive.last_point(None).await.map_err(|error| error.to_string())?;
+            let backup = Backup { bucket: self.tier.snapshot().objects(), timeline: timeline.clone() };
+            let point = backup.last_point(None).await.map_err(|error| error.to_string())?;
             let point = point.ok_or("the backup has lost its points")?;
             // Delayed data still arrives during this time.
             eventually(Duration::from_millis(length_ms), faults, || false).await;
@@ -189,7 +189,7 @@ impl Backup {
             random: self.random(2),
             required: Timeline::of(&image).zip(recent),
             sources: vec![Source { writes, image, skew_ms_max: skew_ms_max.cast_signed(), until }],
-            pinned: self.archive().filter(|_| event == Event::Clone),
+            pinned: self.backup().filter(|_| event == Event::Clone),
         };
         if event == Event::Clone {
             restore.run().await?;
@@ -253,20 +253,20 @@ impl Backup {
     async fn earlier_time(&self) -> Result<Timestamp, String> {
         // A horizon from before the pin can still be pending.
         self.tier.bucket.complete_late_writes();
-        let archive = self.archive().ok_or("the cluster has no timeline")?;
-        let range = archive.range().await.map_err(|error| error.to_string())?;
+        let backup = self.backup().ok_or("the cluster has no timeline")?;
+        let range = backup.range().await.map_err(|error| error.to_string())?;
         let (from, until) = range.ok_or("the backup has no point")?;
         let later_ms = self.random(3).below(until.ms_since(from).unsigned_abs().min(CLONE_SPAN_MS));
         Ok(from.plus_ms(later_ms.cast_signed()))
     }
 
     async fn pin(&self) -> Option<()> {
-        self.archive()?.pin(&pin_owner(), clock::now()).await.ok()
+        self.backup()?.pin(&pin_owner(), clock::now()).await.ok()
     }
 
-    fn archive(&self) -> Option<Archive> {
+    fn backup(&self) -> Option<Backup> {
         let image = self.observed.borrow().newest_image()?;
-        Some(Archive { bucket: self.tier.objects(), timeline: Timeline::of(&image)? })
+        Some(Backup { bucket: self.tier.objects(), timeline: Timeline::of(&image)? })
     }
 
     fn random(&self, stream: u64) -> Random {
@@ -304,8 +304,8 @@ pub(super) async fn await_point(nodes: &Nodes, faults: &mut Faults) -> Result<Op
         let time = Timestamp((clock::now().0 - age_ms) / interval_ms * interval_ms);
         let timeline = nodes.borrow().iter().filter_map(Node::probe).find_map(|it| Timeline::of(&it.image()));
         let Some(timeline) = timeline.filter(|_| time >= began) else { continue };
-        let archive = Archive { bucket: tier.snapshot().objects(), timeline };
-        match archive.point_at(time).await {
+        let backup = Backup { bucket: tier.snapshot().objects(), timeline };
+        match backup.point_at(time).await {
             Ok(_) => return Ok(Some(time)),
             Err(error) => reason = error.to_string(),
         }

@@ -6,7 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use milena_backup::{Archive, ArchiveError, format_time};
+use milena_backup::{Backup, BackupError, format_time};
 use milena_bucket::BucketError;
 use milena_core::remote::{MARGIN_MS_MAX, Plan, Timeline, is_importing};
 use milena_protocol::Timestamp;
@@ -81,10 +81,10 @@ impl RemoteStorage {
     }
 
     /// Reads the plan once, and searches for points while this node is the active controller. Runs until the future is dropped.
-    pub(crate) async fn watch_points(&self, archive: &Archive, quorum: &QuorumHandle) {
+    pub(crate) async fn watch_points(&self, backup: &Backup, quorum: &QuorumHandle) {
         let mut backoff = self.retry_backoff();
-        while let Err(error) = self.describe_restore(archive).await {
-            let error = self.count_archive_error(error);
+        while let Err(error) = self.describe_restore(backup).await {
+            let error = self.count_backup_error(error);
             tracing::warn!(%error, "cannot read the start of the timeline; retrying");
             sleep(backoff.advance()).await;
         }
@@ -94,7 +94,7 @@ impl RemoteStorage {
             let has_quorum = tokio::select! {
                 biased;
                 has_quorum = resigned => has_quorum,
-                () = self.search_points(archive) => true,
+                () = self.search_points(backup) => true,
             };
             self.status.lock().points = None;
             if !has_quorum {
@@ -103,17 +103,17 @@ impl RemoteStorage {
         }
     }
 
-    async fn describe_restore(&self, archive: &Archive) -> Result<(), ArchiveError> {
-        let plan = archive.plan().await?;
+    async fn describe_restore(&self, backup: &Backup) -> Result<(), BackupError> {
+        let plan = backup.plan().await?;
         self.status.lock().restored = plan.as_ref().map(describe);
         Ok(())
     }
 
-    async fn search_points(&self, archive: &Archive) {
+    async fn search_points(&self, backup: &Backup) {
         let mut delays = Backoff::new(SEARCH_DELAY_MIN, self.interval);
         loop {
             let time = now();
-            let result = archive.range().await.map_err(|error| self.count_archive_error(error));
+            let result = backup.range().await.map_err(|error| self.count_backup_error(error));
             if let Err(error) = &result {
                 tracing::warn!(%error, "cannot find the restorable range of the backup; retrying");
             }

@@ -5,7 +5,7 @@
 //! write of a former controller changes nothing.
 
 use bytes::Bytes;
-use milena_backup::{Archive, ArchiveError};
+use milena_backup::{Backup, BackupError};
 use milena_bucket::BucketError;
 use milena_core::config::broker::tier::{BACKUP_INTERVAL_MS, BACKUP_RETENTION_MS};
 use milena_core::remote::{MARGIN_MS_MAX, Point};
@@ -19,44 +19,44 @@ use crate::runtime::clock::now;
 const METADATA_OBJECTS_MAX: usize = 1 << 20;
 
 impl RemoteStorage {
-    pub(super) async fn collect_backup(&self, archive: &Archive) -> Result<(), ArchiveError> {
+    pub(super) async fn collect_backup(&self, backup: &Backup) -> Result<(), BackupError> {
         if !self.backs_up {
-            return self.discard_backup(archive).await;
+            return self.discard_backup(backup).await;
         }
         let time = self.steady_time();
-        if archive.is_pinned(time).await? {
+        if backup.is_pinned(time).await? {
             return Ok(());
         }
         // Later points come from clocks that were ahead. If the horizon is later too, there is no point and nothing is deleted.
         let until = Some(time.plus_ms(MARGIN_MS_MAX));
-        let Some(newest) = archive.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
+        let Some(newest) = backup.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
         let deleted = match self.protection() {
-            Protected::PointsFrom(horizon) => self.delete_before(archive, &horizon, newest).await,
+            Protected::PointsFrom(horizon) => self.delete_before(backup, &horizon, newest).await,
             _ => Ok(()),
         };
         // The horizon advances after an error too, so that it can pass a damaged object.
-        deleted.and(self.advance_horizon(archive, newest).await)
+        deleted.and(self.advance_horizon(backup, newest).await)
     }
 
-    async fn advance_horizon(&self, archive: &Archive, newest: Timestamp) -> Result<(), ArchiveError> {
+    async fn advance_horizon(&self, backup: &Backup, newest: Timestamp) -> Result<(), BackupError> {
         let retention_ms = self.live.current().long(&BACKUP_RETENTION_MS);
         let limit = newest.plus_ms(-retention_ms.saturating_add(self.pass_ms()));
-        let current = archive.horizon().await?.unwrap_or(Timestamp(0));
+        let current = backup.horizon().await?.unwrap_or(Timestamp(0));
         if limit <= current {
             return Ok(());
         }
-        let time = archive.last_point(Some(limit)).await?.map_or(current, |point| point.time);
+        let time = backup.last_point(Some(limit)).await?.map_or(current, |point| point.time);
         if time > current {
             // The search ignored the journals after the limit, but readers of the horizon do not.
-            archive.point_at(time).await?;
-            self.put_horizon(archive, time).await?;
+            backup.point_at(time).await?;
+            self.put_horizon(backup, time).await?;
         }
         Ok(())
     }
 
     /// A restore learns only from this object that earlier points are being deleted, so a full bucket keeps them.
-    async fn put_horizon(&self, archive: &Archive, time: Timestamp) -> Result<(), BucketError> {
-        let stored = self.bucket.put(&archive.timeline.horizon_key(time), vec![Bytes::new()]).await;
+    async fn put_horizon(&self, backup: &Backup, time: Timestamp) -> Result<(), BucketError> {
+        let stored = self.bucket.put(&backup.timeline.horizon_key(time), vec![Bytes::new()]).await;
         stored.map_err(|error| match error {
             BucketError::Full(cause) => BucketError::Full(format!(
                 "{cause}; add space, or remove an earlier timeline with `milena backup delete`"
@@ -67,47 +67,47 @@ impl RemoteStorage {
 
     async fn delete_before(
         &self,
-        archive: &Archive,
+        backup: &Backup,
         horizon: &Point,
         newest: Timestamp,
-    ) -> Result<(), ArchiveError> {
-        self.delete_journals(archive, horizon.needs_from).await?;
-        self.delete_metadata(archive, horizon.needs_from, &[horizon.time, newest]).await?;
-        Ok(self.delete_horizons(archive, horizon.time).await?)
+    ) -> Result<(), BackupError> {
+        self.delete_journals(backup, horizon.needs_from).await?;
+        self.delete_metadata(backup, horizon.needs_from, &[horizon.time, newest]).await?;
+        Ok(self.delete_horizons(backup, horizon.time).await?)
     }
 
     /// Deletes the points of a backup that has been turned off. Leaders keep all chunks until the last journal is gone.
-    async fn discard_backup(&self, archive: &Archive) -> Result<(), ArchiveError> {
+    async fn discard_backup(&self, backup: &Backup) -> Result<(), BackupError> {
         let time = now();
-        if !has_journals(archive, time).await? || archive.is_pinned(self.steady_time()).await? {
+        if !has_journals(backup, time).await? || backup.is_pinned(self.steady_time()).await? {
             return Ok(());
         }
         // During a rolling restart, other nodes can have backups enabled.
         let recent_ms = self.pass_ms().saturating_add(self.journal_interval_ms());
-        for node in archive.nodes().await? {
-            if !archive.journals(node, time.plus_ms(-recent_ms)..=time).await?.is_empty() {
+        for node in backup.nodes().await? {
+            if !backup.journals(node, time.plus_ms(-recent_ms)..=time).await?.is_empty() {
                 return Ok(());
             }
         }
-        self.put_horizon(archive, time).await?;
-        if archive.is_pinned(self.steady_time()).await? {
+        self.put_horizon(backup, time).await?;
+        if backup.is_pinned(self.steady_time()).await? {
             return Ok(());
         }
         tracing::info!("deleting the backup because backup.enable is false");
-        self.delete_horizons(archive, time).await?;
-        self.delete_metadata(archive, time, &[]).await?;
-        self.delete_journals(archive, time).await
+        self.delete_horizons(backup, time).await?;
+        self.delete_metadata(backup, time, &[]).await?;
+        self.delete_journals(backup, time).await
     }
 
-    async fn delete_journals(&self, archive: &Archive, before: Timestamp) -> Result<(), ArchiveError> {
-        for node in archive.nodes().await? {
-            let mut names = archive.oldest_journals(node, before, OBJECTS_MAX).await?;
+    async fn delete_journals(&self, backup: &Backup, before: Timestamp) -> Result<(), BackupError> {
+        for node in backup.nodes().await? {
+            let mut names = backup.oldest_journals(node, before, OBJECTS_MAX).await?;
             while !names.is_empty() {
-                let keys: Vec<_> = names.iter().map(|name| archive.timeline.journal_key(*name)).collect();
+                let keys: Vec<_> = names.iter().map(|name| backup.timeline.journal_key(*name)).collect();
                 self.delete_objects(&keys).await?;
-                let remaining = archive.oldest_journals(node, before, OBJECTS_MAX).await?;
+                let remaining = backup.oldest_journals(node, before, OBJECTS_MAX).await?;
                 if remaining == names {
-                    return Err(ArchiveError::Rejected(format!(
+                    return Err(BackupError::Rejected(format!(
                         "deleted journals of node {node} are still listed"
                     )));
                 }
@@ -120,11 +120,11 @@ impl RemoteStorage {
     /// Deletes the metadata that its node replaced before `before`, except the objects that the journals of `points` name.
     async fn delete_metadata(
         &self,
-        archive: &Archive,
+        backup: &Backup,
         before: Timestamp,
         points: &[Timestamp],
-    ) -> Result<(), ArchiveError> {
-        let prefix = archive.timeline.metadata_prefix();
+    ) -> Result<(), BackupError> {
+        let prefix = backup.timeline.metadata_prefix();
         for name in self.bucket.list_prefixes(&prefix).await? {
             let Ok(node) = name.parse().map(NodeId) else { continue };
             let objects = self.bucket.list(&format!("{prefix}{node}/"), None, METADATA_OBJECTS_MAX).await?;
@@ -139,10 +139,10 @@ impl RemoteStorage {
             }
             // After a restart with an earlier clock, the object in use does not have the greatest time.
             for point in points {
-                let used = self.used_metadata(archive, node, *point).await?;
+                let used = self.used_metadata(backup, node, *point).await?;
                 times.retain(|time| Some(*time) != used);
             }
-            let keys: Vec<_> = times.iter().map(|time| archive.timeline.metadata_key(node, *time)).collect();
+            let keys: Vec<_> = times.iter().map(|time| backup.timeline.metadata_key(node, *time)).collect();
             self.delete_objects(&keys).await?;
         }
         Ok(())
@@ -151,23 +151,23 @@ impl RemoteStorage {
     /// Returns the metadata that the node's journal at `point` names.
     async fn used_metadata(
         &self,
-        archive: &Archive,
+        backup: &Backup,
         node: NodeId,
         point: Timestamp,
-    ) -> Result<Option<Timestamp>, ArchiveError> {
+    ) -> Result<Option<Timestamp>, BackupError> {
         let until = point.plus_ms(self.journal_interval_ms()).plus_ms(MARGIN_MS_MAX);
-        let journals = archive.journals(node, point..=until).await?;
+        let journals = backup.journals(node, point..=until).await?;
         let Some((name, size_bytes)) = journals.first().copied() else { return Ok(None) };
-        Ok(Some(archive.journal(name, size_bytes).await?.metadata))
+        Ok(Some(backup.journal(name, size_bytes).await?.metadata))
     }
 
-    async fn delete_horizons(&self, archive: &Archive, before: Timestamp) -> Result<(), BucketError> {
-        let objects = self.bucket.list(&archive.timeline.horizon_prefix(), None, OBJECTS_MAX).await?;
+    async fn delete_horizons(&self, backup: &Backup, before: Timestamp) -> Result<(), BucketError> {
+        let objects = self.bucket.list(&backup.timeline.horizon_prefix(), None, OBJECTS_MAX).await?;
         let keys: Vec<_> = objects
             .iter()
             .filter_map(|object| object.name.parse().ok().map(Timestamp))
             .filter(|time| *time < before)
-            .map(|time| archive.timeline.horizon_key(time))
+            .map(|time| backup.timeline.horizon_key(time))
             .collect();
         self.delete_objects(&keys).await
     }

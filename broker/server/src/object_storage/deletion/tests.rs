@@ -60,13 +60,13 @@ impl Bucket for FullBucket {
     }
 }
 
-struct Backup {
+struct Fixture {
     bucket: MemoryBucket,
     remote: Arc<RemoteStorage>,
-    archive: Archive,
+    backup: Backup,
 }
 
-impl Backup {
+impl Fixture {
     async fn new(backs_up: bool) -> Self {
         let overrides = ["backup.retention.ms=3000", "backup.interval.ms=3600000"].map(str::to_owned);
         let config = Config::load(None, &overrides, std::iter::empty()).unwrap();
@@ -77,12 +77,12 @@ impl Backup {
         let fields = Arc::get_mut(&mut remote).unwrap();
         (fields.interval, fields.backs_up) = (Duration::ZERO, backs_up);
         remote.timeline.set(timeline.clone()).unwrap();
-        Self { archive: Archive { bucket: remote.bucket.clone(), timeline }, bucket, remote }
+        Self { backup: Backup { bucket: remote.bucket.clone(), timeline }, bucket, remote }
     }
 
     /// Stores one full journal for each second, and the metadata that they name.
     async fn write(&self, seconds: Range<i64>, metadata_ms: i64) {
-        let (timeline, metadata) = (&self.archive.timeline, Timestamp(metadata_ms));
+        let (timeline, metadata) = (&self.backup.timeline, Timestamp(metadata_ms));
         let image = pack::wrap(Kind::Metadata, &encode_metadata(&MetadataImage::default())).unwrap();
         self.bucket.put(&timeline.metadata_key(NODE, metadata), vec![image]).await.unwrap();
         for name in seconds.map(journal_name) {
@@ -112,8 +112,8 @@ impl Backup {
     /// Runs one pass that advances the horizon, and one that deletes by it.
     async fn collect(&self) -> Protected {
         for _ in 0..2 {
-            self.remote.update_protection(&self.archive, true).await.unwrap();
-            self.remote.collect_backup(&self.archive).await.unwrap();
+            self.remote.update_protection(&self.backup, true).await.unwrap();
+            self.remote.collect_backup(&self.backup).await.unwrap();
         }
         self.remote.protection()
     }
@@ -169,73 +169,73 @@ fn horizon(time_ms: i64, cut: Option<PartitionCut>) -> Protected {
 
 #[tokio::test]
 async fn horizon_follows_the_newest_point_and_all_later_points_stay() {
-    let backup = Backup::new(true).await;
-    backup.write(1..3, 1_000).await;
-    assert_eq!(backup.collect().await, Protected::AllPoints);
-    backup.write(3..9, 3_000).await;
-    backup.collect().await;
+    let fixture = Fixture::new(true).await;
+    fixture.write(1..3, 1_000).await;
+    assert_eq!(fixture.collect().await, Protected::AllPoints);
+    fixture.write(3..9, 3_000).await;
+    fixture.collect().await;
     // This metadata has the time of a clock that was set back.
-    backup.write(9..11, 500).await;
-    let Protected::PointsFrom(point) = backup.collect().await else { panic!("no horizon") };
+    fixture.write(9..11, 500).await;
+    let Protected::PointsFrom(point) = fixture.collect().await else { panic!("no horizon") };
     assert_eq!(
-        (backup.numbers("/horizon/"), backup.numbers("/metadata/1/")),
+        (fixture.numbers("/horizon/"), fixture.numbers("/metadata/1/")),
         (vec![7_000], vec![500, 3_000])
     );
     assert!(
         point.needs_from > Timestamp(1_000)
-            && !has_journals(&backup.archive, point.needs_from).await.unwrap()
+            && !has_journals(&fixture.backup, point.needs_from).await.unwrap()
     );
     for second in 7..11 {
-        backup.archive.point_at(journal_name(second).time).await.unwrap();
+        fixture.backup.point_at(journal_name(second).time).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn pin_stops_the_horizon_and_all_deletion() {
     for backs_up in [true, false] {
-        let (backup, clone) = (Backup::new(backs_up).await, Timeline::new(Timestamp(2), 2));
-        backup.write(1..11, 1_000).await;
-        backup.archive.pin(&clone, now()).await.unwrap();
-        let keys = backup.bucket.keys();
-        assert_eq!((backup.collect().await, backup.bucket.keys()), (Protected::AllObjects, keys));
-        backup.archive.unpin(&clone).await.unwrap();
-        assert_ne!(backup.collect().await, Protected::AllObjects);
+        let (fixture, clone) = (Fixture::new(backs_up).await, Timeline::new(Timestamp(2), 2));
+        fixture.write(1..11, 1_000).await;
+        fixture.backup.pin(&clone, now()).await.unwrap();
+        let keys = fixture.bucket.keys();
+        assert_eq!((fixture.collect().await, fixture.bucket.keys()), (Protected::AllObjects, keys));
+        fixture.backup.unpin(&clone).await.unwrap();
+        assert_ne!(fixture.collect().await, Protected::AllObjects);
     }
 }
 
 #[tokio::test]
 async fn import_error_and_wrong_bucket_protect_all_objects() {
-    let backup = Backup::new(false).await;
+    let fixture = Fixture::new(false).await;
     for (may_delete, error_percent, has_start) in [(false, 0, true), (true, 100, true), (true, 0, false)] {
-        assert_eq!(backup.collect().await, Protected::Nothing);
+        assert_eq!(fixture.collect().await, Protected::Nothing);
         if !has_start {
-            backup.bucket.delete(&backup.archive.timeline.start_key()).await.unwrap();
+            fixture.bucket.delete(&fixture.backup.timeline.start_key()).await.unwrap();
         }
-        backup.bucket.set_faults(Faults { error_percent, ..Faults::default() });
-        let result = backup.remote.update_protection(&backup.archive, may_delete).await;
-        assert_eq!((result.is_err(), backup.remote.protection()), (may_delete, Protected::AllObjects));
-        backup.bucket.set_faults(Faults::default());
+        fixture.bucket.set_faults(Faults { error_percent, ..Faults::default() });
+        let result = fixture.remote.update_protection(&fixture.backup, may_delete).await;
+        assert_eq!((result.is_err(), fixture.remote.protection()), (may_delete, Protected::AllObjects));
+        fixture.bucket.set_faults(Faults::default());
     }
 }
 
 #[tokio::test]
 async fn disabled_backup_loses_its_points_before_its_chunks_and_only_if_no_broker_writes() {
-    let (backup, recent) = (Backup::new(false).await, now().0 / 1_000 - 60);
-    backup.write(1..11, 1_000).await;
-    backup.write(recent..recent + 1, 1_000).await;
-    assert_eq!((backup.collect().await, backup.numbers("/journal/").len()), (Protected::AllObjects, 11));
-    backup.bucket.delete(&backup.archive.timeline.journal_key(journal_name(recent))).await.unwrap();
-    assert_eq!((backup.collect().await, backup.numbers("/journal/").len()), (Protected::Nothing, 0));
-    assert!(backup.archive.horizon().await.unwrap() > Some(Timestamp(10_000)));
-    assert_eq!(backup.remote.read_horizon(&backup.archive).await, Ok(Protected::AllPoints));
+    let (fixture, recent) = (Fixture::new(false).await, now().0 / 1_000 - 60);
+    fixture.write(1..11, 1_000).await;
+    fixture.write(recent..recent + 1, 1_000).await;
+    assert_eq!((fixture.collect().await, fixture.numbers("/journal/").len()), (Protected::AllObjects, 11));
+    fixture.bucket.delete(&fixture.backup.timeline.journal_key(journal_name(recent))).await.unwrap();
+    assert_eq!((fixture.collect().await, fixture.numbers("/journal/").len()), (Protected::Nothing, 0));
+    assert!(fixture.backup.horizon().await.unwrap() > Some(Timestamp(10_000)));
+    assert_eq!(fixture.remote.read_horizon(&fixture.backup).await, Ok(Protected::AllPoints));
 }
 
 #[tokio::test]
 async fn deleted_topic_stays_while_a_protected_point_may_have_it() {
-    let backup = Backup::new(true).await;
-    let timeline = &backup.archive.timeline;
-    backup.put(timeline.partition_prefix(KEY) + chunk_name(5, 2_000).as_str()).await;
-    backup.put(timeline.generation_prefix(KEY, Timestamp(2_000)) + "end-5").await;
+    let fixture = Fixture::new(true).await;
+    let timeline = &fixture.backup.timeline;
+    fixture.put(timeline.partition_prefix(KEY) + chunk_name(5, 2_000).as_str()).await;
+    fixture.put(timeline.generation_prefix(KEY, Timestamp(2_000)) + "end-5").await;
     for (protected, count) in [
         (Protected::AllObjects, 0),
         (Protected::AllPoints, 0),
@@ -245,9 +245,9 @@ async fn deleted_topic_stays_while_a_protected_point_may_have_it() {
         (horizon(4_000, None), 2),
         (Protected::Nothing, 2),
     ] {
-        backup.remote.protected.store(Arc::new(protected.clone()));
+        fixture.remote.protected.store(Arc::new(protected.clone()));
         assert_eq!(
-            backup.remote.list_unprotected(timeline, KEY.topic_id).await.unwrap().len(),
+            fixture.remote.list_unprotected(timeline, KEY.topic_id).await.unwrap().len(),
             count,
             "{protected:?}"
         );
@@ -282,15 +282,15 @@ fn chunks_are_garbage_only_for_both_the_leader_and_the_horizon() {
 
 #[tokio::test]
 async fn abandoned_replaced_and_expired_generations_are_deleted() {
-    let (backup, mut collector) = (Backup::new(true).await, Collector::default());
-    backup.remote.topics_with_generations.store(Arc::new(BTreeSet::from([KEY.topic_id])));
-    let prefix = |id| backup.archive.timeline.generation_prefix(KEY, Timestamp(id));
-    backup.put(prefix(1) + "notes").await;
+    let (fixture, mut collector) = (Fixture::new(true).await, Collector::default());
+    fixture.remote.topics_with_generations.store(Arc::new(BTreeSet::from([KEY.topic_id])));
+    let prefix = |id| fixture.backup.timeline.generation_prefix(KEY, Timestamp(id));
+    fixture.put(prefix(1) + "notes").await;
     for id in 2..8 {
-        backup.put(prefix(id) + chunk_name(id, 1).as_str()).await;
+        fixture.put(prefix(id) + chunk_name(id, 1).as_str()).await;
     }
     for id in [2, 4, 6] {
-        backup.put(format!("{}end-{id}", prefix(id))).await;
+        fixture.put(format!("{}end-{id}", prefix(id))).await;
     }
     for (current, protected, ids) in [
         (generation(6, 6), Protected::AllPoints, vec![1, 2, 2, 4, 4, 6, 6, 7]),
@@ -299,8 +299,8 @@ async fn abandoned_replaced_and_expired_generations_are_deleted() {
         (None, horizon(6, cut(Some(9), None)), vec![1, 7]),
     ] {
         let limits = LeaderState { generation: current, ..LEADER }.limits(&protected).unwrap();
-        collector.collect_generations(&backup.remote, KEY, limits.generations).await.unwrap();
-        assert_eq!(backup.numbers("/0/"), ids);
+        collector.collect_generations(&fixture.remote, KEY, limits.generations).await.unwrap();
+        assert_eq!(fixture.numbers("/0/"), ids);
     }
 }
 
@@ -316,46 +316,46 @@ fn generation_supersedes_only_older_chunks() {
 
 #[tokio::test]
 async fn full_bucket_is_collected_up_to_its_stored_horizon_and_permits_the_deletion_of_a_timeline() {
-    let mut backup = Backup::new(true).await;
-    backup.write(1..11, 1_000).await;
-    backup.put(backup.archive.timeline.horizon_key(Timestamp(5_000))).await;
-    let full = Archive { bucket: Arc::new(FullBucket(backup.bucket.clone())), ..backup.archive.clone() };
+    let mut fixture = Fixture::new(true).await;
+    fixture.write(1..11, 1_000).await;
+    fixture.put(fixture.backup.timeline.horizon_key(Timestamp(5_000))).await;
+    let full = Backup { bucket: Arc::new(FullBucket(fixture.bucket.clone())), ..fixture.backup.clone() };
     Arc::get_mut(&mut backup.remote).unwrap().bucket = full.bucket.clone();
     for _ in 0..2 {
-        backup.remote.update_protection(&full, true).await.unwrap();
-        assert!(backup.remote.collect_backup(&full).await.unwrap_err().to_string().contains("add space"));
+        fixture.remote.update_protection(&full, true).await.unwrap();
+        assert!(fixture.remote.collect_backup(&full).await.unwrap_err().to_string().contains("add space"));
     }
     assert!(!has_journals(&full, Timestamp(2_000)).await.unwrap());
     full.point_at(Timestamp(5_000)).await.unwrap();
-    Arc::get_mut(&mut backup.remote).unwrap().bucket = backup.archive.bucket.clone();
-    backup.collect().await;
-    assert_eq!(backup.numbers("/horizon/"), [7_000]);
+    Arc::get_mut(&mut backup.remote).unwrap().bucket = fixture.backup.bucket.clone();
+    fixture.collect().await;
+    assert_eq!(fixture.numbers("/horizon/"), [7_000]);
     full.delete(now()).await.unwrap();
-    assert!(backup.bucket.keys().is_empty());
+    assert!(fixture.bucket.keys().is_empty());
 }
 
 #[tokio::test]
 async fn clock_that_steps_forward_and_back_expires_no_point() {
-    let (backup, future) = (Backup::new(true).await, now().0 / 1_000 + 3_600);
-    backup.write(1..11, 1_000).await;
-    backup.write(future..future + 10, future * 1_000).await;
+    let (fixture, future) = (Fixture::new(true).await, now().0 / 1_000 + 3_600);
+    fixture.write(1..11, 1_000).await;
+    fixture.write(future..future + 10, future * 1_000).await;
     for offset_ms in [3_610_000, 0] {
         CLOCK_OFFSET_MS.set(offset_ms);
-        backup.collect().await;
-        assert_eq!(backup.numbers("/horizon/"), [7_000]);
+        fixture.collect().await;
+        assert_eq!(fixture.numbers("/horizon/"), [7_000]);
     }
     // A controller that starts with the wrong time stores such a horizon.
-    backup.put(backup.archive.timeline.horizon_key(journal_name(future + 6).time)).await;
-    let keys = backup.bucket.keys();
-    assert_eq!((backup.collect().await, backup.bucket.keys()), (Protected::AllPoints, keys));
+    fixture.put(fixture.backup.timeline.horizon_key(journal_name(future + 6).time)).await;
+    let keys = fixture.bucket.keys();
+    assert_eq!((fixture.collect().await, fixture.bucket.keys()), (Protected::AllPoints, keys));
 }
 
 #[tokio::test]
 async fn clock_that_steps_forward_expires_no_pin_of_a_disabled_backup() {
-    let backup = Backup::new(false).await;
-    backup.write(1..11, 1_000).await;
-    backup.archive.pin(&Timeline::new(Timestamp(2), 2), now()).await.unwrap();
-    let keys = backup.bucket.keys();
+    let fixture = Fixture::new(false).await;
+    fixture.write(1..11, 1_000).await;
+    fixture.backup.pin(&Timeline::new(Timestamp(2), 2), now()).await.unwrap();
+    let keys = fixture.bucket.keys();
     CLOCK_OFFSET_MS.set(8 * 24 * 3_600_000);
-    assert_eq!((backup.collect().await, backup.bucket.keys()), (Protected::AllObjects, keys));
+    assert_eq!((fixture.collect().await, fixture.bucket.keys()), (Protected::AllObjects, keys));
 }

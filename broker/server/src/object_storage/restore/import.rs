@@ -19,7 +19,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures::future::{join, try_join};
 use milena_backup::source::bucket_error;
-use milena_backup::{Archive, ArchiveError, Source};
+use milena_backup::{Backup, BackupError, Source};
 use milena_bucket::{Bucket, BucketError, Opener};
 use milena_core::fetcher::Key;
 use milena_core::remote::{Chunk, Timeline, is_importing};
@@ -56,7 +56,7 @@ pub(crate) struct Import {
 
 /// The new timeline and its source.
 struct Importer {
-    own: Archive,
+    own: Backup,
     source: Arc<Source>,
 }
 
@@ -76,7 +76,7 @@ impl RemoteStorage {
     }
 
     /// Returns the source of the restore. Needs no verified timeline, and also works if the import has just ended.
-    pub(crate) async fn source(&self) -> Result<Arc<Source>, ArchiveError> {
+    pub(crate) async fn source(&self) -> Result<Arc<Source>, BackupError> {
         Ok(self.import.get().ok_or_else(not_restored)?.importer().await?.source.clone())
     }
 
@@ -141,13 +141,13 @@ impl Import {
         is_importing(&self.quorum.committed())
     }
 
-    async fn importer(&self) -> Result<Arc<Importer>, ArchiveError> {
+    async fn importer(&self) -> Result<Arc<Importer>, BackupError> {
         let _permit = self.opening.acquire().await;
         if let Some(importer) = self.importer.load_full() {
             return Ok(importer);
         }
         let timeline = Timeline::of(&self.quorum.committed()).ok_or_else(not_restored)?;
-        let own = Archive { bucket: self.bucket.clone(), timeline };
+        let own = Backup { bucket: self.bucket.clone(), timeline };
         let plan = own.plan().await?.ok_or_else(not_restored)?;
         let source = Source::open(self.bucket.clone(), &self.opener, plan).await?;
         let importer = Arc::new(Importer { own, source });
@@ -182,7 +182,7 @@ impl Importer {
     async fn get(&self, key: Key, chunk: Chunk, range: Range<u64>) -> Result<Bytes, BucketError> {
         let (mut holders, mut failure) = (self.source.holders(key, chunk), None);
         holders.push(&self.own);
-        for Archive { bucket, timeline } in holders {
+        for Backup { bucket, timeline } in holders {
             match bucket.get(&timeline.chunk_key(key, &chunk), Some(range.clone())).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(BucketError::NotFound) => {}
@@ -201,8 +201,8 @@ fn merge(mut own: Vec<Chunk>, inherited: Vec<Chunk>) -> Vec<Chunk> {
     own
 }
 
-fn not_restored() -> ArchiveError {
-    ArchiveError::Rejected("the cluster's timeline has no restore plan".to_owned())
+fn not_restored() -> BackupError {
+    BackupError::Rejected("the cluster's timeline has no restore plan".to_owned())
 }
 
 #[cfg(test)]

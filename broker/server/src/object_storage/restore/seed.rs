@@ -18,7 +18,7 @@ use coordinators::CoordinatorCut;
 use futures::StreamExt as _;
 use futures::future::join;
 use futures::stream::BoxStream;
-use milena_backup::ArchiveError;
+use milena_backup::BackupError;
 use milena_backup::source::bucket_error;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
@@ -39,7 +39,7 @@ mod coordinators;
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-type Batches = BoxStream<'static, Result<(Key, Vec<RecordBatch>), ArchiveError>>;
+type Batches = BoxStream<'static, Result<(Key, Vec<RecordBatch>), BackupError>>;
 
 /// Seeds this broker's replicas if the cluster was restored. Returns the image with which recovery must run.
 pub(crate) async fn seed(
@@ -62,7 +62,7 @@ pub(crate) async fn seed(
             remote.report_journal(Ok(None));
             return Ok(image);
         };
-        let error = bucket_error(error.downcast::<ArchiveError>().context("restore logs from the backup")?);
+        let error = bucket_error(error.downcast::<BackupError>().context("restore logs from the backup")?);
         if !is_required {
             tracing::warn!(%error, "cannot read the backup; the restored replicas start as new followers");
             return Ok(image);

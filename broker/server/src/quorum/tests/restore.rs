@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milena_backup::{Archive, Attempt};
+use milena_backup::{Attempt, Backup};
 use milena_bucket::MemoryBucket;
 use milena_core::controller::feature_records;
 use milena_core::machine::CallId;
@@ -132,7 +132,7 @@ async fn attempt_is_discarded_only_if_its_records_cannot_be_committed() {
     {
         let (memory, timeline) = (MemoryBucket::new(0), |time: i64| Timeline::new(Timestamp(time), 1));
         let [source, own] =
-            [1, 2].map(|time| Archive { bucket: Arc::new(memory.clone()), timeline: timeline(time) });
+            [1, 2].map(|time| Backup { bucket: Arc::new(memory.clone()), timeline: timeline(time) });
         source.pin(&own.timeline, Timestamp(2)).await.unwrap();
         own.bucket.put(&own.timeline.start_key(), Vec::new()).await.unwrap();
         let mut image = MetadataImage::default();

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_backup::Archive;
+use milena_backup::Backup;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Timeline, is_importing};
 use milena_protocol::Timestamp;
@@ -45,7 +45,7 @@ pub(super) struct Restore {
     /// A point that is known to exist. The next restore must not use an older one.
     pub(super) required: Option<(Timeline, Timestamp)>,
     /// The source of a clone, while it has the simulation's pin.
-    pub(super) pinned: Option<Archive>,
+    pub(super) pinned: Option<Backup>,
 }
 
 impl Restore {
@@ -147,8 +147,8 @@ impl Cluster {
 
     /// Derives the expected contents from the plan that the cluster has committed.
     async fn check_plan(&mut self, restore: &mut Restore) -> Result<(), String> {
-        let archive = Archive { bucket: restore.tier.snapshot().objects(), timeline: self.timeline()? };
-        let plan = archive.plan().await.map_err(|error| error.to_string())?;
+        let backup = Backup { bucket: restore.tier.snapshot().objects(), timeline: self.timeline()? };
+        let plan = backup.plan().await.map_err(|error| error.to_string())?;
         let plan = plan.ok_or("the cluster has started empty although there is a backup")?;
         let (time, margin_ms) = (plan.point.time, plan.point.margin_ms);
         let source = restore.sources.iter().find(|it| Timeline::of(&it.image).as_ref() == Some(&plan.source));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::future::try_join;
-use milena_backup::Archive;
+use milena_backup::Backup;
 use milena_backup::source::{
     Extent, LISTS_MAX, PARTITIONS_MAX, concurrently, is_damage, list_chunks, read_object, retried,
 };
@@ -30,7 +30,7 @@ pub(super) struct Status<'a> {
     /// The restored offsets that none of them has.
     pub(super) gaps: Vec<Extent>,
     /// Those of `chunks` that the new timeline lacks.
-    uncopied: Vec<(Key, Chunk, &'a Archive)>,
+    uncopied: Vec<(Key, Chunk, &'a Backup)>,
 }
 
 impl Importer {
@@ -49,7 +49,7 @@ impl Importer {
             catalog.spans().iter().filter(|span| span.end > start).map(|span| span.chunk).collect();
         let uncopied =
             inherited.into_iter().filter(|(chunk, _)| used.contains(chunk) && !stored.contains(chunk));
-        let uncopied = uncopied.map(|(chunk, archive)| (key, chunk, archive)).collect();
+        let uncopied = uncopied.map(|(chunk, backup)| (key, chunk, backup)).collect();
         Ok(Status {
             chunks: used.into_iter().collect(),
             gaps: gaps(&catalog, key, start..cut.restored_end()),
@@ -95,7 +95,7 @@ impl Importer {
 
     /// Skips a chunk that is no longer listed, because a leader deletes replaced chunks until it sees the pin. The next pass
     /// finds the replacement, or the gap.
-    pub(super) async fn copy(&self, key: Key, chunk: Chunk, holder: &Archive) -> Result<(), BucketError> {
+    pub(super) async fn copy(&self, key: Key, chunk: Chunk, holder: &Backup) -> Result<(), BucketError> {
         let copied = self.copy_object(key, chunk, holder).await;
         let prefix = holder.timeline.partition_prefix(key);
         if copied.as_ref().is_err_and(is_damage)
@@ -106,7 +106,7 @@ impl Importer {
         copied
     }
 
-    async fn copy_object(&self, key: Key, chunk: Chunk, holder: &Archive) -> Result<(), BucketError> {
+    async fn copy_object(&self, key: Key, chunk: Chunk, holder: &Backup) -> Result<(), BucketError> {
         let (from, to) = (holder.timeline.chunk_key(key, &chunk), self.own.timeline.chunk_key(key, &chunk));
         if Arc::ptr_eq(&holder.bucket, &self.own.bucket) {
             return retried(|| self.own.bucket.copy(&from, &to)).await;

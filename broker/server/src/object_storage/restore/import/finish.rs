@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_backup::source::is_damage;
-use milena_backup::{Archive, ArchiveError};
+use milena_backup::{Backup, BackupError};
 use milena_core::controller::FinishImport;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
@@ -45,8 +45,8 @@ impl RemoteStorage {
         tracing::info!("imported all restored records");
     }
 
-    async fn finish_import(&self, import: &Import) -> Result<(), ArchiveError> {
-        let own = Archive { bucket: self.bucket.clone(), timeline: self.timeline()? };
+    async fn finish_import(&self, import: &Import) -> Result<(), BackupError> {
+        let own = Backup { bucket: self.bucket.clone(), timeline: self.timeline()? };
         if !own.is_imported().await? {
             let importer = import.importer().await?;
             tokio::select! {
@@ -64,7 +64,7 @@ impl RemoteStorage {
             sleep(backoff.advance()).await;
         }
         let finished = import.quorum.submit(FinishImport).await;
-        finished.map_err(|rejection| ArchiveError::Rejected(rejection.code.to_string()))
+        finished.map_err(|rejection| BackupError::Rejected(rejection.code.to_string()))
     }
 
     /// Runs until the future is dropped.
@@ -72,9 +72,9 @@ impl RemoteStorage {
         let mut backoff = self.retry_backoff();
         loop {
             let mut delay = PIN_RENEWAL_INTERVAL;
-            for archive in importer.source.archives() {
-                if let Err(error) = archive.pin(&importer.own.timeline, now()).await {
-                    tracing::warn!(%error, timeline = %archive.timeline, "cannot renew the source's pin; retrying");
+            for backup in importer.source.backups() {
+                if let Err(error) = backup.pin(&importer.own.timeline, now()).await {
+                    tracing::warn!(%error, timeline = %backup.timeline, "cannot renew the source's pin; retrying");
                     delay = backoff.advance();
                 }
             }
@@ -111,7 +111,7 @@ impl RemoteStorage {
     }
 
     /// Returns true if the new timeline already had all records that it needs.
-    async fn store_records(&self, import: &Import, importer: &Importer) -> Result<bool, ArchiveError> {
+    async fn store_records(&self, import: &Import, importer: &Importer) -> Result<bool, BackupError> {
         let damage = match importer.store_missing(importer.all_starts()).await {
             Err(error) if is_damage(&error) => error,
             result => return Ok(result?),
@@ -153,10 +153,10 @@ fn is_seeded(image: &MetadataImage) -> bool {
 }
 
 impl Import {
-    async fn unpin(&self) -> Result<(), ArchiveError> {
+    async fn unpin(&self) -> Result<(), BackupError> {
         let importer = self.importer().await?;
-        for archive in importer.source.archives() {
-            archive.unpin(&importer.own.timeline).await?;
+        for backup in importer.source.backups() {
+            backup.unpin(&importer.own.timeline).await?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::mem::take;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use milena_backup::Archive;
+use milena_backup::Backup;
 use milena_backup::source::{Extent, Layout, Piece, download, is_damage, missing, retried};
 use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
@@ -196,7 +196,7 @@ impl Builder {
     }
 }
 
-async fn store(own: Archive, draft: Result<Draft, BucketError>) -> Result<Chunk, BucketError> {
+async fn store(own: Backup, draft: Result<Draft, BucketError>) -> Result<Chunk, BucketError> {
     let Draft { info, epoch, batches } = draft?;
     let (key, base, end) = (Key { topic_id: info.topic_id, partition: info.partition }, info.base, info.end);
     let indexed = batches.clone();

@@ -13,7 +13,7 @@ async fn mk_importer(bucket: &Arc<dyn Bucket>, holder: &Arc<dyn Bucket>, plan: &
     let timeline = Timeline::new(plan.source.started().plus_ms(1), 1);
     let start = pack::encode_restored_start("shop", &plan.encode()).unwrap();
     bucket.put(&timeline.start_key(), vec![start]).await.unwrap();
-    Importer { own: Archive { bucket: bucket.clone(), timeline }, source: open(holder, plan).await }
+    Importer { own: Backup { bucket: bucket.clone(), timeline }, source: open(holder, plan).await }
 }
 
 /// Returns the plan that restores the importer's timeline, if nothing was written to its partitions.
@@ -104,9 +104,9 @@ async fn a_chunk_that_is_replaced_before_its_copy_is_no_damage() {
         let [holder, other] = [0, 1].map(|seed| Arc::new(MemoryBucket::new(seed)) as Arc<dyn Bucket>);
         let (bucket, plan) = (if is_clone { &other } else { &holder }, mk_backup(&holder).await);
         let importer = mk_importer(bucket, &holder, &plan).await;
-        let (chunk, archive) = importer.source.inherited(KEYS[0]).await.unwrap()[0];
+        let (chunk, backup) = importer.source.inherited(KEYS[0]).await.unwrap()[0];
         replace_chunks(&holder, &plan).await;
-        assert_eq!(importer.copy(KEYS[0], chunk, archive).await, Ok(()));
+        assert_eq!(importer.copy(KEYS[0], chunk, backup).await, Ok(()));
         complete(&importer).await;
         assert_eq!(read(bucket, &idle_plan(&importer)).await.unwrap(), [RESTORED; 2]);
     }

@@ -201,10 +201,10 @@ fn crash_at_any_step_of_seeding_is_harmless() {
 async fn failed_download_is_repeated_and_a_restart_needs_no_backup() {
     let (disk, image) = (MemDisk::new(), mk_image(1, UNASSIGNED));
     let failing = |keys: Vec<Key>| -> Batches {
-        let failure = futures::stream::iter([Err(ArchiveError::Bucket(BucketError::NotFound))]);
+        let failure = futures::stream::iter([Err(BackupError::Bucket(BucketError::NotFound))]);
         read_backup(keys).take(1).chain(failure).boxed()
     };
-    assert!(start(&disk, &image, failing).await.is_err_and(|error| error.is::<ArchiveError>()));
+    assert!(start(&disk, &image, failing).await.is_err_and(|error| error.is::<BackupError>()));
     assert_restored(&disk, &start(&disk, &image, read_backup).await.unwrap());
     let restarted = open(&disk.crash(Survival::None), &image).unwrap();
     assert!(find_seeds(&restarted, &image).await.unwrap().is_empty());
