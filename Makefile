@@ -45,7 +45,7 @@ SLOW := binary(tools) & (test(10_000_partitions) | test(streams_tool_of_kafka)) 
 WITH_S3 := test(/^(tiered|backup)::s3::/)
 TIERED_CLIENTS := test(/^tiered::clients::/)
 # `model` runs this test with an optimised build.
-SLOW_MODEL := test(journaled_records_survive_a_power_loss_at_every_call_of_other_operations)
+SLOW_MODEL := test(wal_records_survive_a_power_loss_at_every_call_of_other_operations)
 # By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
 KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: binaries

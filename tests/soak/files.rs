@@ -11,7 +11,7 @@ use crate::topics;
 
 /// Returns true if the data directory or a partition directory has an entry whose name satisfies `is_match`.
 pub(crate) fn any(data: &Path, is_match: impl Fn(&str) -> bool + Copy) -> bool {
-    // A journal token has the suffix of a deleted file.
+    // A WAL token has the suffix of a deleted file.
     let is_match = |name: &str| !name.starts_with(".milena_journal") && is_match(name);
     let dirs = names(data);
     dirs.iter().any(|name| is_match(name))

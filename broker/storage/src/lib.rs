@@ -17,17 +17,16 @@ mod aborted;
 mod checkpoint;
 mod error;
 mod index;
-mod journal;
 mod producers;
 mod run_marker;
 mod segment;
 mod transactions;
+mod wal;
 
 pub use aborted::AbortedTransaction;
 pub use dir::{CleanShutdown, LogDirLock, MetaProperties, PartitionKey};
 pub use disk::{Call, Disk, DiskFile, FsDisk, LazyDisk, MemDisk, Open, ReservingDisk, Survival};
 pub use error::StorageError;
-pub use journal::Journal;
 pub use log::{
     AppendResult, AssignedBatch, CleanRules, CleanedSegment, CleanerThrottle, Cleaning, EpochStart,
     LastBatch, Log, LogConfig, LogOpenOptions, ReadLimits, Retention, SegmentGroup, SegmentSummary,
@@ -38,3 +37,4 @@ pub use run_marker::{
     BrokerRun, has_earlier_power_loss, has_run_marker, machine_has_rebooted, may_be_snapshot,
 };
 pub use transactions::Marker;
+pub use wal::Wal;

@@ -28,18 +28,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwap;
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use pending_deletes::PendingDeletes;
 
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::{Indexer, Segment};
 use crate::transactions::OpenTransactions;
-use pending_deletes::PendingDeletes;
 
 mod append;
 mod clean;
 mod epochs;
 mod flush;
-mod journaled;
 mod listing;
 mod loss;
 mod open;
@@ -54,6 +53,7 @@ mod side_files;
 mod snapshots;
 mod summary;
 mod truncate;
+mod wal;
 
 pub use clean::{CleanRules, CleanedSegment, CleanerThrottle, Cleaning, LastBatch, SegmentGroup};
 pub use epochs::EpochStart;
@@ -201,7 +201,7 @@ pub struct Log {
     pending_deletes: Mutex<PendingDeletes>,
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,
-    journal: journaled::Membership,
+    wal: wal::Membership,
     is_closed: AtomicBool,
     /// True after [`Log::retire`]: another log may now use the same directory name. It is set under the `writer` lock.
     is_retired: AtomicBool,

@@ -44,8 +44,8 @@ pub(crate) enum Flaw {
     Truncation,
     /// A vote is granted without being written to disk.
     Vote,
-    /// The journal of synced writes is never synced.
-    Journal,
+    /// The WAL of synced writes is never synced.
+    Wal,
 }
 
 /// Simulates clusters.

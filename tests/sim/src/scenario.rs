@@ -190,10 +190,10 @@ fn step_hook(
 }
 
 /// Selects the features and the storage topics. A run with an injected bug has no storage topics, so that it finds the bug
-/// faster. The exception is the journal's bug, which needs their faults.
+/// faster. The exception is the WAL's bug, which needs their faults.
 fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &History) -> Workload {
     let mut random = Random::new(seed ^ FEATURES);
-    let (features, topics) = if flaw.is_some_and(|flaw| flaw != Flaw::Journal) {
+    let (features, topics) = if flaw.is_some_and(|flaw| flaw != Flaw::Wal) {
         let faults = [Feature::FullDisk, Feature::CleanStops, Feature::Kills, Feature::PowerLosses];
         (faults.into_iter().collect(), Vec::new())
     } else {

@@ -75,7 +75,7 @@ const REACHED: [&str; 74] = [
     "stalled leaders replaced",
     "losses of power inside a disk call",
     "brokers checked for disk waits",
-    "journal reads after a crash",
+    "WAL reads after a crash",
     "mirrors promoted",
     "mirrors failed over",
     "mirrored records read",
@@ -206,9 +206,9 @@ fn every_injected_bug_is_found() {
 }
 
 #[test]
-fn journal_without_syncs_is_found() {
+fn wal_without_syncs_is_found() {
     let (is_found, output) =
-        sim(&["many", "--flaw", "journal", "--only", "synced-writes", "--seeds", SEARCH, "--find"]);
+        sim(&["many", "--flaw", "wal", "--only", "synced-writes", "--seeds", SEARCH, "--find"]);
     assert!(is_found, "{output}");
     let seed = output.lines().find_map(|line| line.strip_prefix("seed ")?.split_once(" failed: ")).unwrap().0;
     let (succeeded, output) = sim(&["one", "--only", "synced-writes", "--seed", seed]);

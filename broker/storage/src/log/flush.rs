@@ -18,7 +18,7 @@ use crate::error::{Context, StorageError};
 use crate::segment::Segment;
 
 impl Log {
-    /// Returns the offset below which all records are durable, in their segments or in the [`Journal`](crate::Journal).
+    /// Returns the offset below which all records are durable, in their segments or in the [`Wal`](crate::Wal).
     pub fn durable_end(&self) -> Offset {
         Offset(self.durable_end.load(Ordering::Acquire))
     }
@@ -49,7 +49,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         let _syncs = self.lock_syncs();
         self.check_open()?;
-        self.close_unless_transient(sync).inspect_err(|error| self.journal.on_error(error))
+        self.close_unless_transient(sync).inspect_err(|error| self.wal.on_error(error))
     }
 
     pub(super) fn flush_locked(&self) -> Result<(), StorageError> {
@@ -70,11 +70,11 @@ impl Log {
                 synced => synced?,
             }
         }
-        if end.offset > durable || self.journal.has_token() {
+        if end.offset > durable || self.wal.has_token() {
             active.sync()?;
         }
         self.sync_names()?;
-        self.journal.on_sync(active.base_offset, end.position);
+        self.wal.on_sync(active.base_offset, end.position);
         self.durable_end.fetch_max(end.offset.0, Ordering::AcqRel);
         indexes_written?;
         if active.base_offset > indexed {

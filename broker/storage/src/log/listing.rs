@@ -11,9 +11,9 @@ use super::open::REBUILD_MARKER;
 use super::remote::REMOTE_FILE;
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
-use crate::journal::Token;
 use crate::producers;
 use crate::segment::{EXTENSIONS, ListedSegment, parse_base_offset, segment_path};
+use crate::wal::Token;
 
 #[derive(Debug)]
 pub(super) struct Listing {
@@ -28,7 +28,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    /// Lists the directory. Completes or undoes an interrupted swap, and removes journal tokens and indexes without a segment.
+    /// Lists the directory. Completes or undoes an interrupted swap, and removes WAL tokens and indexes without a segment.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         let mut entries = disk.list(dir).context("list", dir)?;
         for token in entries.iter().filter_map(|entry| Token::from_file_name(&entry.name)) {

@@ -84,7 +84,7 @@ pub(super) fn open(
         has_lost_batches,
         pending_deletes: Mutex::default(),
         syncs: Mutex::default(),
-        journal: Default::default(),
+        wal: Default::default(),
         is_closed: AtomicBool::new(false),
         is_retired: AtomicBool::new(false),
         writer: Mutex::new(Writer {

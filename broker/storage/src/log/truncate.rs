@@ -53,7 +53,7 @@ impl Log {
         let last = &retained[retained.len() - 1];
         let end = self.close_unless_transient(|| last.end_before(offset))?;
         assert!(last.base_offset <= offset, "the last kept segment must not begin after the new end");
-        self.close_unless_transient(|| self.leave_journal())?;
+        self.close_unless_transient(|| self.leave_wal())?;
         self.or_close(|| {
             let lowers_start = end.offset < self.start_offset();
             self.begin_truncation(&mut writer, end.offset);
@@ -88,7 +88,7 @@ impl Log {
 
     /// Implements [`Log::truncate_fully`]. The caller must hold the sync lock.
     pub(super) fn empty_at(&self, writer: &mut Writer, offset: Offset) -> Result<(), StorageError> {
-        self.close_unless_transient(|| self.leave_journal())?;
+        self.close_unless_transient(|| self.leave_wal())?;
         let emptied = self.or_close(|| {
             self.sync_topic_id_once(writer)?;
             self.begin_truncation(writer, offset);

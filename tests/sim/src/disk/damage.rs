@@ -59,7 +59,7 @@ impl Damage {
         if contents.get(self.position..).is_some_and(|rest| rest.starts_with(&self.damaged)) {
             overwrite(disk, &self.segment, self.position, &self.original);
         } else if contents.get(self.position..).is_some_and(|rest| rest.starts_with(&self.original)) {
-            count("damaged batches restored from the journal", 1);
+            count("damaged batches restored from the WAL", 1);
         } else {
             count("damaged batches removed by recovery", 1);
         }

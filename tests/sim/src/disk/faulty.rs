@@ -34,7 +34,7 @@ impl Disk for FaultyDisk {
         if is_new && target.is_storage_topic && path.extension().is_some_and(|extension| extension == "log") {
             self.injector.segment_created(path);
         }
-        let ignores_syncs = self.flaw == Some(Flaw::Journal) && path.ends_with(".milena_journal");
+        let ignores_syncs = self.flaw == Some(Flaw::Wal) && path.ends_with(".milena_journal");
         Ok(Arc::new(FaultyFile {
             file,
             ignores_syncs,

@@ -141,7 +141,7 @@ struct Process {
     had_errors: bool,
     had_eio: bool,
     needs_restart: bool,
-    /// True from the read of a journal until its removal.
+    /// True from the read of a WAL until its removal.
     is_replaying: bool,
 }
 
@@ -206,7 +206,7 @@ impl Injector {
         self.state().process.had_eio
     }
 
-    /// Whether the current process had no space to format a new disk or to replay a journal. It needs a restart to use that disk.
+    /// Whether the current process had no space to format a new disk or to replay a WAL. It needs a restart to use that disk.
     pub(crate) fn needs_restart(&self) -> bool {
         self.state().process.needs_restart
     }
@@ -235,7 +235,7 @@ impl Injector {
         self.interleave(call, target);
         self.delay(call, path)?;
         if call == Call::Read && path.ends_with(".milena_journal") {
-            count("journal reads after a crash", 1);
+            count("WAL reads after a crash", 1);
         }
         let mut state = self.state();
         if path.ends_with(".milena_journal") {

@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use milena_backup::{Backup, RestoreSettings, plan_restore};
+use milena_backup::{RestoreSettings, plan_restore};
 use milena_core::remote::Timeline;
 use milena_protocol::Timestamp;
 use milena_sim_runtime::{Random, task};
@@ -147,7 +147,8 @@ impl Backup {
             await_commit().await;
             faults.suspend_network(length_ms).await;
             self.after_faults.set(Some((self.tier.snapshot(), clock::now())));
-            let backup = Backup { bucket: self.tier.snapshot().objects(), timeline: timeline.clone() };
+            let backup =
+                milena_backup::Backup { bucket: self.tier.snapshot().objects(), timeline: timeline.clone() };
             let point = backup.last_point(None).await.map_err(|error| error.to_string())?;
             let point = point.ok_or("the backup has lost its points")?;
             // Delayed data still arrives during this time.
@@ -264,9 +265,9 @@ impl Backup {
         self.backup()?.pin(&pin_owner(), clock::now()).await.ok()
     }
 
-    fn backup(&self) -> Option<Backup> {
+    fn backup(&self) -> Option<milena_backup::Backup> {
         let image = self.observed.borrow().newest_image()?;
-        Some(Backup { bucket: self.tier.objects(), timeline: Timeline::of(&image)? })
+        Some(milena_backup::Backup { bucket: self.tier.objects(), timeline: Timeline::of(&image)? })
     }
 
     fn random(&self, stream: u64) -> Random {
@@ -304,7 +305,7 @@ pub(super) async fn await_point(nodes: &Nodes, faults: &mut Faults) -> Result<Op
         let time = Timestamp((clock::now().0 - age_ms) / interval_ms * interval_ms);
         let timeline = nodes.borrow().iter().filter_map(Node::probe).find_map(|it| Timeline::of(&it.image()));
         let Some(timeline) = timeline.filter(|_| time >= began) else { continue };
-        let backup = Backup { bucket: tier.snapshot().objects(), timeline };
+        let backup = milena_backup::Backup { bucket: tier.snapshot().objects(), timeline };
         match backup.point_at(time).await {
             Ok(_) => return Ok(Some(time)),
             Err(error) => reason = error.to_string(),

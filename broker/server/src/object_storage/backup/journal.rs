@@ -1,5 +1,4 @@
 //! The continuous backup: at each *tick*, stores the batches that this broker's leaders have committed in a *journal* object.
-//! It is not related to the journal of `milena-storage`, which is a local file.
 //!
 //! | step of a tick | module |
 //! |---|---|

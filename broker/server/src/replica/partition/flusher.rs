@@ -1,7 +1,7 @@
-//! Group commit: makes the appends of all waiting partitions of a log directory durable with one sync of its [`Journal`].
+//! Group commit: makes the appends of all waiting partitions of a log directory durable with one sync of its [`Wal`].
 //!
 //! One thread commits the waiting requests, and repeats that for the requests that arrived in the meantime. Logs that cannot use
-//! the journal are synced directly by other threads, so that they do not delay the next commit. A partition has at most one
+//! the WAL are synced directly by other threads, so that they do not delay the next commit. A partition has at most one
 //! request as leader and one for each fetch in flight.
 
 use std::fmt;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use milena_storage::{Journal, Log, StorageError};
+use milena_storage::{Log, StorageError, Wal};
 use tokio::sync::oneshot;
 
 use super::{Failure, Partition};
@@ -19,8 +19,8 @@ use crate::replica::registry::LogDir;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
-/// The size of the journal file. It is small in tests, so that they reuse its halves.
-const JOURNAL_BYTES: usize = match (cfg!(test), cfg!(feature = "simulation")) {
+/// The size of the WAL file. It is small in tests, so that they reuse its halves.
+const WAL_BYTES: usize = match (cfg!(test), cfg!(feature = "simulation")) {
     (true, _) => 2 << 10,
     (false, true) => 16 << 10,
     (false, false) => 8 << 20,
@@ -30,12 +30,12 @@ const DIRECT_SYNCS_MAX: usize = 16;
 /// If requests arrived during a commit, the next commit waits for the same duration, up to this limit. The fetchers and producers
 /// that were just answered can then share it.
 const COMMIT_DELAY_MAX: Duration = Duration::from_micros(500);
-/// The pause after a failed maintenance of the journal, for example on a full disk.
+/// The pause after a failed maintenance of the WAL, for example on a full disk.
 const MAINTENANCE_BACKOFF_MS: i64 = 10_000;
 
-/// The journal of a log directory, and the requests that wait for it.
+/// The WAL of a log directory, and the requests that wait for it.
 pub(crate) struct Flusher {
-    pub(crate) journal: Journal,
+    pub(crate) wal: Wal,
     /// `None` unless a thread is committing.
     waiting: Mutex<Option<Vec<SyncRequest>>>,
     direct_syncs: Arc<Pool>,
@@ -58,7 +58,7 @@ pub(super) enum Waiter {
 impl Flusher {
     pub(crate) fn new(dir: &Path) -> Self {
         Self {
-            journal: Journal::new(dir, JOURNAL_BYTES),
+            wal: Wal::new(dir, WAL_BYTES),
             waiting: Mutex::default(),
             direct_syncs: Pool::new("log flush", DIRECT_SYNCS_MAX),
             maintains_at: AtomicI64::new(0),
@@ -108,7 +108,7 @@ impl Partition {
     }
 
     fn sync_directly(&self) -> Result<(), Failure> {
-        self.change_log(Log::flush_and_join_journal)
+        self.change_log(Log::flush_and_join_wal)
     }
 }
 
@@ -141,10 +141,10 @@ fn commit_waiting(dir: &Arc<LogDir>) {
                 }));
             }
         }
-        if flusher.journal.needs_maintenance() && flusher.maintains_at.load(Ordering::Acquire) <= now().0 {
+        if flusher.wal.needs_maintenance() && flusher.maintains_at.load(Ordering::Acquire) <= now().0 {
             flusher.maintains_at.store(i64::MAX, Ordering::Release);
             let dir = dir.clone();
-            task::spawn_blocking(task::report_panic("journal maintenance", move || maintain(&dir)));
+            task::spawn_blocking(task::report_panic("WAL maintenance", move || maintain(&dir)));
         }
         // The simulation has only one thread.
         if !cfg!(feature = "simulation") && delays_next {
@@ -153,11 +153,11 @@ fn commit_waiting(dir: &Arc<LogDir>) {
     }
 }
 
-/// Returns for each log whether the journal has made it durable.
+/// Returns for each log whether the WAL has made it durable.
 fn commit(dir: &LogDir, logs: &[Arc<Log>]) -> Vec<bool> {
-    // In a failed directory, the journal may have the only copy of some records, so it must not be overwritten.
+    // In a failed directory, the WAL may have the only copy of some records, so it must not be overwritten.
     if dir.is_online() {
-        match dir.flusher.journal.commit(logs) {
+        match dir.flusher.wal.commit(logs) {
             Ok(are_durable) => return are_durable,
             Err(error) if error.is_transient() => {}
             Err(error) => report(dir, &error),
@@ -167,14 +167,14 @@ fn commit(dir: &LogDir, logs: &[Arc<Log>]) -> Vec<bool> {
 }
 
 fn maintain(dir: &LogDir) {
-    let maintained = dir.flusher.journal.maintain().inspect_err(|error| report(dir, error));
+    let maintained = dir.flusher.wal.maintain().inspect_err(|error| report(dir, error));
     let next = if maintained.is_ok() { 0 } else { now().0.saturating_add(MAINTENANCE_BACKOFF_MS) };
     dir.flusher.maintains_at.store(next, Ordering::Release);
 }
 
 fn report(dir: &LogDir, error: &StorageError) {
-    // A disk that has no space for the journal may still have space for records.
+    // A disk that has no space for the WAL may still have space for records.
     if error.is_transient() || !dir.health.report(error) {
-        tracing::warn!(%error, "cannot use the journal; syncing each log separately");
+        tracing::warn!(%error, "cannot use the WAL; syncing each log separately");
     }
 }

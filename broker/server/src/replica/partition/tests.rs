@@ -52,7 +52,7 @@ fn open_without_leadership(
 ) -> Partition {
     let mut config = MetadataImage::default().topic_config(NodeId(1), "truck_gps", &Properties::default());
     change(&mut config);
-    milena_storage::Journal::replay(disk, Path::new("/data")).unwrap();
+    milena_storage::Wal::replay(disk, Path::new("/data")).unwrap();
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     Partition::open(PartitionParams {
         disk: &disk,

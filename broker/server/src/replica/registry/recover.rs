@@ -13,7 +13,7 @@ use milena_core::metadata::directory::{CLOSED, INCOMPLETE, is_reserved};
 use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use milena_protocol::Uuid;
 use milena_storage::dir::{self, DELETED_SUFFIX};
-use milena_storage::{Journal, PartitionKey, StorageError};
+use milena_storage::{PartitionKey, StorageError, Wal};
 use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
@@ -301,7 +301,7 @@ impl Inner {
         image: &MetadataImage,
     ) -> anyhow::Result<Vec<(PartitionKey, Recovery)>> {
         let (disk, path) = (&*self.disk, &dir.path);
-        Journal::replay(disk, path)?;
+        Wal::replay(disk, path)?;
         let mut checkpoints = Checkpoints::read(disk, path)?;
         let sizes = dir::read_log_sizes(disk, path)?;
         let found = self.classify_subdirs(dir, image)?;

@@ -86,7 +86,7 @@ impl Inner {
         synced
     }
 
-    /// Removes the journal of a synced directory, and writes the checkpoints and the log sizes. `logs` has each partition, and
+    /// Removes the WAL of a synced directory, and writes the checkpoints and the log sizes. `logs` has each partition, and
     /// whether its log was closed. Returns true if the next start can skip the recovery.
     fn store_state(&self, dir: &Arc<LogDir>, logs: &[(bool, Arc<Partition>)]) -> Result<bool, StorageError> {
         let here = || logs.iter().filter(|(_, partition)| partition.is_in(dir));
@@ -95,7 +95,7 @@ impl Inner {
         let sizes = closed().map(|it| (it.key.clone(), it.size_bytes()));
         let written = dir
             .flusher
-            .journal
+            .wal
             .remove()
             .and_then(|()| self.write_checkpoints_in(dir, &self.hosted.load(), &File::ALL))
             .and_then(|()| dir::write_log_sizes(&*self.disk, &dir.path, sizes));

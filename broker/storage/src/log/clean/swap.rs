@@ -39,7 +39,7 @@ impl Log {
     /// Disk errors. If the swap is not complete, the log is closed. The next recovery then completes or undoes the swap.
     pub fn swap(&self, cleaned: CleanedSegment) -> Result<bool, StorageError> {
         let CleanedSegment { group, segment, .. } = cleaned;
-        self.or_close(|| self.leave_journal_if_rolled())?;
+        self.or_close(|| self.leave_wal_if_rolled())?;
         {
             let _writer = self.lock_to_change()?;
             let segments = self.segments.load_full();

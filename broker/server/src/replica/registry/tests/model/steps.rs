@@ -95,7 +95,7 @@ pub(super) enum Operation {
     LoseDisk,
     /// Syncs the log.
     Flush,
-    /// Makes the log durable as `flush.messages` does: through the journal, if possible.
+    /// Makes the log durable as `flush.messages` does: through the WAL, if possible.
     Commit,
     /// The periodic work: syncs finished segments, removes deleted files, writes the checkpoints.
     Maintain,

@@ -1,4 +1,4 @@
-//! The token that ties journal entries to one segment: an empty file `.milena_journal.<base offset>.<random id>.deleted` in the
+//! The token that ties WAL entries to one segment: an empty file `.milena_journal.<base offset>.<random id>.deleted` in the
 //! log's directory.
 //!
 //! The token moves with the directory, so entries never apply to a later log with the same name. Apache Kafka
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use milena_protocol::{Offset, Uuid};
 
-use super::{JOURNAL_FILE, open_optional};
+use super::{WAL_FILE, open_optional};
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 use crate::segment::segment_path;
@@ -24,13 +24,13 @@ pub(crate) struct Token {
 
 impl Token {
     pub(crate) fn from_file_name(name: &str) -> Option<Self> {
-        let fields = name.strip_prefix(JOURNAL_FILE)?.strip_prefix('.')?.strip_suffix(SUFFIX)?;
+        let fields = name.strip_prefix(WAL_FILE)?.strip_prefix('.')?.strip_suffix(SUFFIX)?;
         let (base_offset, id) = fields.split_once('.')?;
         Some(Self { base_offset: Offset(base_offset.parse().ok()?), id: id.parse().ok()? })
     }
 
     pub(crate) fn path(self, dir: &Path) -> PathBuf {
-        dir.join(format!("{JOURNAL_FILE}.{}.{}{SUFFIX}", self.base_offset.0, self.id.simple()))
+        dir.join(format!("{WAL_FILE}.{}.{}{SUFFIX}", self.base_offset.0, self.id.simple()))
     }
 
     /// Syncs the segment, unless it was deleted.
@@ -46,9 +46,9 @@ impl Token {
         disk.sync_dir(dir).context("sync directory", dir)
     }
 
-    /// Removes a token that was found while its log is opened. At startup this needs no sync, because the journal is gone.
+    /// Removes a token that was found while its log is opened. At startup this needs no sync, because the WAL is gone.
     pub(crate) fn discard(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        match open_optional(disk, &dir.with_file_name(JOURNAL_FILE))? {
+        match open_optional(disk, &dir.with_file_name(WAL_FILE))? {
             Some(_) => self.revoke(disk, dir),
             None => remove_if_exists(disk, &self.path(dir)),
         }

@@ -1,4 +1,4 @@
-//! The format of a journal entry. Entries follow each other from the start of each half. Numbers are big-endian.
+//! The format of a WAL entry. Entries follow each other from the start of each half. Numbers are big-endian.
 //!
 //! | offset | size | field |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! Tests of the journal on a disk that loses unsynced writes.
+//! Tests of the WAL on a disk that loses unsynced writes.
 
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp, Uuid};
@@ -31,29 +31,29 @@ fn append(log: &Log, stamp: i64) -> Result<(), StorageError> {
     log.append(&[assigned], Timestamp(0)).map(drop)
 }
 
-/// Appends a record to each log and makes it durable. Returns whether the journal took all records.
-fn commit(journal: &Journal, logs: &[Arc<Log>], stamp: i64) -> Result<bool, StorageError> {
+/// Appends a record to each log and makes it durable. Returns whether the WAL took all records.
+fn commit(wal: &Wal, logs: &[Arc<Log>], stamp: i64) -> Result<bool, StorageError> {
     logs.iter().try_for_each(|log| append(log, stamp))?;
-    let are_durable = journal.commit(logs)?;
+    let are_durable = wal.commit(logs)?;
     for (log, _) in logs.iter().zip(&are_durable).filter(|(_, is_durable)| !**is_durable) {
-        log.flush_and_join_journal()?;
+        log.flush_and_join_wal()?;
     }
     Ok(!are_durable.contains(&false))
 }
 
-/// Returns two logs with the records 0 to 3. Record 3 is durable only in the journal.
-fn mk_journaled() -> (MemDisk, Journal, [Arc<Log>; 2]) {
-    let (disk, journal) = (MemDisk::new(), Journal::new(Path::new(DIR), SIZE_BYTES));
+/// Returns two logs with the records 0 to 3. Record 3 is durable only in the WAL.
+fn mk_in_wal() -> (MemDisk, Wal, [Arc<Log>; 2]) {
+    let (disk, wal) = (MemDisk::new(), Wal::new(Path::new(DIR), SIZE_BYTES));
     let logs = NAMES.map(|name| open(&disk, name).unwrap());
     for stamp in 0..4 {
-        journal.maintain().unwrap();
-        assert_eq!(commit(&journal, &logs, stamp).unwrap(), stamp == 3);
+        wal.maintain().unwrap();
+        assert_eq!(commit(&wal, &logs, stamp).unwrap(), stamp == 3);
     }
-    (disk, journal, logs)
+    (disk, wal, logs)
 }
 
 fn recovered(disk: &MemDisk, name: &str) -> Vec<i64> {
-    Journal::replay(disk, Path::new(DIR)).unwrap();
+    Wal::replay(disk, Path::new(DIR)).unwrap();
     let mut stamps = Vec::new();
     open(disk, name).unwrap().headers_from(Offset(0), |header| stamps.push(header.max_timestamp.0)).unwrap();
     stamps
@@ -65,10 +65,10 @@ fn after_power_loss(disk: &MemDisk) -> Vec<i64> {
 
 #[test]
 fn one_write_and_one_sync_commit_all_logs() {
-    let (disk, journal, logs) = mk_journaled();
+    let (disk, wal, logs) = mk_in_wal();
     logs.iter().for_each(|log| append(log, 4).unwrap());
     let before = disk.changes();
-    assert_eq!(journal.commit(&logs).unwrap(), [true, true]);
+    assert_eq!(wal.commit(&logs).unwrap(), [true, true]);
     assert_eq!((disk.changes() - before, logs[1].durable_end()), (2, Offset(5)));
     assert_eq!(after_power_loss(&disk), [0, 1, 2, 3, 4]);
 }
@@ -77,41 +77,41 @@ fn one_write_and_one_sync_commit_all_logs() {
 fn replay_keeps_the_modification_time_of_an_intact_segment() {
     for (stored, is_kept) in [("batch", true), ("bat", false)] {
         let (dir, written_at) = (tempfile::tempdir().unwrap(), Timestamp(77_000));
-        let (log_dir, mut journal) = (dir.path().join(NAMES[0]), Vec::new());
+        let (log_dir, mut wal) = (dir.path().join(NAMES[0]), Vec::new());
         let token = Token { base_offset: Offset(0), id: Uuid::from_u128(1) };
-        Entry { log_name: NAMES[0], token, position: 0, batches: b"batch" }.encode(&mut journal);
-        journal.resize(SIZE_BYTES, 0);
+        Entry { log_name: NAMES[0], token, position: 0, batches: b"batch" }.encode(&mut wal);
+        wal.resize(SIZE_BYTES, 0);
         let write = |path: &Path, bytes: &[u8]| {
             let file = FsDisk.open(path, Open::Create).unwrap();
             file.write_all_at(&[bytes], 0).unwrap();
             file
         };
         FsDisk.create_dir_all(&log_dir).unwrap();
-        write(&dir.path().join(JOURNAL_FILE), &journal);
+        write(&dir.path().join(WAL_FILE), &wal);
         write(&token.path(&log_dir), &[]);
         let segment = write(&log_dir.join("00000000000000000000.log"), stored.as_bytes());
         segment.set_modified(written_at).unwrap();
-        Journal::replay(&FsDisk, dir.path()).unwrap();
+        Wal::replay(&FsDisk, dir.path()).unwrap();
         assert_eq!(segment.modified().unwrap() == Some(written_at), is_kept);
     }
 }
 
 #[test]
 fn segment_syncs_are_spread_and_end_before_their_half_is_reused() {
-    let (disk, journal) = (MemDisk::new(), Journal::new(Path::new(DIR), 4 * SIZE_BYTES));
+    let (disk, wal) = (MemDisk::new(), Wal::new(Path::new(DIR), 4 * SIZE_BYTES));
     let names = ["a-0", "b-0", "c-0", "d-0"];
     let logs = names.map(|name| open(&disk, name).unwrap());
     for stamp in 0..3 {
-        commit(&journal, &logs, stamp).unwrap();
-        journal.maintain().unwrap();
+        commit(&wal, &logs, stamp).unwrap();
+        wal.maintain().unwrap();
     }
     let mut syncs = Vec::new();
     for stamp in 3..14 {
         for (log, name) in logs.chunks(1).zip(names) {
-            assert!(commit(&journal, log, stamp).unwrap());
-            let before = journal.state().previous.len();
-            journal.maintain().unwrap();
-            syncs.push(before - journal.state().previous.len());
+            assert!(commit(&wal, log, stamp).unwrap());
+            let before = wal.state().previous.len();
+            wal.maintain().unwrap();
+            syncs.push(before - wal.state().previous.len());
             assert_eq!(recovered(&disk.crash(Survival::None), name), Vec::from_iter(0..=stamp));
         }
     }
@@ -121,16 +121,16 @@ fn segment_syncs_are_spread_and_end_before_their_half_is_reused() {
 #[test]
 fn committed_records_survive_a_crash_anywhere_in_reuse_truncation_and_roll() {
     let run = |disk: &MemDisk, committed: &mut Vec<i64>| -> Result<(), StorageError> {
-        let journal = Journal::new(Path::new(DIR), SIZE_BYTES);
+        let wal = Wal::new(Path::new(DIR), SIZE_BYTES);
         let logs = [open(disk, NAMES[0])?, open(disk, NAMES[1])?];
         for stamp in 0..24 {
             if stamp == 10 {
                 committed.truncate(8);
                 logs.iter().try_for_each(|log| log.truncate_to(Offset(8)).map(drop))?;
             }
-            commit(&journal, &logs, stamp)?;
+            commit(&wal, &logs, stamp)?;
             committed.push(stamp);
-            journal.maintain()?;
+            wal.maintain()?;
         }
         Ok(())
     };
@@ -150,10 +150,9 @@ fn committed_records_survive_a_crash_anywhere_in_reuse_truncation_and_roll() {
 #[test]
 fn replay_after_a_kill_or_a_power_loss_survives_a_crash_anywhere() {
     for is_killed in [true, false] {
-        let prepare = || if is_killed { mk_journaled().0 } else { mk_journaled().0.crash(Survival::None) };
-        let start = |disk: &MemDisk| {
-            Journal::replay(disk, Path::new(DIR)).and_then(|()| open(disk, NAMES[0])).is_ok()
-        };
+        let prepare = || if is_killed { mk_in_wal().0 } else { mk_in_wal().0.crash(Survival::None) };
+        let start =
+            |disk: &MemDisk| Wal::replay(disk, Path::new(DIR)).and_then(|()| open(disk, NAMES[0])).is_ok();
         crash_everywhere(prepare, start, |crash, _| {
             assert_eq!(recovered(&crash.disk, NAMES[0]), [0, 1, 2, 3])
         });
@@ -162,27 +161,27 @@ fn replay_after_a_kill_or_a_power_loss_survives_a_crash_anywhere() {
 
 #[test]
 fn replay_releases_reserved_space_before_its_first_write() {
-    let disk = mk_journaled().0.crash(Survival::None);
+    let disk = mk_in_wal().0.crash(Survival::None);
     assert_eq!(disk.read(Path::new(RESERVE)).unwrap().len(), SIZE_BYTES);
     disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
-    assert!(Journal::replay(&disk, Path::new(DIR)).unwrap_err().is_full());
+    assert!(Wal::replay(&disk, Path::new(DIR)).unwrap_err().is_full());
     assert!(disk.read(Path::new(RESERVE)).is_err());
     disk.inject_error(Call::Write, None);
     assert_eq!(recovered(&disk, NAMES[0]), [0, 1, 2, 3]);
 }
 
 #[test]
-fn offline_log_keeps_its_records_when_it_is_reopened_or_the_journal_is_reused() {
+fn offline_log_keeps_its_records_when_it_is_reopened_or_the_wal_is_reused() {
     for reopens in [true, false] {
-        let (disk, journal, [offline, other]) = mk_journaled();
+        let (disk, wal, [offline, other]) = mk_in_wal();
         offline.abandon();
         drop(offline);
         if reopens {
             open(&disk, NAMES[0]).unwrap();
         } else {
             for stamp in 4..14 {
-                assert!(commit(&journal, std::slice::from_ref(&other), stamp).unwrap());
-                journal.maintain().unwrap();
+                assert!(commit(&wal, std::slice::from_ref(&other), stamp).unwrap());
+                wal.maintain().unwrap();
             }
         }
         assert_eq!(after_power_loss(&disk), [0, 1, 2, 3]);
@@ -191,7 +190,7 @@ fn offline_log_keeps_its_records_when_it_is_reopened_or_the_journal_is_reused() 
 
 #[test]
 fn entries_do_not_apply_to_a_new_log_with_the_same_name() {
-    let (disk, _journal, logs) = mk_journaled();
+    let (disk, _wal, logs) = mk_in_wal();
     disk.rename(logs[0].dir(), Path::new("/data/a-0.0-delete")).unwrap();
     let log = open(&disk, NAMES[0]).unwrap();
     (10..13).for_each(|stamp| append(&log, stamp).unwrap());
@@ -201,7 +200,7 @@ fn entries_do_not_apply_to_a_new_log_with_the_same_name() {
 
 #[test]
 fn entries_do_not_apply_after_another_broker_has_removed_the_deleted_files() {
-    let (disk, _journal, logs) = mk_journaled();
+    let (disk, _wal, logs) = mk_in_wal();
     for entry in disk.list(logs[0].dir()).unwrap().iter().filter(|entry| entry.name.ends_with(".deleted")) {
         disk.remove_file(&logs[0].dir().join(&entry.name)).unwrap();
     }
@@ -209,42 +208,42 @@ fn entries_do_not_apply_after_another_broker_has_removed_the_deleted_files() {
 }
 
 #[test]
-fn flushed_log_does_not_need_the_journal() {
-    let (disk, journal, logs) = mk_journaled();
+fn flushed_log_does_not_need_the_wal() {
+    let (disk, wal, logs) = mk_in_wal();
     logs[0].flush().unwrap();
-    journal.remove().unwrap();
+    wal.remove().unwrap();
     assert!(disk.read(Path::new(FILE)).is_err() && disk.read(Path::new(RESERVE)).is_err());
     assert_eq!(after_power_loss(&disk), [0, 1, 2, 3]);
 }
 
 #[test]
-fn large_appends_and_a_full_journal_need_direct_syncs() {
-    let (disk, journal, logs) = mk_journaled();
-    assert!(!(4..9).all(|stamp| commit(&journal, &logs, stamp).unwrap()));
-    assert!(journal.needs_maintenance());
+fn large_appends_and_a_full_wal_need_direct_syncs() {
+    let (disk, wal, logs) = mk_in_wal();
+    assert!(!(4..9).all(|stamp| commit(&wal, &logs, stamp).unwrap()));
+    assert!(wal.needs_maintenance());
     assert_eq!(after_power_loss(&disk).len() as i64, logs[0].end_offset().0);
-    let (_, journal, logs) = mk_journaled();
+    let (_, wal, logs) = mk_in_wal();
     (4..10).for_each(|stamp| append(&logs[0], stamp).unwrap());
-    assert_eq!(journal.commit(&logs).unwrap(), [false, true]);
+    assert_eq!(wal.commit(&logs).unwrap(), [false, true]);
 }
 
 #[test]
-fn journal_continues_after_a_full_disk_and_stops_after_a_failed_sync() {
+fn wal_continues_after_a_full_disk_and_stops_after_a_failed_sync() {
     for (call, errno, continues) in [(Call::Write, Errno::NOSPC, true), (Call::Sync, Errno::IO, false)] {
-        let (disk, journal, logs) = mk_journaled();
+        let (disk, wal, logs) = mk_in_wal();
         append(&logs[0], 4).unwrap();
         disk.inject_error(call, Some(errno.raw_os_error()));
-        journal.commit(&logs).unwrap_err();
+        wal.commit(&logs).unwrap_err();
         assert_eq!(logs[0].durable_end(), Offset(4));
         disk.inject_error(call, None);
-        assert_eq!(commit(&journal, &logs, 5).unwrap(), continues);
+        assert_eq!(commit(&wal, &logs, 5).unwrap(), continues);
         assert_eq!(after_power_loss(&disk), [0, 1, 2, 3, 4, 5]);
     }
 }
 
 #[test]
-fn damaged_journal_adds_no_wrong_record() {
-    let (disk, ..) = mk_journaled();
+fn damaged_wal_adds_no_wrong_record() {
+    let (disk, ..) = mk_in_wal();
     for position in 0..SIZE_BYTES as u64 / 4 {
         let disk = disk.crash(Survival::None);
         disk.open(Path::new(FILE), Open::Existing).unwrap().write_all_at(&[&[0xfe]], position).unwrap();

@@ -1,14 +1,14 @@
-//! The journal of a log directory, `.milena_journal`: makes the appends to many logs durable with one sync.
+//! The write-ahead log (WAL) of a log directory, `.milena_journal`: makes the appends to many logs durable with one sync.
 //!
-//! [`Journal::commit`] copies the unsynced bytes of the logs to one file and syncs only that file. The file is filled with zeros
+//! [`Wal::commit`] copies the unsynced bytes of the logs to one file and syncs only that file. The file is filled with zeros
 //! once and then overwritten, so its sync writes no file system metadata. It has two halves. While one half takes entries,
-//! [`Journal::maintain`] syncs the segments that have entries in the other half, which can then be used again.
+//! [`Wal::maintain`] syncs the segments that have entries in the other half, which can then be used again.
 //!
-//! At startup, [`Journal::replay`] writes the bytes back before any log is opened. Log recovery therefore finds the same files as
+//! At startup, [`Wal::replay`] writes the bytes back before any log is opened. Log recovery therefore finds the same files as
 //! after a direct sync of each segment.
 //!
 //! Invariant: an entry counts only while its token file exists in the log's directory, and until then the entry's bytes do not
-//! change in the segment (see `log::journaled`). Old entries are therefore harmless, and a replay can be repeated.
+//! change in the segment (see `log::wal`). Old entries are therefore harmless, and a replay can be repeated.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,62 +25,62 @@ mod token;
 pub(crate) use entry::Entry;
 pub(crate) use token::Token;
 
-const JOURNAL_FILE: &str = ".milena_journal";
-/// Reserves space for the bytes that a replay restores. It has the size of the journal, and exists only beside it.
+const WAL_FILE: &str = ".milena_journal";
+/// Reserves space for the bytes that a replay restores. It has the size of the WAL, and exists only beside it.
 const RESERVE_FILE: &str = ".milena_journal_reserve";
 /// The largest size of the file. A replay reads all of it into memory.
-const JOURNAL_BYTES_MAX: usize = 64 << 20;
+const WAL_BYTES_MAX: usize = 64 << 20;
 /// A log with more unsynced bytes is synced directly, so that they are written only once.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 /// The file is filled in small writes, because the kernel can cache a large write as one unit.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
-/// The journal of one log directory. All calls can block.
+/// The WAL of one log directory. All calls can block.
 #[derive(Debug)]
-pub struct Journal {
+pub struct Wal {
     dir: PathBuf,
     half_bytes: usize,
-    /// Held during [`Journal::maintain`] and [`Journal::remove`]. It is taken before `state`.
+    /// Held during [`Wal::maintain`] and [`Wal::remove`]. It is taken before `state`.
     maintenance: Mutex<()>,
     state: Mutex<State>,
 }
 
 /// The logs that have entries in one half, with their directories. A deleted log must not keep its files open.
-type JournaledLogs = BTreeMap<Token, (PathBuf, Weak<Log>)>;
+type WalLogs = BTreeMap<Token, (PathBuf, Weak<Log>)>;
 
 #[derive(Debug, Default)]
 struct State {
-    /// The disk of the logs. `None` until a log is ready to use the journal.
+    /// The disk of the logs. `None` until a log is ready to use the WAL.
     disk: Option<Arc<dyn Disk>>,
     file: Option<Arc<dyn DiskFile>>,
-    /// True after a permanent error or [`Journal::remove`]. The file is not written again.
+    /// True after a permanent error or [`Wal::remove`]. The file is not written again.
     is_closed: bool,
     half_start: usize,
     used_bytes: usize,
-    current: JournaledLogs,
+    current: WalLogs,
     /// The other half is free if this is empty.
-    previous: JournaledLogs,
+    previous: WalLogs,
     /// The length of `previous` when the halves were switched.
     previous_total: usize,
 }
 
-impl Journal {
-    /// Returns a journal of `size_bytes` for the logs in `dir`. The file is created when a log first needs it.
-    /// [`Journal::replay`] must succeed before a log in `dir` is opened.
+impl Wal {
+    /// Returns a WAL of `size_bytes` for the logs in `dir`. The file is created when a log first needs it.
+    /// [`Wal::replay`] must succeed before a log in `dir` is opened.
     pub fn new(dir: &Path, size_bytes: usize) -> Self {
-        let half_bytes = size_bytes.min(JOURNAL_BYTES_MAX) / 2;
+        let half_bytes = size_bytes.min(WAL_BYTES_MAX) / 2;
         Self { dir: dir.to_owned(), half_bytes, maintenance: Mutex::default(), state: Mutex::default() }
     }
 
     /// Makes the earlier appends to `logs` durable with one sync. Returns for each log whether that was possible. The caller must
-    /// sync the other logs with [`Log::flush_and_join_journal`].
+    /// sync the other logs with [`Log::flush_and_join_wal`].
     ///
     /// # Errors
-    /// Disk errors. The caller must then sync all of `logs`. Unless the error is transient, the journal takes no more entries.
+    /// Disk errors. The caller must then sync all of `logs`. Unless the error is transient, the WAL takes no more entries.
     pub fn commit(&self, logs: &[Arc<Log>]) -> Result<Vec<bool>, StorageError> {
         let state = &mut *self.state();
         let Some(file) = state.file.clone().filter(|_| !state.is_closed) else {
-            state.disk = state.disk.take().or_else(|| logs.iter().find_map(|log| log.journal_disk()));
+            state.disk = state.disk.take().or_else(|| logs.iter().find_map(|log| log.wal_disk()));
             return Ok(vec![false; logs.len()]);
         };
         let entry_bytes_max = ENTRY_BYTES_MAX.min(self.half_bytes / 2);
@@ -104,8 +104,7 @@ impl Journal {
             copies.push(copy);
         }
         if !buffer.is_empty() {
-            let (path, position) =
-                (self.dir.join(JOURNAL_FILE), (state.half_start + state.used_bytes) as u64);
+            let (path, position) = (self.dir.join(WAL_FILE), (state.half_start + state.used_bytes) as u64);
             file.write_all_at(&[&buffer], position)
                 .context("write", &path)
                 .and_then(|()| file.sync().context("sync", &path))
@@ -115,7 +114,7 @@ impl Journal {
         Ok(logs.iter().zip(copies).map(|(log, copy)| copy.is_some_and(|it| log.confirm_copy(it))).collect())
     }
 
-    /// Returns whether [`Journal::maintain`] has work to do.
+    /// Returns whether [`Wal::maintain`] has work to do.
     pub fn needs_maintenance(&self) -> bool {
         let state = self.state();
         !state.is_closed && state.disk.is_some() && (state.file.is_none() || self.due_syncs(&state) > 0)
@@ -131,7 +130,7 @@ impl Journal {
     /// Creates the file, or syncs logs of the half that is not in use. Commits do not wait for this call.
     ///
     /// # Errors
-    /// Disk errors. The call can be repeated after a transient error. After any other, the journal takes no more entries.
+    /// Disk errors. The call can be repeated after a transient error. After any other, the WAL takes no more entries.
     pub fn maintain(&self) -> Result<(), StorageError> {
         let _maintenance = self.maintenance.lock().unwrap_or_else(PoisonError::into_inner);
         let state = self.state();
@@ -145,10 +144,9 @@ impl Journal {
     }
 
     fn create(&self, disk: &dyn Disk) -> Result<(), StorageError> {
-        let created =
-            create_zeroed(disk, &self.dir.join(JOURNAL_FILE), 2 * self.half_bytes).and_then(|file| {
-                create_zeroed(disk, &self.dir.join(RESERVE_FILE), 2 * self.half_bytes).map(|_| file)
-            });
+        let created = create_zeroed(disk, &self.dir.join(WAL_FILE), 2 * self.half_bytes).and_then(|file| {
+            create_zeroed(disk, &self.dir.join(RESERVE_FILE), 2 * self.half_bytes).map(|_| file)
+        });
         if created.is_err() {
             remove_files(disk, &self.dir)?;
         }
@@ -158,10 +156,10 @@ impl Journal {
         Ok(())
     }
 
-    fn free_previous(&self, disk: &dyn Disk, due: &JournaledLogs) -> Result<(), StorageError> {
+    fn free_previous(&self, disk: &dyn Disk, due: &WalLogs) -> Result<(), StorageError> {
         for (token, (dir, log)) in due {
             match log.upgrade() {
-                Some(log) => log.sync_journaled(*token)?,
+                Some(log) => log.sync_wal_range(*token)?,
                 // The log may be offline, and then still needs its records.
                 None => token.sync_segment(disk, dir)?,
             }
@@ -172,7 +170,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Closes the journal and removes its files. Call this only after appends have ended and all logs are synced.
+    /// Closes the WAL and removes its files. Call this only after appends have ended and all logs are synced.
     ///
     /// # Errors
     /// Disk errors. The files may then remain, which is harmless.
@@ -199,7 +197,7 @@ fn create_zeroed(disk: &dyn Disk, path: &Path, size_bytes: usize) -> Result<Arc<
 
 fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     remove_if_exists(disk, &dir.join(RESERVE_FILE))?;
-    remove_if_exists(disk, &dir.join(JOURNAL_FILE))
+    remove_if_exists(disk, &dir.join(WAL_FILE))
 }
 
 /// Opens a file. Returns `None` if the file or its directory does not exist.

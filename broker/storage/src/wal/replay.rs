@@ -1,22 +1,22 @@
-//! Writes the entries of the last run's journal back to their segments. Log recovery checks the batches afterwards.
+//! Writes the entries of the last run's WAL back to their segments. Log recovery checks the batches afterwards.
 
 use std::path::Path;
 
-use super::{Entry, JOURNAL_BYTES_MAX, JOURNAL_FILE, Journal, RESERVE_FILE, open_optional};
+use super::{Entry, RESERVE_FILE, WAL_BYTES_MAX, WAL_FILE, Wal, open_optional};
 use crate::disk::{Disk, DiskFile, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 use crate::segment::segment_path;
 
-impl Journal {
-    /// Restores and syncs the segments that have entries in the journal of `dir`, and then removes the journal.
+impl Wal {
+    /// Restores and syncs the segments that have entries in the WAL of `dir`, and then removes the WAL.
     ///
     /// # Errors
     /// Disk errors, and `Corrupt` for an oversized file. No log of `dir` may then be opened. The call can be repeated.
     pub fn replay(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        let path = dir.join(JOURNAL_FILE);
+        let path = dir.join(WAL_FILE);
         let Some(file) = open_optional(disk, &path)? else { return Ok(()) };
-        if file.len().context("get the size of", &path)? > JOURNAL_BYTES_MAX as u64 {
-            return Err(StorageError::corrupt(&path, JOURNAL_BYTES_MAX as u64, "the journal is too large"));
+        if file.len().context("get the size of", &path)? > WAL_BYTES_MAX as u64 {
+            return Err(StorageError::corrupt(&path, WAL_BYTES_MAX as u64, "the WAL is too large"));
         }
         drop(file);
         let contents = disk.read(&path).context("read", &path)?;
