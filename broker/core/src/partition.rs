@@ -8,7 +8,7 @@
 //! | [`Replica::resign`] | there is no leader, or the replica stops | appends are rejected |
 //! | [`Replica::plan_append`] | before an append | none; returns the batch's offset, or that it is a duplicate |
 //! | [`Replica::apply`] | the planned batch is in the log | log end, producers and high watermark advance |
-//! | [`Replica::hold`], [`Replica::release`] | before and after a required sync | the high watermark waits for the sync |
+//! | [`Replica::hold`], [`Replica::on_synced`] | before and after a required sync | the high watermark waits for the sync |
 //! | [`Replica::plan_new_start`] | before records are deleted | none; returns the new log start offset |
 //! | [`Replica::on_follower_fetch`], [`Replica::shrink`] ... | a follower fetches or lags | updates high watermark, [`isr`] |
 //! | [`Replica::apply`], [`Replica::truncated`], [`Replica::update_high_watermark`] | this follower fetched | its log is updated |
@@ -136,7 +136,7 @@ pub struct Replica {
     log_end: Offset,
     high_watermark: Offset,
     /// The first offset that is not synced to disk yet. The high watermark must not pass it.
-    held_from: Option<Offset>,
+    unsynced_from: Option<Offset>,
     producers: Producers,
 }
 
@@ -156,7 +156,7 @@ impl Replica {
             pending: None,
             log_end,
             high_watermark: Offset(0),
-            held_from: None,
+            unsynced_from: None,
             producers: Producers::new(settings.mirror_end),
         }
     }
@@ -365,22 +365,22 @@ impl Replica {
         self.move_high_watermark(now);
     }
 
-    /// Keeps the high watermark from passing the current log end offset until [`Replica::release`] is called. Call this between
+    /// Keeps the high watermark from passing the current log end offset until [`Replica::on_synced`] is called. Call this between
     /// `plan_append` and `apply`.
-    pub fn hold(&mut self) {
-        self.held_from.get_or_insert(self.log_end);
+    pub fn require_sync(&mut self) {
+        self.unsynced_from.get_or_insert(self.log_end);
     }
 
     /// Reports that all records below `durable_end` are synced to disk, so the high watermark may advance up to there.
-    pub fn release(&mut self, durable_end: Offset, now: Timestamp) {
+    pub fn on_synced(&mut self, durable_end: Offset, now: Timestamp) {
         let is_behind = durable_end < self.log_end;
-        self.held_from = self.held_from.filter(|_| is_behind).map(|from| from.max(durable_end));
+        self.unsynced_from = self.unsynced_from.filter(|_| is_behind).map(|from| from.max(durable_end));
         self.move_high_watermark(now);
     }
 
     /// Returns the first offset that waits for a sync, if any.
-    pub fn held_from(&self) -> Option<Offset> {
-        self.held_from
+    pub fn unsynced_from(&self) -> Option<Offset> {
+        self.unsynced_from
     }
 
     /// Validates a request to delete the records before `requested`, and returns the new log start offset. If `requested` is -1,
@@ -441,7 +441,7 @@ impl Replica {
         if !self.has_enough(leadership, leadership.isr.len()) {
             return;
         }
-        let mut reached = self.held_from.unwrap_or(self.log_end);
+        let mut reached = self.unsynced_from.unwrap_or(self.log_end);
         for follower in &self.followers {
             let is_about_to_join = || {
                 follower.is_caught_up(self.log_end, now, self.settings.lag_ms_max)

@@ -5,7 +5,7 @@
 //! monotonic clock that starts at zero.
 //!
 //! `routes` finds the source's leaders, `link` exchanges requests with one of them, `copy` is the state machine of one partition,
-//! `batches` checks fetched bytes, `transactions` detects lost markers, `horizon` limits the lag behind compaction, and `budget`
+//! `batches` checks fetched bytes, `transactions` detects lost markers, `tombstones` limits the lag behind compaction, and `budget`
 //! limits the rate, the memory and the lag of followers.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +23,9 @@ use crate::fetcher::Key;
 mod batches;
 mod budget;
 mod copy;
-mod horizon;
 mod link;
 mod routes;
+mod tombstones;
 mod transactions;
 
 use budget::Budget;
@@ -188,7 +188,7 @@ impl MirrorFetcher {
     /// Sets the source's `delete.retention.ms` for an added partition. `None` means that its topic is not compacted.
     pub fn set_delete_retention(&mut self, key: Key, retention_ms: Option<i64>) {
         if let Some(copy) = self.copies.get_mut(&key) {
-            copy.horizon.set_retention(retention_ms);
+            copy.tombstone_deadline.set_retention(retention_ms);
         }
     }
 

@@ -99,7 +99,7 @@ impl Replica {
         self.log_end = log_end;
         self.high_watermark = self.high_watermark.min(log_end);
         self.epoch_start = self.epoch_start.min(log_end);
-        self.held_from = self.held_from.filter(|from| *from < log_end);
+        self.unsynced_from = self.unsynced_from.filter(|from| *from < log_end);
         self.producers = Producers::new(self.settings.mirror_end);
     }
 

@@ -89,7 +89,7 @@ pub(crate) struct Progress {
     /// Leader with followers only: the lowest log start offset of the live followers.
     pub(crate) followers_start: Option<Offset>,
     /// Offset of the first record that must be synced before it is acknowledged.
-    pub(crate) held_from: Option<Offset>,
+    pub(crate) unsynced_from: Option<Offset>,
     /// True if the replica is closed or its directory has failed. No further records are then synced or committed.
     pub(crate) has_failed: bool,
 }
@@ -237,7 +237,7 @@ impl Partition {
             is_follower: state.is_follower(),
             epoch_start: state.epoch_start(),
             followers_start: state.followers_start(),
-            held_from: state.held_from(),
+            unsynced_from: state.unsynced_from(),
             has_failed: false,
         };
         // Notify only if there are subscribers. A later subscriber misses nothing, because it reads the current value before it

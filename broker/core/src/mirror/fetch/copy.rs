@@ -8,7 +8,7 @@
 //! | verifying | a compacted batch | comparing |
 //! | comparing | equal records | copying |
 //! | verifying, comparing, copying | another batch or other records | failed |
-//! | copying | a lost marker, missing offsets after the delete horizon, or too many open transactions | failed |
+//! | copying | a lost marker, missing offsets after the tombstone deadline, or too many open transactions | failed |
 //! | verifying, copying | a high watermark below the local end | behind, which fetches at the local end and copies nothing |
 //! | behind | the high watermark reaches the local end | verifying |
 //! | verifying, copying, behind | OFFSET_OUT_OF_RANGE | listing, which requests the source's log start |
@@ -27,7 +27,7 @@ use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Records, Timestamp};
 
 use super::budget::Window;
-use super::horizon::{Horizon, lacks_offsets};
+use super::tombstones::{TombstoneDeadline, lacks_offsets};
 use super::{CopyStatus, OpenTransactions, SILENCE_MS_MAX, Tail, Work, batches};
 use crate::mirror::divergence::{Comparison, Divergence, compare};
 
@@ -81,7 +81,7 @@ pub(super) struct PartitionCopy {
     pub(super) is_requested: bool,
     /// When the partition was last updated in the fetch session.
     pub(super) requested_at: Timestamp,
-    pub(super) horizon: Horizon,
+    pub(super) tombstone_deadline: TombstoneDeadline,
     /// True if the partition must enter the fetch session again, so that the source reports it even if it is unchanged.
     pub(super) is_new: bool,
     /// The local operation that the last change requires.
@@ -207,7 +207,7 @@ impl PartitionCopy {
                 (self.tail, self.transactions, self.is_tail_known) = (tail, transactions, true);
                 (self.first_offset, self.applied_start) = (Offset::ZERO, Offset::ZERO);
                 if let Some(idle_ms) = tail.idle_ms {
-                    self.horizon.start(now.plus_ms(-idle_ms.max(0)));
+                    self.tombstone_deadline.start(now.plus_ms(-idle_ms.max(0)));
                 }
                 self.window.add(now, 0);
                 self.work = Some(Work::AwaitCommit(tail.end));
@@ -245,7 +245,7 @@ impl PartitionCopy {
     pub(super) fn confirm_source_end(&mut self, sent_at: Timestamp) {
         let is_current = self.stage == Stage::Copying && self.is_requested && self.requested_at <= sent_at;
         if let Some(source_end) = self.source_end.filter(|_| is_current) {
-            self.horizon.observe(sent_at, source_end, self.tail.end);
+            self.tombstone_deadline.observe(sent_at, source_end, self.tail.end);
         }
     }
 
@@ -398,12 +398,12 @@ impl PartitionCopy {
             self.stage = Stage::Failed(cause);
             return;
         }
-        if self.horizon.has_passed(now) && (skip_to.is_some() || lacks_offsets(offset, &batches)) {
+        if self.tombstone_deadline.has_passed(now) && (skip_to.is_some() || lacks_offsets(offset, &batches)) {
             self.stage = Stage::Failed(Divergence::Expired(offset));
             return;
         }
         if !batches.is_empty() {
-            self.horizon.start(now);
+            self.tombstone_deadline.start(now);
         }
         self.tail = match batches.last().map(RecordBatch::header) {
             Some(last) => Tail { end: last.next_offset(), last: Some(*last), is_padded: false, ..self.tail },

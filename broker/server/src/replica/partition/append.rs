@@ -75,7 +75,7 @@ impl Drop for RetryGuard {
 #[derive(Clone, Copy, Default)]
 pub(super) struct WriteOptions {
     /// Whether the high watermark must stay below the batches until they are synced.
-    pub(super) is_held: bool,
+    pub(super) awaits_sync: bool,
     /// See [`Marker::has_own_epoch`].
     pub(super) has_own_epoch: bool,
 }
@@ -221,7 +221,8 @@ impl Partition {
         drop(state);
         let has_own_epoch = matches!(origin, AppendOrigin::Marker(marker) if marker.has_own_epoch);
         let batches = [AssignedBatch { batch, base_offset, leader_epoch }];
-        let (state, appended) = self.write(&batches, WriteOptions { is_held: is_due, has_own_epoch }, now);
+        let (state, appended) =
+            self.write(&batches, WriteOptions { awaits_sync: is_due, has_own_epoch }, now);
         self.publish(&state);
         if is_due {
             self.begin_flush(&state);
@@ -251,8 +252,8 @@ impl Partition {
         let mut deferred = DeferredProducers::new(self);
         let appended = self.change_log(|log| log.append_copied(batches, now, &mut deferred)).map(drop);
         let mut state = self.lock();
-        if options.is_held {
-            state.hold();
+        if options.awaits_sync {
+            state.require_sync();
         }
         deferred.apply_to(&mut ReplicaProducers {
             replica: &mut state,

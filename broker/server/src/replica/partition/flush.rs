@@ -1,7 +1,7 @@
 //! Flushing a partition, and waiting until appended records are synced or replicated.
 //!
 //! If `flush.messages` requires a sync, an append holds the high watermark below its records and starts a background flush. One
-//! flush covers all earlier appends; appends that arrive during a flush are covered by the next one. Held records are neither
+//! flush covers all earlier appends; appends that arrive during a flush are covered by the next one. Unsynced records are neither
 //! acknowledged nor visible to consumers. Followers can fetch them at once, so all replicas sync at the same time. A failed sync
 //! fails the whole log directory.
 
@@ -42,7 +42,7 @@ impl Partition {
     /// Waits until the records of an append are synced to disk, if the topic's configuration requires that.
     pub(crate) async fn durable(&self, appended: &Appended) -> Result<(), ErrorCode> {
         let is_durable =
-            |progress: &Progress| progress.held_from.is_none_or(|from| from > appended.last_offset);
+            |progress: &Progress| progress.unsynced_from.is_none_or(|from| from > appended.last_offset);
         let progress = self.wait_for_progress(|progress| is_durable(progress) || progress.has_failed).await?;
         if is_durable(&progress) { Ok(()) } else { Err(ErrorCode::KafkaStorageError) }
     }
@@ -64,9 +64,10 @@ impl Partition {
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
         // Flush even if a checkpoint has already synced the held records. A checkpoint does not wake the appends that wait for
         // them.
-        let is_held = self.progress().held_from.is_some() && !self.is_flushing.load(Ordering::Relaxed);
+        let awaits_sync =
+            self.progress().unsynced_from.is_some() && !self.is_flushing.load(Ordering::Relaxed);
         let is_old = || now().ms_since(flushed_at) >= self.config.load().flush_ms;
-        if is_finished || is_held || self.log().durable_end() < self.log().end_offset() && is_old() {
+        if is_finished || awaits_sync || self.log().durable_end() < self.log().end_offset() && is_old() {
             self.flush()?;
         }
         Ok(())
@@ -84,7 +85,7 @@ impl Partition {
     pub(super) fn end_flush(self: &Arc<Self>, synced: Result<(), Failure>) {
         let state = self.lock();
         self.is_flushing.store(false, Ordering::Relaxed);
-        if synced.is_ok() && state.held_from().is_some() {
+        if synced.is_ok() && state.unsynced_from().is_some() {
             self.begin_flush(&state);
         }
     }
@@ -111,8 +112,8 @@ impl Partition {
     /// made them durable.
     pub(super) fn release_synced(&self, synced: Result<(), Failure>) {
         let mut state = self.lock();
-        if state.held_from().is_some() && synced != Err(Failure::Closed) {
-            state.release(self.log().durable_end(), now());
+        if state.unsynced_from().is_some() && synced != Err(Failure::Closed) {
+            state.on_synced(self.log().durable_end(), now());
             self.publish(&state);
         }
         if synced.is_ok() {

@@ -273,9 +273,9 @@ impl Partition {
             (state.leader_epoch().0, state.log_end().0, state.high_watermark().0);
         let mut current = self.lock();
         *current = state;
-        if current.held_from().is_some() {
+        if current.unsynced_from().is_some() {
             // A sync may have ended since the state was copied.
-            current.release(log.durable_end(), now());
+            current.on_synced(log.durable_end(), now());
         }
         self.publish(&current);
         tracing::info!(

@@ -276,7 +276,7 @@ impl Partition {
         let changed = change();
         let state = self.lock();
         self.publish(&state);
-        if state.held_from().is_some() {
+        if state.unsynced_from().is_some() {
             self.begin_flush(&state);
         }
         changed.map(|()| state.log_end())
@@ -315,8 +315,8 @@ impl Partition {
             let mut assigned = placed(&group);
             assigned.iter_mut().for_each(|batch| batch.leader_epoch = epoch);
             let end = group.last().map_or(position.end, |last| last.header().next_offset());
-            let is_held = end - log.durable_end() >= self.config.load().flush_messages;
-            self.write(&assigned, WriteOptions { is_held, has_own_epoch: false }, now()).1?;
+            let awaits_sync = end - log.durable_end() >= self.config.load().flush_messages;
+            self.write(&assigned, WriteOptions { awaits_sync, has_own_epoch: false }, now()).1?;
             group.iter().for_each(|batch| self.traffic.appended(batch.size_bytes(), batch.header().count));
         }
         Ok(())

@@ -93,7 +93,7 @@ impl Partition {
             is_follower: false,
             epoch_start: None,
             followers_start: None,
-            held_from: None,
+            unsynced_from: None,
             has_failed: false,
         };
         Ok(Self {

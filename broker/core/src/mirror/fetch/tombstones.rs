@@ -17,7 +17,7 @@ const RETENTION_MS_MIN: i64 = 60_000;
 const SAMPLES_MAX: usize = 32;
 
 #[derive(Debug, Default)]
-pub(super) struct Horizon {
+pub(super) struct TombstoneDeadline {
     /// `None` unless the topic is compacted.
     retention_ms: Option<i64>,
     /// The earliest start of the period for the offsets that are not copied yet. `None` before the first batch.
@@ -26,7 +26,7 @@ pub(super) struct Horizon {
     samples: VecDeque<(Offset, Timestamp)>,
 }
 
-impl Horizon {
+impl TombstoneDeadline {
     pub(super) fn set_retention(&mut self, retention_ms: Option<i64>) {
         self.retention_ms = retention_ms.map(|ms| ms.max(RETENTION_MS_MIN));
     }
