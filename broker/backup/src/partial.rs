@@ -6,7 +6,7 @@ use milena_core::metadata::MetadataImage;
 use milena_core::metadata::topic_name::TRANSACTION_STATE;
 use milena_core::mirror::TopicState;
 use milena_core::remote::{
-    Catalog, Chunk, Generation, History, JournalName, OpenTransaction, PartitionCut, Plan, Point,
+    Catalog, Chunk, CompactedCopy, History, JournalName, OpenTransaction, PartitionCut, Plan, Point,
 };
 use milena_protocol::{NodeId, Offset, Timestamp};
 use milena_storage::pack::ChunkFooter;
@@ -58,7 +58,7 @@ pub(super) async fn extend(
         let config = image.topic_config(NodeId::NONE, &topic.name, &Properties::default());
         let is_mirrored = config.mirror.is_some_and(|mirror| mirror.state != TopicState::Promoted);
         cut.is_downloaded |=
-            config.cleanup_compact || topic.is_internal() || is_mirrored || cut.generation.is_some();
+            config.cleanup_compact || topic.is_internal() || is_mirrored || cut.compacted_copy.is_some();
         if is_mirrored {
             cut.added.clear();
         }
@@ -87,18 +87,18 @@ async fn cut_from_chunks(
     let mut prefix = backup.timeline.partition_prefix(key);
     let mut chunks = list_chunks(&backup.bucket, &prefix).await?;
     chunks.retain(|chunk| chunk.written <= limit);
-    let generation = newest_generation(backup, key, limit).await?;
+    let compacted_copy = newest_compacted_copy(backup, key, limit).await?;
     let mut last = newest(&chunks);
-    if let Some(generation) = generation {
-        let generation_prefix = backup.timeline.generation_prefix(key, generation.id);
-        let cleaned = list_chunks(&backup.bucket, &generation_prefix).await?;
-        // The generation replaces these chunks, so they must not hide a gap in it.
+    if let Some(compacted_copy) = compacted_copy {
+        let compacted_copy_prefix = backup.timeline.compacted_copy_prefix(key, compacted_copy.id);
+        let cleaned = list_chunks(&backup.bucket, &compacted_copy_prefix).await?;
+        // The compacted copy replaces these chunks, so they must not hide a gap in it.
         let base = cleaned.iter().map(|chunk| chunk.base).min().unwrap_or(Offset::ZERO);
-        chunks.retain(|chunk| chunk.base < base || chunk.end > generation.end);
+        chunks.retain(|chunk| chunk.base < base || chunk.end > compacted_copy.end);
         chunks.extend(&cleaned);
         last = newest(&chunks);
         if last.is_some_and(|last| cleaned.contains(&last)) {
-            prefix = generation_prefix;
+            prefix = compacted_copy_prefix;
         }
     }
     let Some(last) = last.filter(|last| claimed.is_none_or(|cut| continues(last, cut))) else {
@@ -122,7 +122,7 @@ async fn cut_from_chunks(
         return Ok(None);
     }
     cut.log_start = cut.log_start.max(start);
-    cut.generation = generation.filter(|generation| generation.end > cut.log_start);
+    cut.compacted_copy = compacted_copy.filter(|compacted_copy| compacted_copy.end > cut.log_start);
     Ok(Some((key, cut)))
 }
 
@@ -135,17 +135,17 @@ fn continues(chunk: &Chunk, cut: &PartitionCut) -> bool {
     chunk.end > cut.end && cut.epochs.last().is_none_or(|(epoch, _)| *epoch <= chunk.epoch)
 }
 
-async fn newest_generation(
+async fn newest_compacted_copy(
     backup: &Backup,
     key: Key,
     limit: Timestamp,
-) -> Result<Option<Generation>, BackupError> {
-    let objects = backup.list(&backup.timeline.partition_generations_prefix(key)).await?;
+) -> Result<Option<CompactedCopy>, BackupError> {
+    let objects = backup.list(&backup.timeline.partition_compacted_copies_prefix(key)).await?;
     let complete = objects.iter().filter_map(|object| {
         let (id, end) = object.name.split_once("/end-")?;
-        Some(Generation { id: Timestamp(id.parse().ok()?), end: Offset(end.parse().ok()?) })
+        Some(CompactedCopy { id: Timestamp(id.parse().ok()?), end: Offset(end.parse().ok()?) })
     });
-    Ok(complete.filter(|generation| generation.id <= limit).max())
+    Ok(complete.filter(|compacted_copy| compacted_copy.id <= limit).max())
 }
 
 /// A chunk ends below the last stable offset, so its footer has the outcome of each transaction that is open at its end.
@@ -162,7 +162,7 @@ fn cut_at(last: Chunk, footer: &ChunkFooter) -> PartitionCut {
         floor: None,
         end: last.end,
         epochs: footer.info.epochs.iter().map(|it| (it.epoch, it.start_offset)).collect(),
-        generation: None,
+        compacted_copy: None,
         chunked: last.end,
         journal: NO_JOURNAL,
         journaled_from: Timestamp::NONE,

@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `layout` | finds the generation, chunks and journals that hold a range of offsets |
+//! | `layout` | finds the compacted copy, chunks and journals that hold a range of offsets |
 //! | `download` | reads and verifies them, and applies the plan's markers |
 //!
 //! The source can itself be a restored timeline that has not finished its import. Its older records are then read by its own

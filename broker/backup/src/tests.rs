@@ -41,7 +41,7 @@ fn mk_journal(name: JournalName) -> Journal {
         claim: Claim::Covered,
         log_start: Offset::ZERO,
         floor: None,
-        generation: None,
+        compacted_copy: None,
         chunked: Offset::ZERO,
         journaled_from: Timestamp::NONE,
         since: EARLIEST,

@@ -19,7 +19,7 @@ mod window;
 pub use catalog::{Catalog, History, Limits, Span};
 pub use codec::Malformed;
 pub use journal::{
-    Claim, ClockOffset, Commit, EndedTransaction, Entry, Generation, Journal, JournalName, OpenTransaction,
+    Claim, ClockOffset, Commit, CompactedCopy, EndedTransaction, Entry, Journal, JournalName, OpenTransaction,
 };
 pub use keys::{Chunk, TIMELINE_KEY, Timeline};
 pub use metadata::{

@@ -6,7 +6,7 @@
 //! | `catalogs` | lists and caches the chunks of each partition |
 //! | `schedule`, `tier` | run the periodic job of each replica: retention, collection and uploads |
 //! | `collect` | deletes the objects that no replica and no restore needs |
-//! | `coverage`, `generation` | tell the backup how far chunks and generations hold each log |
+//! | `coverage`, `compacted_copy` | tell the backup how far chunks and compacted copies hold each log |
 //! | `import` | after a restore, moves the records from its source into this timeline |
 //! | `resume` | chooses the offset at which a new replica starts to fetch |
 //! | `status` | reports the lag of the backup and the state of a restore |
@@ -70,7 +70,7 @@ pub(crate) struct RemoteStorage {
     status: status::Status,
     protected: ArcSwap<deletion::Protected>,
     clock: Mutex<deletion::SteadyClock>,
-    topics_with_generations: ArcSwap<BTreeSet<TopicId>>,
+    topics_with_compacted_copies: ArcSwap<BTreeSet<TopicId>>,
     /// Set once this process has read the timeline's `start` object.
     timeline: OnceLock<Timeline>,
     start_trailer: OnceLock<timeline::Trailer>,
@@ -112,7 +112,7 @@ impl RemoteStorage {
             status: status::Status::new(),
             protected: ArcSwap::default(),
             clock: Mutex::new(deletion::SteadyClock::new(now(), Instant::now())),
-            topics_with_generations: ArcSwap::default(),
+            topics_with_compacted_copies: ArcSwap::default(),
             timeline: OnceLock::new(),
             start_trailer: OnceLock::new(),
             catalogs: catalogs::Catalogs::new(),

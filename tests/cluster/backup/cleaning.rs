@@ -39,10 +39,10 @@ fn compacted_topic_has_the_same_keys_after_a_failover_and_a_restore() {
     assert_eq!(live_records(&tiered), expected);
 }
 
-/// Deletes a key, and writes another one until the tombstone is gone and the bucket has a complete generation.
+/// Deletes a key, and writes another one until the tombstone is gone and the bucket has a complete compacted copy.
 fn delete_and_clean(tiered: &Tiered, key: &str) {
     write(tiered, key, None);
-    eventually(&format!("a generation, and a log without {key}"), TIMEOUT, || {
+    eventually(&format!("a compacted copy, and a log without {key}"), TIMEOUT, || {
         write(tiered, "filler", Some("0"));
         let is_gone = read(tiered).iter().all(|record| record.key.as_deref() != Some(key));
         tiered.storage.files("/end-").ok()?.pop().filter(|_| is_gone)

@@ -109,7 +109,7 @@ const BACKUP_EVENTS: [&str; 10] = [
     "commit markers reverted",
     "commit markers added",
     "abort markers added",
-    "generations restored",
+    "compacted copies restored",
     "deletions of journals",
 ];
 

@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use milena_core::remote::{
-    Claim, EndedTransaction, Entry, Generation, Journal, JournalName, OpenTransaction, Point, Timeline,
+    Claim, CompactedCopy, EndedTransaction, Entry, Journal, JournalName, OpenTransaction, Point, Timeline,
 };
 use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, control_record_type};
 use milena_protocol::{LeaderEpoch, NodeId, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId};
@@ -89,7 +89,7 @@ async fn put_journal(backup: &Backup, sequence: u64, offsets: Range<i64>, ended:
         claim: Claim::Covered,
         log_start: Offset(0),
         floor: None,
-        generation: None,
+        compacted_copy: None,
         chunked: Offset(3),
         journaled_from: journal_name(0).time,
         since: Timestamp(0),
@@ -143,7 +143,7 @@ pub async fn mk_backup(bucket: &Arc<dyn Bucket>) -> Plan {
         floor: None,
         end: Offset(7),
         epochs: vec![(LeaderEpoch(0), Offset(0)), (LeaderEpoch(1), Offset(3))],
-        generation: None,
+        compacted_copy: None,
         chunked: Offset(3),
         journal: journal_name(1),
         journaled_from: journal_name(0).time,

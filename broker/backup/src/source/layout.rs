@@ -1,6 +1,6 @@
 //! Finds the objects that hold a range of restored offsets. Reads only listings and the footers of journals.
 //!
-//! The parts of a log are, in this order: the records of the ancestors or the generation, then chunks, journals, and
+//! The parts of a log are, in this order: the records of the ancestors or the compacted copy, then chunks, journals, and
 //! the added markers. One call reads each footer once for all partitions.
 
 use std::cmp::Reverse;
@@ -113,7 +113,7 @@ impl Source {
             let cut = self.levels[depth].plan.point.partitions.get(key);
             let Some(cut) = cut.filter(|_| offsets.start < offsets.end) else { continue };
             let ancestor_end =
-                self.levels.get(depth + 1).filter(|_| cut.generation.is_none()).and_then(|ancestor| {
+                self.levels.get(depth + 1).filter(|_| cut.compacted_copy.is_none()).and_then(|ancestor| {
                     // After an unclean election, a later epoch can have used restored offsets again.
                     let later = cut.epochs.iter().find(|(epoch, _)| *epoch > ancestor.plan.epoch);
                     Some(ancestor.remote_cut(*key)?.restored_end().min(later.map_or(cut.end, |it| it.1)))
@@ -147,20 +147,24 @@ impl Search<'_> {
                 );
             }
         };
-        if let Some(generation) = cut.generation {
-            let prefix: Arc<str> = timeline.generation_prefix(key, generation.id).into();
+        if let Some(compacted_copy) = cut.compacted_copy {
+            let prefix: Arc<str> = timeline.compacted_copy_prefix(key, compacted_copy.id).into();
             let mut chunks = list_chunks(bucket, &prefix).await?;
             chunks.sort_unstable();
             let mut end = offsets.start;
             for chunk in chunks {
-                add(&prefix, chunk, chunk.base.max(end)..chunk.end.min(generation.end));
+                add(&prefix, chunk, chunk.base.max(end)..chunk.end.min(compacted_copy.end));
                 end = end.max(chunk.end);
             }
         }
         let prefix: Arc<str> = timeline.partition_prefix(key).into();
         let chunks = list_chunks(bucket, &prefix).await?;
         for span in Catalog::new(chunks, &History { epochs: cut.epochs.clone(), end: cut.chunked }).spans() {
-            add(&prefix, span.chunk, cut.generation.map_or(span.base, |it| it.end.max(span.base))..span.end);
+            add(
+                &prefix,
+                span.chunk,
+                cut.compacted_copy.map_or(span.base, |it| it.end.max(span.base))..span.end,
+            );
         }
         Ok(parts)
     }

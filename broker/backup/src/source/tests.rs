@@ -1,7 +1,7 @@
 //! Reads the backup of [`super::fixture`].
 
 use milena_bucket::MemoryBucket;
-use milena_core::remote::Generation;
+use milena_core::remote::CompactedCopy;
 use milena_protocol::Timestamp;
 
 use super::fixture::*;
@@ -18,12 +18,13 @@ async fn partitions_share_the_gets_of_a_journal_and_get_the_markers_of_the_plan(
 }
 
 #[tokio::test]
-async fn a_generation_replaces_the_chunks_below_its_end() {
+async fn a_compacted_copy_replaces_the_chunks_below_its_end() {
     let bucket: Arc<dyn Bucket> = Arc::new(MemoryBucket::new(0));
     let (mut plan, id) = (mk_backup(&bucket).await, Timestamp(5));
-    plan.point.partitions.get_mut(&KEYS[0]).unwrap().generation = Some(Generation { id, end: Offset(2) });
+    plan.point.partitions.get_mut(&KEYS[0]).unwrap().compacted_copy =
+        Some(CompactedCopy { id, end: Offset(2) });
     read(&bucket, &plan).await.unwrap_err();
-    put_chunk(&bucket, &plan.source.generation_prefix(KEYS[0], id), KEYS[0], 0..2, data(0..1)).await;
+    put_chunk(&bucket, &plan.source.compacted_copy_prefix(KEYS[0], id), KEYS[0], 0..2, data(0..1)).await;
     assert_eq!(read(&bucket, &plan).await.unwrap(), ["0 2 3a 4a 5 6 7c 8a ", RESTORED]);
 }
 

@@ -11,8 +11,8 @@ use milena_protocol::{
 };
 
 use super::{
-    Claim, ClockOffset, Commit, EndedTransaction, Entry, Generation, Journal, JournalName, OpenTransaction,
-    PartitionCut, Plan, Point, Timeline,
+    Claim, ClockOffset, Commit, CompactedCopy, EndedTransaction, Entry, Journal, JournalName,
+    OpenTransaction, PartitionCut, Plan, Point, Timeline,
 };
 use crate::fetcher::Key;
 
@@ -93,14 +93,14 @@ stored_structs! {
         commits, entries;
     ClockOffset: controller_epoch, clock_offset_ms;
     Commit: producer, decided, completed, partitions;
-    Entry: key, epoch, claim, log_start, floor, generation, chunked, journaled_from, since, epochs, base, end, position,
+    Entry: key, epoch, claim, log_start, floor, compacted_copy, chunked, journaled_from, since, epochs, base, end, position,
         size_bytes, crc, open, ended, is_compacted;
-    Generation: id, end;
+    CompactedCopy: id, end;
     OpenTransaction: producer, epoch, first;
     EndedTransaction: producer, first, marker, is_commit, time;
     Plan: url, source, point, is_partial, epoch, next_producer_id;
     Point: time, margin_ms, metadata, next_producer_id, needs_from, partitions;
-    PartitionCut: epoch, log_start, floor, end, epochs, generation, chunked, journal, journaled_from, is_downloaded,
+    PartitionCut: epoch, log_start, floor, end, epochs, compacted_copy, chunked, journal, journaled_from, is_downloaded,
         reverted, added;
 }
 

@@ -1,6 +1,6 @@
 //! The footer of a *journal*: the object in which a broker stores the batches that its leaders committed in one interval.
 //!
-//! A partition at a point in time consists of a generation, the chunks below `chunked`, and the journals of one run. All times
+//! A partition at a point in time consists of a compacted copy, the chunks below `chunked`, and the journals of one run. All times
 //! are by the clock of the journal's broker, except the times of decisions, which are by the clock of their coordinator.
 
 use milena_protocol::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -114,13 +114,13 @@ pub struct Entry {
     pub log_start: Offset,
     /// The lowest log start offset of all assigned replicas, if each has reported one.
     pub floor: Option<Offset>,
-    /// The generation that replaces the chunks below its end.
-    pub generation: Option<Generation>,
-    /// The generation and the chunks cover the log below this offset.
+    /// The compacted copy that replaces the chunks below its end.
+    pub compacted_copy: Option<CompactedCopy>,
+    /// The compacted copy and the chunks cover the log below this offset.
     pub chunked: Offset,
     /// The time of the run's oldest journal with batches at or above `chunked`, or -1.
     pub journaled_from: Timestamp,
-    /// The journals of the run list every marker after this time, and the generation has no later cleaning. It is 0 if that has
+    /// The journals of the run list every marker after this time, and the compacted copy has no later cleaning. It is 0 if that has
     /// always been so. For `__transaction_state`, they list every commit of the coordinator after this time.
     pub since: Timestamp,
     /// The leader epochs with their first offsets. Empty if unchanged, except in a full journal.
@@ -145,7 +145,7 @@ pub struct Entry {
 
 /// A complete copy of a compacted log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Generation {
+pub struct CompactedCopy {
     /// The time in its keys.
     pub id: Timestamp,
     /// The offset after the last one.

@@ -84,19 +84,19 @@ impl Timeline {
         format!("{self}/")
     }
 
-    /// Returns the prefix of all generations.
-    pub fn generations_prefix(&self) -> String {
+    /// Returns the prefix of all compacted copies.
+    pub fn compacted_copies_prefix(&self) -> String {
         format!("{self}/generations/")
     }
 
-    /// Returns the prefix of a partition's generations.
-    pub fn partition_generations_prefix(&self, key: Key) -> String {
-        format!("{}{}/{}/", self.generations_prefix(), key.topic_id, key.partition)
+    /// Returns the prefix of a partition's compacted copies.
+    pub fn partition_compacted_copies_prefix(&self, key: Key) -> String {
+        format!("{}{}/{}/", self.compacted_copies_prefix(), key.topic_id, key.partition)
     }
 
-    /// Returns the prefix of the objects of one generation.
-    pub fn generation_prefix(&self, key: Key, id: Timestamp) -> String {
-        format!("{}{:013}/", self.partition_generations_prefix(key), id.0)
+    /// Returns the prefix of the objects of one compacted copy.
+    pub fn compacted_copy_prefix(&self, key: Key, id: Timestamp) -> String {
+        format!("{}{:013}/", self.partition_compacted_copies_prefix(key), id.0)
     }
 
     /// Returns the prefix of all journals.

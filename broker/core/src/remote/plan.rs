@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 
-use super::{EndedTransaction, Generation, History, JournalName, OpenTransaction, Timeline};
+use super::{CompactedCopy, EndedTransaction, History, JournalName, OpenTransaction, Timeline};
 use crate::fetcher::Key;
 
 /// A restore. The `start` object of the new timeline stores it.
@@ -54,9 +54,9 @@ pub struct PartitionCut {
     pub end: Offset,
     /// The leader epochs that start below `end`, with their first offsets.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The generation that replaces the chunks below its end.
-    pub generation: Option<Generation>,
-    /// The generation and the chunks cover the log below this offset, and journals cover the rest. At most `end`.
+    /// The compacted copy that replaces the chunks below its end.
+    pub compacted_copy: Option<CompactedCopy>,
+    /// The compacted copy and the chunks cover the log below this offset, and journals cover the rest. At most `end`.
     pub chunked: Offset,
     /// The last journal with an entry for the partition.
     pub journal: JournalName,

@@ -140,11 +140,11 @@ impl Track<'_> {
             floor: entry.floor,
             end: entry.end,
             epochs: epochs.into_iter().flatten().copied().filter(|(_, start)| *start < entry.end).collect(),
-            generation: entry.generation,
+            compacted_copy: entry.compacted_copy,
             chunked: entry.chunked.min(entry.end),
             journal: self.entries.last().map_or(self.head.name, |(journal, _)| journal.name),
             journaled_from: entry.journaled_from,
-            is_downloaded: entry.is_compacted || entry.generation.is_some(),
+            is_downloaded: entry.is_compacted || entry.compacted_copy.is_some(),
             reverted: Vec::new(),
             added: Vec::new(),
         }
@@ -157,7 +157,7 @@ impl Track<'_> {
             floor: None,
             end: Offset::ZERO,
             epochs: Vec::new(),
-            generation: None,
+            compacted_copy: None,
             chunked: Offset::ZERO,
             journaled_from: Timestamp::NONE,
             ..self.unchanged()

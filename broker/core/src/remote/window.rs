@@ -266,7 +266,7 @@ fn check_claim(
         Claim::Released => Err("has no leader"),
         Claim::Pending => Err("is not backed up to its high watermark"),
         Claim::Covered if track.entry.since > since_max.max(Timestamp(0)) => {
-            Err("has just changed its leader or generation")
+            Err("has just changed its leader or compacted copy")
         }
         // A broker with old metadata still claims a partition whose next leader has since been fenced.
         Claim::Covered if track.head.brokers.iter().any(|node| !chains.contains_key(node)) => {

@@ -43,7 +43,7 @@ pub(super) struct Entry {
     refreshes: Mutex<Refreshes>,
     /// Only a leader with a backup sets it.
     baseline: Mutex<Option<Baseline>>,
-    /// The baseline before the newest generation, while journals still use it. It is locked before the other fields.
+    /// The baseline before the newest compacted copy, while journals still use it. It is locked before the other fields.
     previous_baseline: Mutex<Option<Baseline>>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! | module | runs on | deletes |
 //! |---|---|---|
-//! | `leader` | the leader of a partition | expired and replaced chunks and generations |
-//! | `topics` | the active controller | the chunks and generations of deleted topics |
+//! | `leader` | the leader of a partition | expired and replaced chunks and compacted copies |
+//! | `topics` | the active controller | the chunks and compacted copies of deleted topics |
 //! | `horizon` | the active controller | old journals, metadata and horizons; it also advances the horizon |
 //!
 //! A node reads the horizon and then the pins. A restore writes its pin and then reads the horizon. If the node misses the pin,
@@ -79,7 +79,7 @@ impl RemoteStorage {
             if offset > previous || quorum.leader().borrow().is_local {
                 current_at = Instant::now();
             }
-            // An isolated node would miss that a topic has become tiered, and needs the chunks below its generation.
+            // An isolated node would miss that a topic has become tiered, and needs the chunks below its compacted copy.
             let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
             let may_delete = is_current && !is_importing(&quorum.committed());
             let result = self.update_protection(backup, may_delete).await;

@@ -4,13 +4,13 @@
 //! |---|---|---|
 //! | list | the leader | finds the chunks of earlier leaders, and PUTs that completed after their timeout |
 //! | confirm | any replica | derives a lost log start from a full listing |
-//! | cover | the leader | finds the generation and the chunks from which the backup continues |
+//! | cover | the leader | finds the compacted copy and the chunks from which the backup continues |
 //! | expire | the leader | raises the log start by `retention.*` |
 //! | offload | any replica | deletes the segments that `local.retention.*` releases and that a new listing covers |
-//! | collect | the leader | deletes expired and replaced chunks and generations |
+//! | collect | the leader | deletes expired and replaced chunks and compacted copies |
 //! | measure | the leader | updates the number of bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
-//! | generate | the leader | uploads one object of a generation |
+//! | copy compacted | the leader | uploads one object of a compacted copy |
 //! | release | any replica | lets retention and the cleaner continue as far as a new listing covers the log |
 //!
 //! Each step has its own back-off, so that a failure delays no other step. For example, a full bucket is still collected.
@@ -53,7 +53,7 @@ const STEPS: [Step; 10] = [
     Step::Collect,
     Step::Measure,
     Step::Upload,
-    Step::Generate,
+    Step::CopyCompacted,
     Step::Release,
 ];
 
@@ -67,7 +67,7 @@ pub(super) enum Step {
     Collect,
     Measure,
     Upload,
-    Generate,
+    CopyCompacted,
     Release,
 }
 
@@ -203,7 +203,7 @@ impl Job {
             Step::Collect => return self.collector.run(&self.remote, &self.entry, partition).await,
             Step::Measure => self.measure(partition).await?,
             Step::Upload => return self.upload(partition).await,
-            Step::Generate => return self.generate(partition).await,
+            Step::CopyCompacted => return self.copy_compacted(partition).await,
             Step::Release => self.release(partition).await?,
         }
         Ok(Outcome::Done)
@@ -211,7 +211,7 @@ impl Job {
 
     fn report(&self, partition: &Partition, step: Step, error: &TaskError, is_retry: bool) {
         // Failed requests are already counted, but successful journals can keep their share below the alert's threshold.
-        if matches!(step, Step::Cover | Step::Upload | Step::Generate)
+        if matches!(step, Step::Cover | Step::Upload | Step::CopyCompacted)
             && (is_retry || matches!(error, TaskError::Rejected(_)))
         {
             self.remote.metrics.check_failed();
@@ -287,8 +287,8 @@ impl Job {
             return Ok(Outcome::Done);
         }
         let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
-        let generations = Arc::new(self.remote.generations_if_any(partition.remote_key()).await?);
-        let listed = generations.clone();
+        let compacted_copies = Arc::new(self.remote.compacted_copies_if_any(partition.remote_key()).await?);
+        let listed = compacted_copies.clone();
         // The history is read in the blocking call, because a follower may have truncated since the listing.
         let offload = move |partition: &Partition| {
             let (catalog, start) =
@@ -298,7 +298,7 @@ impl Job {
             partition.offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)
         };
         let deleted = self.blocking(partition, offload).await?;
-        let outcome = self.renew_superseded(partition, &generations).await?;
+        let outcome = self.renew_superseded(partition, &compacted_copies).await?;
         if deleted > 0 || outcome == Outcome::More {
             self.tail_listings.reset(Duration::ZERO);
         } else {

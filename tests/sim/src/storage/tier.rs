@@ -236,7 +236,7 @@ impl Bucket for Tier {
         match key.split('/').nth(1) {
             Some("chunks") => count("deletions of chunks", 1),
             Some("journal") => count("deletions of journals", 1),
-            Some("generations") => count("deletions in generations", 1),
+            Some("generations") => count("deletions in compacted copies", 1),
             _ => {}
         }
         self.bucket.delete(key)

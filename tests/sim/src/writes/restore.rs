@@ -95,7 +95,7 @@ impl Writes {
         log.records.values_mut().for_each(|written| written.acknowledged = RESTORED);
         (log.starts, log.restored) = (vec![(RESTORED, cut.log_start)], Some((cut.clone(), plan.epoch)));
         self.logs.insert(key, log);
-        cut.generation.iter().for_each(|_| count("generations restored", 1));
+        cut.compacted_copy.iter().for_each(|_| count("compacted copies restored", 1));
         cut.reverted.iter().for_each(|_| count("commit markers reverted", 1));
         for (_, is_commit) in &cut.added {
             count(if *is_commit { "commit markers added" } else { "abort markers added" }, 1);

@@ -44,7 +44,7 @@ fn mk_entry(topic: usize) -> Entry {
         claim: Claim::Covered,
         log_start: Offset(0),
         floor: None,
-        generation: None,
+        compacted_copy: None,
         chunked: Offset(0),
         journaled_from: Timestamp::NONE,
         since: Timestamp(0),

@@ -1,36 +1,37 @@
-//! Tells the journal how far the bucket holds the log of a leader: a generation, if there is one, and the chunks after it.
+//! Tells the journal how far the bucket holds the log of a leader: a compacted copy, if there is one, and the chunks after it.
 //!
 //! Chunks must not continue with records that were cleaned in the meantime. The cleaner may have removed a tombstone whose key is
-//! in an earlier chunk, and a restore would return that key. Such a log has no coverage until it has a new generation.
+//! in an earlier chunk, and a restore would return that key. Such a log has no coverage until it has a new compacted copy.
 
 use std::sync::Arc;
 
-use milena_core::remote::Generation;
+use milena_core::remote::CompactedCopy;
 use milena_protocol::{Offset, Timestamp};
 
 use crate::object_storage::RemoteStorage;
-use crate::object_storage::backup::compacted_copies::StoredGeneration;
+use crate::object_storage::backup::compacted_copies::StoredCopy;
 use crate::object_storage::catalogs::Entry;
 use crate::replica::partition::Partition;
 use crate::runtime::clock::now;
 
-/// Journals name a generation this long after its completion, because it permits no point for three margins. Tests are short.
-pub(crate) const GENERATION_DELAY_MS: i64 = if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };
+/// Journals name a compacted copy this long after its completion, because it permits no point for three margins. Tests are short.
+pub(crate) const COMPACTED_COPY_DELAY_MS: i64 =
+    if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };
 
 /// The part of a log that a restore can read without journals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Coverage {
     /// At least the local start. It falls if a listing shows that a chunk is lost.
     pub(crate) end: Offset,
-    pub(crate) generation: Option<Generation>,
-    /// When this leader completed or found the generation, or 0.
+    pub(crate) compacted_copy: Option<CompactedCopy>,
+    /// When this leader completed or found the compacted copy, or 0.
     pub(crate) since: Timestamp,
 }
 
 /// The state from which a leader's chunks continue.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Baseline {
-    pub(crate) generation: Option<StoredGeneration>,
+    pub(crate) compacted_copy: Option<StoredCopy>,
     pub(crate) since: Timestamp,
     /// Records below this offset may have been cleaned before the log was opened or copied.
     pub(crate) cleaned_end: Offset,
@@ -44,7 +45,11 @@ impl RemoteStorage {
     /// Returns the coverage in the current leader epoch, without I/O. If there is none yet, the partition's job runs at once.
     pub(crate) fn coverage(&self, partition: &Arc<Partition>) -> Option<Coverage> {
         if !partition.is_backed_up() {
-            return Some(Coverage { end: partition.high_watermark(), generation: None, since: Timestamp(0) });
+            return Some(Coverage {
+                end: partition.high_watermark(),
+                compacted_copy: None,
+                since: Timestamp(0),
+            });
         }
         let entry = self.catalogs.entry(partition);
         if !entry.is_leader {
@@ -81,24 +86,24 @@ impl Entry {
         self.coverage_from(self.baseline()?, partition)
     }
 
-    /// Continues from a generation that has just been completed.
+    /// Continues from a compacted copy that has just been completed.
     pub(crate) fn replace_baseline(&self, baseline: Baseline, partition: &Partition) {
         let mut previous = self.lock_previous_baseline();
         let replaced = self.lock_baseline().replace(baseline);
         *previous = replaced.filter(|it| self.coverage_from(*it, partition).is_some());
     }
 
-    /// Returns the coverage without the newest generation for [`GENERATION_DELAY_MS`], as long as that coverage is valid.
+    /// Returns the coverage without the newest compacted copy for [`COMPACTED_COPY_DELAY_MS`], as long as that coverage is valid.
     fn journal_coverage(&self, partition: &Partition) -> Option<Coverage> {
         let mut previous = self.lock_previous_baseline();
         let current = self.coverage(partition)?;
         let Some(baseline) = *previous else { return Some(current) };
-        let is_recent = (0..GENERATION_DELAY_MS).contains(&now().ms_since(current.since));
+        let is_recent = (0..COMPACTED_COPY_DELAY_MS).contains(&now().ms_since(current.since));
         let earlier = self
             .coverage_from(baseline, partition)
-            .filter(|_| is_recent && partition.tier_state().allows_generations());
+            .filter(|_| is_recent && partition.tier_state().allows_compacted_copies());
         if earlier.is_none() {
-            // Garbage collection requires that no later point returns to an earlier generation.
+            // Garbage collection requires that no later point returns to an earlier compacted copy.
             *previous = None;
         }
         Some(earlier.unwrap_or(current))
@@ -108,15 +113,16 @@ impl Entry {
         let (catalog, state) = (self.catalog(partition), partition.tier_state());
         let covered_end = |from: Offset| catalog.as_ref().map_or(from, |catalog| catalog.covered_end(from));
         let start = state.remote.end;
-        // A log with a remote part is restored from its chunks, once they hold all records of the generation.
+        // A log with a remote part is restored from its chunks, once they hold all records of the compacted copy.
         let unneeded_end = if state.remote.is_empty() { start } else { covered_end(start) };
-        let generation = baseline.generation.map(|it| it.generation).filter(|it| it.end > unneeded_end);
-        let end = covered_end(generation.map_or(start, |it| it.end));
-        let needs_generation = state.allows_generations()
+        let compacted_copy =
+            baseline.compacted_copy.map(|it| it.compacted_copy).filter(|it| it.end > unneeded_end);
+        let end = covered_end(compacted_copy.map_or(start, |it| it.end));
+        let needs_compacted_copy = state.allows_compacted_copies()
             && (start < baseline.required_end || end < baseline.cleaned_end.max(partition.cleanings().end));
-        (state.is_confirmed && !needs_generation).then_some(Coverage {
+        (state.is_confirmed && !needs_compacted_copy).then_some(Coverage {
             end,
-            generation,
+            compacted_copy,
             since: baseline.since,
         })
     }

@@ -1,4 +1,4 @@
-//! The leader of a partition deletes the chunks and generations that no replica and no protected point needs.
+//! The leader of a partition deletes the chunks and compacted copies that no replica and no protected point needs.
 //!
 //! Each limit is the lower of the leader's own and that of the horizon's point.
 
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_bucket::{BucketError, Object};
 use milena_core::fetcher::Key;
-use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, Generation};
+use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, CompactedCopy};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use tokio::time::Instant;
 
@@ -18,15 +18,15 @@ use crate::replica::partition::Partition;
 
 /// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
 const GARBAGE_INTERVALS: u32 = 10;
-/// Limit for the objects of generations that one run deletes. The partition's uploads wait for the run.
-const GENERATION_OBJECTS_MAX: usize = 256;
+/// Limit for the objects of compacted copies that one run deletes. The partition's uploads wait for the run.
+const COMPACTED_COPY_OBJECTS_MAX: usize = 256;
 
 /// The collection of one partition in one leader epoch.
 #[derive(Default)]
 pub(crate) struct Collector {
     garbage_since: BTreeMap<Chunk, Instant>,
-    /// The generations have no garbage by these limits, so they need no listing.
-    collected: Option<GenerationLimits>,
+    /// The compacted copies have no garbage by these limits, so they need no listing.
+    collected: Option<CompactedCopyLimits>,
     /// True once the cache has been replaced while deletion was permitted, and so after any import.
     has_listed: bool,
 }
@@ -38,7 +38,7 @@ pub(super) struct LeaderState {
     pub(super) epoch: LeaderEpoch,
     pub(super) log_start: Offset,
     pub(super) floor: Option<Offset>,
-    pub(super) generation: Option<Generation>,
+    pub(super) compacted_copy: Option<CompactedCopy>,
     /// All records are on the disk of each replica, and stay there.
     pub(super) is_local: bool,
 }
@@ -47,24 +47,24 @@ pub(super) struct LeaderState {
 pub(super) struct Limits {
     /// Chunks up to this offset and `epoch` are garbage.
     pub(super) end: Option<Offset>,
-    /// So are the chunks up to `epoch` that this generation supersedes.
-    pub(super) superseding: Option<Generation>,
+    /// So are the chunks up to `epoch` that this compacted copy supersedes.
+    pub(super) superseding: Option<CompactedCopy>,
     pub(super) epoch: LeaderEpoch,
-    pub(super) generations: GenerationLimits,
+    pub(super) compacted_copies: CompactedCopyLimits,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct GenerationLimits {
-    /// All generations with a lower id are garbage.
+pub(super) struct CompactedCopyLimits {
+    /// All compacted copies with a lower id are garbage.
     oldest: Option<Timestamp>,
-    /// Incomplete generations with a lower id are garbage. They cannot count even if a former leader completes them.
+    /// Incomplete compacted copies with a lower id are garbage. They cannot count even if a former leader completes them.
     current: Option<Timestamp>,
-    /// Objects up to this offset and generation id are garbage.
+    /// Objects up to this offset and compacted copy id are garbage.
     expired: Option<(Offset, Timestamp)>,
 }
 
-/// A chunk of a generation, or the object that completes it.
-pub(super) struct GenerationObject {
+/// A chunk of a compacted copy, or the object that completes it.
+pub(super) struct CopyObject {
     pub(super) id: Timestamp,
     end: Offset,
     is_last: bool,
@@ -87,7 +87,7 @@ impl Collector {
         }
         let Some((due, limits)) = planned else { return Ok(Outcome::Done) };
         if due.is_empty() {
-            self.collect_generations(remote, key, limits.generations).await?;
+            self.collect_compacted_copies(remote, key, limits.compacted_copies).await?;
             return Ok(Outcome::Done);
         }
         let timeline = remote.timeline()?;
@@ -113,9 +113,9 @@ impl Collector {
             epoch: entry.epoch,
             log_start: state.remote.start,
             floor: partition.collection_floor(),
-            generation: entry.coverage(partition).and_then(|coverage| coverage.generation),
+            compacted_copy: entry.coverage(partition).and_then(|coverage| coverage.compacted_copy),
             // A follower may have offloaded before `remote.log.copy.disable` was set.
-            is_local: state.allows_generations() && !state.is_tiered,
+            is_local: state.allows_compacted_copies() && !state.is_tiered,
         };
         // The leader epoch is checked last, so that it applies to all values above.
         let catalog = entry.catalog(partition).filter(|_| entry.is_for(partition))?;
@@ -133,23 +133,25 @@ impl Collector {
         due.map(|(chunk, _)| *chunk).take(DELETES_MAX).collect()
     }
 
-    pub(super) async fn collect_generations(
+    pub(super) async fn collect_compacted_copies(
         &mut self,
         remote: &RemoteStorage,
         key: Key,
-        limits: GenerationLimits,
+        limits: CompactedCopyLimits,
     ) -> Result<(), BucketError> {
-        if self.collected == Some(limits) || !remote.topics_with_generations.load().contains(&key.topic_id) {
+        if self.collected == Some(limits)
+            || !remote.topics_with_compacted_copies.load().contains(&key.topic_id)
+        {
             return Ok(());
         }
-        let prefix = remote.timeline()?.partition_generations_prefix(key);
+        let prefix = remote.timeline()?.partition_compacted_copies_prefix(key);
         let objects = remote.bucket.list(&prefix, None, CHUNKS_MAX + 1).await?;
         if objects.len() > CHUNKS_MAX {
             return Err(remote.failed_check(format!("{prefix} has more than {CHUNKS_MAX} objects")));
         }
         let names = limits.garbage(&objects);
         let keys: Vec<_> =
-            names.iter().take(GENERATION_OBJECTS_MAX).map(|name| format!("{prefix}{name}")).collect();
+            names.iter().take(COMPACTED_COPY_OBJECTS_MAX).map(|name| format!("{prefix}{name}")).collect();
         remote.delete_objects(&keys).await?;
         self.collected = (keys.len() == names.len()).then_some(limits);
         Ok(())
@@ -159,9 +161,9 @@ impl Collector {
 impl LeaderState {
     /// Returns `None` if nothing may be deleted.
     pub(super) fn limits(&self, protected: &Protected) -> Option<Limits> {
-        let current = self.generation.map(|generation| generation.id);
-        let generations = GenerationLimits { current, ..GenerationLimits::default() };
-        let replaced_only = Limits { end: None, superseding: None, epoch: self.epoch, generations };
+        let current = self.compacted_copy.map(|compacted_copy| compacted_copy.id);
+        let compacted_copies = CompactedCopyLimits { current, ..CompactedCopyLimits::default() };
+        let replaced_only = Limits { end: None, superseding: None, epoch: self.epoch, compacted_copies };
         let point = match protected {
             Protected::AllObjects => return None,
             Protected::AllPoints => return Some(replaced_only),
@@ -172,20 +174,20 @@ impl LeaderState {
         // `None` is lower than any value, so an unknown limit on either side permits nothing.
         let floor = self.floor.min(cut.floor);
         let superseding = self
-            .generation
-            .zip(cut.generation)
-            .map(|(a, b)| Generation { id: a.id.min(b.id), end: a.end.min(b.end) });
+            .compacted_copy
+            .zip(cut.compacted_copy)
+            .map(|(a, b)| CompactedCopy { id: a.id.min(b.id), end: a.end.min(b.end) });
         // If the log start has risen, the log may have had a remote part in between. The points of that time need its chunks.
         let was_local = self.is_local && self.log_start <= cut.log_start;
-        let uses_generation = self.generation.or(cut.generation).is_some();
+        let uses_compacted_copy = self.compacted_copy.or(cut.compacted_copy).is_some();
         Some(Limits {
             end: floor,
             superseding: superseding.filter(|_| was_local),
             epoch: self.epoch.min(cut.epoch),
-            generations: GenerationLimits {
-                oldest: current.min(cut.generation.map(|it| it.id)),
+            compacted_copies: CompactedCopyLimits {
+                oldest: current.min(cut.compacted_copy.map(|it| it.id)),
                 current,
-                expired: floor.filter(|_| !uses_generation).map(|floor| (floor, point.time)),
+                expired: floor.filter(|_| !uses_compacted_copy).map(|floor| (floor, point.time)),
             },
         })
     }
@@ -208,15 +210,15 @@ impl Limits {
     }
 }
 
-impl GenerationLimits {
-    /// Returns the names of the garbage in a complete listing of a partition's generations.
+impl CompactedCopyLimits {
+    /// Returns the names of the garbage in a complete listing of a partition's compacted copies.
     fn garbage<'a>(&self, objects: &'a [Object]) -> Vec<&'a str> {
         let parsed = objects
             .iter()
-            .filter_map(|object| Some((GenerationObject::parse(&object.name)?, object.name.as_str())));
+            .filter_map(|object| Some((CopyObject::parse(&object.name)?, object.name.as_str())));
         let complete: BTreeSet<_> =
             parsed.clone().filter(|(it, _)| it.is_last).map(|(it, _)| it.id).collect();
-        let is_garbage = |object: &GenerationObject| {
+        let is_garbage = |object: &CopyObject| {
             Some(object.id) < self.oldest
                 || (Some(object.id) < self.current && !complete.contains(&object.id))
                 || self.expired.is_some_and(|(end, id)| object.end <= end && object.id <= id)
@@ -225,7 +227,7 @@ impl GenerationLimits {
     }
 }
 
-impl GenerationObject {
+impl CopyObject {
     /// Parses `<id>/<chunk>` or `<id>/end-<offset>`.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let (id, name) = name.split_once('/')?;

@@ -9,7 +9,7 @@ use milena_bucket::{Bucket, Faults, MemoryBucket, Object, Reply};
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{
-    Catalog, Chunk, Generation, History, Journal, JournalName, PartitionCut, Timeline, encode_metadata,
+    Catalog, Chunk, CompactedCopy, History, Journal, JournalName, PartitionCut, Timeline, encode_metadata,
 };
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::pack::{self, Kind};
@@ -26,7 +26,7 @@ const LEADER: LeaderState = LeaderState {
     epoch: LeaderEpoch(5),
     log_start: Offset(10),
     floor: Some(Offset(10)),
-    generation: None,
+    compacted_copy: None,
     is_local: true,
 };
 
@@ -133,18 +133,18 @@ fn chunk_name(end: i64, written: i64) -> String {
     format!("{:020}-{end:020}-0-1-{written}", 0)
 }
 
-fn generation(id: i64, end: i64) -> Option<Generation> {
-    Some(Generation { id: Timestamp(id), end: Offset(end) })
+fn compacted_copy(id: i64, end: i64) -> Option<CompactedCopy> {
+    Some(CompactedCopy { id: Timestamp(id), end: Offset(end) })
 }
 
-fn cut(floor: Option<i64>, generation: Option<Generation>) -> Option<PartitionCut> {
+fn cut(floor: Option<i64>, compacted_copy: Option<CompactedCopy>) -> Option<PartitionCut> {
     Some(PartitionCut {
         epoch: LeaderEpoch(3),
         log_start: Offset(10),
         floor: floor.map(Offset),
         end: Offset(100),
         epochs: Vec::new(),
-        generation,
+        compacted_copy,
         chunked: Offset(100),
         journal: journal_name(1),
         journaled_from: Timestamp::NONE,
@@ -235,7 +235,7 @@ async fn deleted_topic_stays_while_a_protected_point_may_have_it() {
     let fixture = Fixture::new(true).await;
     let timeline = &fixture.backup.timeline;
     fixture.put(timeline.partition_prefix(KEY) + chunk_name(5, 2_000).as_str()).await;
-    fixture.put(timeline.generation_prefix(KEY, Timestamp(2_000)) + "end-5").await;
+    fixture.put(timeline.compacted_copy_prefix(KEY, Timestamp(2_000)) + "end-5").await;
     for (protected, count) in [
         (Protected::AllObjects, 0),
         (Protected::AllPoints, 0),
@@ -256,8 +256,8 @@ async fn deleted_topic_stays_while_a_protected_point_may_have_it() {
 
 #[test]
 fn chunks_are_garbage_only_for_both_the_leader_and_the_horizon() {
-    let compacted = LeaderState { generation: generation(8, 60), ..LEADER };
-    let with_generation = horizon(9, cut(Some(7), generation(4, 40)));
+    let compacted = LeaderState { compacted_copy: compacted_copy(8, 60), ..LEADER };
+    let with_compacted_copy = horizon(9, cut(Some(7), compacted_copy(4, 40)));
     assert_eq!(LEADER.limits(&Protected::AllObjects), None);
     for (leader, protected, end, epoch) in [
         (LEADER, Protected::Nothing, Some(10), 5),
@@ -265,11 +265,11 @@ fn chunks_are_garbage_only_for_both_the_leader_and_the_horizon() {
         (LEADER, horizon(9, None), None, 5),
         (LEADER, horizon(9, cut(None, None)), None, 3),
         (LEADER, horizon(9, cut(Some(20), None)), Some(10), 3),
-        (LeaderState { floor: None, epoch: LeaderEpoch(2), ..LEADER }, with_generation.clone(), None, 2),
+        (LeaderState { floor: None, epoch: LeaderEpoch(2), ..LEADER }, with_compacted_copy.clone(), None, 2),
         (compacted, horizon(9, cut(Some(7), None)), Some(7), 3),
-        (compacted, with_generation.clone(), Some(40), 3),
-        (LeaderState { is_local: false, ..compacted }, with_generation.clone(), Some(7), 3),
-        (LeaderState { log_start: Offset(11), ..compacted }, with_generation, Some(7), 3),
+        (compacted, with_compacted_copy.clone(), Some(40), 3),
+        (LeaderState { is_local: false, ..compacted }, with_compacted_copy.clone(), Some(7), 3),
+        (LeaderState { log_start: Offset(11), ..compacted }, with_compacted_copy, Some(7), 3),
     ] {
         let limits = leader.limits(&protected).unwrap();
         assert_eq!(
@@ -281,10 +281,10 @@ fn chunks_are_garbage_only_for_both_the_leader_and_the_horizon() {
 }
 
 #[tokio::test]
-async fn abandoned_replaced_and_expired_generations_are_deleted() {
+async fn abandoned_replaced_and_expired_compacted_copies_are_deleted() {
     let (fixture, mut collector) = (Fixture::new(true).await, Collector::default());
-    fixture.remote.topics_with_generations.store(Arc::new(BTreeSet::from([KEY.topic_id])));
-    let prefix = |id| fixture.backup.timeline.generation_prefix(KEY, Timestamp(id));
+    fixture.remote.topics_with_compacted_copies.store(Arc::new(BTreeSet::from([KEY.topic_id])));
+    let prefix = |id| fixture.backup.timeline.compacted_copy_prefix(KEY, Timestamp(id));
     fixture.put(prefix(1) + "notes").await;
     for id in 2..8 {
         fixture.put(prefix(id) + chunk_name(id, 1).as_str()).await;
@@ -293,21 +293,21 @@ async fn abandoned_replaced_and_expired_generations_are_deleted() {
         fixture.put(format!("{}end-{id}", prefix(id))).await;
     }
     for (current, protected, ids) in [
-        (generation(6, 6), Protected::AllPoints, vec![1, 2, 2, 4, 4, 6, 6, 7]),
-        (generation(6, 6), horizon(5, cut(None, generation(4, 4))), vec![1, 4, 4, 6, 6, 7]),
+        (compacted_copy(6, 6), Protected::AllPoints, vec![1, 2, 2, 4, 4, 6, 6, 7]),
+        (compacted_copy(6, 6), horizon(5, cut(None, compacted_copy(4, 4))), vec![1, 4, 4, 6, 6, 7]),
         (None, horizon(9, cut(Some(5), None)), vec![1, 6, 6, 7]),
         (None, horizon(6, cut(Some(9), None)), vec![1, 7]),
     ] {
-        let limits = LeaderState { generation: current, ..LEADER }.limits(&protected).unwrap();
-        collector.collect_generations(&fixture.remote, KEY, limits.generations).await.unwrap();
+        let limits = LeaderState { compacted_copy: current, ..LEADER }.limits(&protected).unwrap();
+        collector.collect_compacted_copies(&fixture.remote, KEY, limits.compacted_copies).await.unwrap();
         assert_eq!(fixture.numbers("/0/"), ids);
     }
 }
 
 #[test]
-fn generation_supersedes_only_older_chunks() {
-    let leader = LeaderState { generation: generation(8, 60), ..LEADER };
-    let limits = leader.limits(&horizon(9, cut(None, generation(4, 40)))).unwrap();
+fn compacted_copy_supersedes_only_older_chunks() {
+    let leader = LeaderState { compacted_copy: compacted_copy(8, 60), ..LEADER };
+    let limits = leader.limits(&horizon(9, cut(None, compacted_copy(4, 40)))).unwrap();
     let chunks =
         [(40, 4), (40, 5), (41, 4)].map(|(end, written)| Chunk::parse(&chunk_name(end, written), 1).unwrap());
     let catalog = Catalog::new(chunks.to_vec(), &History { epochs: Vec::new(), end: Offset(100) });

@@ -1,4 +1,4 @@
-//! Lists the topics in the bucket. The active controller also deletes the chunks and generations of deleted topics.
+//! Lists the topics in the bucket. The active controller also deletes the chunks and compacted copies of deleted topics.
 //!
 //! A topic that is missing from an old image may be a new one. So the controller commits a record after the listing, and checks
 //! an image that has this record. Topic ids are never reused.
@@ -17,7 +17,7 @@ use milena_core::remote::{Chunk, Timeline};
 use milena_protocol::ids::from_base64;
 use milena_protocol::{ErrorCode, PartitionIndex, Timestamp, TopicId};
 
-use super::chunks::GenerationObject;
+use super::chunks::CopyObject;
 use super::{OBJECTS_MAX, Protected};
 use crate::object_storage::{RemoteStorage, TaskError};
 use crate::quorum::QuorumHandle;
@@ -29,11 +29,11 @@ impl RemoteStorage {
         quorum: &QuorumHandle,
     ) -> Result<(), TaskError> {
         let with_chunks = self.list_topic_ids(&timeline.chunks_prefix()).await?;
-        let with_generations = self.list_topic_ids(&timeline.generations_prefix()).await?;
+        let with_compacted_copies = self.list_topic_ids(&timeline.compacted_copies_prefix()).await?;
         self.verify_start(timeline).await?;
-        let topics: Vec<_> = with_chunks.union(&with_generations).copied().collect();
+        let topics: Vec<_> = with_chunks.union(&with_compacted_copies).copied().collect();
         self.stored_topics.store(Arc::new(with_chunks));
-        self.topics_with_generations.store(Arc::new(with_generations));
+        self.topics_with_compacted_copies.store(Arc::new(with_compacted_copies));
         if !quorum.leader().borrow().is_local {
             return Ok(());
         }
@@ -87,10 +87,10 @@ impl RemoteStorage {
             }
             _ => return Ok(Vec::new()),
         };
-        let (chunks, generations) =
-            (timeline.topic_prefix(topic_id), format!("{}{topic_id}/", timeline.generations_prefix()));
+        let (chunks, compacted_copies) =
+            (timeline.topic_prefix(topic_id), format!("{}{topic_id}/", timeline.compacted_copies_prefix()));
         let mut objects = self.list_written(&chunks, chunk_written).await?;
-        objects.extend(self.list_written(&generations, generation_written).await?);
+        objects.extend(self.list_written(&compacted_copies, compacted_copy_written).await?);
         if objects.iter().any(|(_, written)| *written > written_max) {
             return Ok(Vec::new());
         }
@@ -118,8 +118,8 @@ fn chunk_written(name: &str) -> Option<Timestamp> {
     Chunk::parse(name, 0).map(|chunk| chunk.written)
 }
 
-fn generation_written(name: &str) -> Option<Timestamp> {
-    GenerationObject::parse(name).map(|object| object.id)
+fn compacted_copy_written(name: &str) -> Option<Timestamp> {
+    CopyObject::parse(name).map(|object| object.id)
 }
 
 /// Returns an image with all records that were committed before this call.

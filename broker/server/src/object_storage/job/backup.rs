@@ -1,6 +1,6 @@
-//! The steps of a job that only a backup needs: they find a leader's coverage, upload generations and release holds.
+//! The steps of a job that only a backup needs: they find a leader's coverage, upload compacted copies and release holds.
 //!
-//! All chunks of a generation come from one state of the log, so the job locks the cleaner out. It releases the lock after a
+//! All chunks of a compacted copy come from one state of the log, so the job locks the cleaner out. It releases the lock after a
 //! failure, and continues later unless a cleaning has begun in between.
 
 use std::sync::Arc;
@@ -8,26 +8,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_backup::source::read_object;
-use milena_core::remote::{Catalog, Chunk, Generation};
+use milena_core::remote::{Catalog, Chunk, CompactedCopy};
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
 use super::{Job, Outcome};
 use crate::object_storage::TaskError;
-use crate::object_storage::backup::compacted_copies::{Generations, StoredGeneration};
+use crate::object_storage::backup::compacted_copies::{CompactedCopies, StoredCopy};
 use crate::object_storage::backup::coverage::Baseline;
 use crate::replica::partition::{ChunkKind, CleanerGuard, Partition};
 use crate::runtime::clock::now;
 
-/// After a cleaning, a generation is due if the objects that it replaces reach this multiple of the log's size, or this age.
+/// After a cleaning, a compacted copy is due if the objects that it replaces reach this multiple of the log's size, or this age.
 const SIZE_FACTOR_MAX: u64 = 2;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 /// Limit for the superseded chunks that one run stores again.
 const RENEWALS_MAX: usize = 16;
 
-/// An incomplete generation.
+/// An incomplete compacted copy.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Draft {
-    stored: StoredGeneration,
+    stored: StoredCopy,
     /// The base of the next chunk.
     next: Offset,
     /// The partition's number of cleanings when the draft began.
@@ -41,18 +41,18 @@ impl Job {
             return Ok(());
         }
         let Some(catalog) = self.leader_catalog(partition) else { return Ok(()) };
-        let listed = self.remote.load_generations(partition.remote_key()).await?;
+        let listed = self.remote.load_compacted_copies(partition.remote_key()).await?;
         let (start, stable) = (partition.local_start_offset(), partition.progress().last_stable_offset);
-        let generation = listed.valid(start, &partition.history());
-        let since = if generation.is_some() { now() } else { Timestamp(0) };
+        let compacted_copy = listed.valid(start, &partition.history());
+        let since = if compacted_copy.is_some() { now() } else { Timestamp(0) };
         let mut baseline =
-            Baseline { generation, since, cleanings: partition.cleanings().count, ..Baseline::default() };
+            Baseline { compacted_copy, since, cleanings: partition.cleanings().count, ..Baseline::default() };
         let is_listed = listed.newest.is_some_and(|it| it.end > start);
         if is_listed || partition.is_or_was_compacted() {
-            let from = generation.map_or(start, |it| it.generation.end);
+            let from = compacted_copy.map_or(start, |it| it.compacted_copy.end);
             let end = catalog.covered_end(from);
             let scan = move |partition: &Partition| partition.has_all_records(end..stable);
-            let can_continue = is_listed == generation.is_some()
+            let can_continue = is_listed == compacted_copy.is_some()
                 && !has_competing_epochs(&catalog, from)
                 && (end >= stable || self.blocking(partition, scan).await?);
             baseline.cleaned_end = end;
@@ -62,15 +62,15 @@ impl Job {
         Ok(())
     }
 
-    /// Uploads one object of a generation, if one is due.
-    pub(super) async fn generate(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
+    /// Uploads one object of a compacted copy, if one is due.
+    pub(super) async fn copy_compacted(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
         // Each early return releases the lock.
         let guard = self.cleaner_guard.take();
-        if !partition.tier_state().allows_generations() {
+        if !partition.tier_state().allows_compacted_copies() {
             self.draft = None;
             return Ok(Outcome::Done);
         }
-        if self.draft.is_none() && !self.is_generation_due(partition) {
+        if self.draft.is_none() && !self.is_compacted_copy_due(partition) {
             return Ok(Outcome::Done);
         }
         let Some(guard) = guard.or_else(|| CleanerGuard::try_new(partition.clone())) else {
@@ -79,28 +79,28 @@ impl Job {
         let cleanings = partition.cleanings().count;
         let mut draft = match self.draft {
             Some(draft) if draft.cleanings == cleanings => draft,
-            _ => self.begin_generation(partition, cleanings).await?,
+            _ => self.begin_compacted_copy(partition, cleanings).await?,
         };
         draft.next = draft.next.max(partition.local_start_offset());
         self.draft = Some(draft);
-        if draft.next < draft.stored.generation.end {
-            self.draft = Some(self.extend_generation(partition, draft).await?);
+        if draft.next < draft.stored.compacted_copy.end {
+            self.draft = Some(self.extend_compacted_copy(partition, draft).await?);
             self.cleaner_guard = Some(guard);
         } else {
-            self.complete_generation(partition, draft).await?;
+            self.complete_compacted_copy(partition, draft).await?;
             self.draft = None;
         }
         Ok(Outcome::More)
     }
 
-    fn is_generation_due(&self, partition: &Partition) -> bool {
+    fn is_compacted_copy_due(&self, partition: &Partition) -> bool {
         let Some(baseline) = self.entry.baseline().filter(|_| partition.is_caught_up_leader()) else {
             return false;
         };
         let Some(catalog) = self.leader_catalog(partition) else { return false };
         let (start, stable) = (partition.local_start_offset(), partition.progress().last_stable_offset);
-        let current = baseline.generation.filter(|it| it.generation.end > start);
-        let from = current.map_or(start, |it| it.generation.end);
+        let current = baseline.compacted_copy.filter(|it| it.compacted_copy.end > start);
+        let from = current.map_or(start, |it| it.compacted_copy.end);
         let cleanings = partition.cleanings();
         if stable <= start || stable < from.max(cleanings.end) {
             return false;
@@ -114,33 +114,34 @@ impl Job {
         let chunks = catalog.spans().iter().filter(|span| span.end > from).map(|span| span.chunk);
         let objects = chunks
             .map(|chunk| (chunk.written, chunk.size_bytes))
-            .chain(current.map(|it| (it.generation.id, it.size_bytes)));
+            .chain(current.map(|it| (it.compacted_copy.id, it.size_bytes)));
         let stored_bytes = objects.clone().map(|(_, size_bytes)| size_bytes).fold(0, u64::saturating_add);
         let oldest = objects.map(|(written, _)| written).min();
         stored_bytes / SIZE_FACTOR_MAX >= partition.size_bytes()
             || oldest.is_some_and(|oldest| now().ms_since(oldest) >= AGE_MS_MAX)
     }
 
-    async fn begin_generation(&self, partition: &Partition, cleanings: u64) -> Result<Draft, TaskError> {
-        let id = self.remote.load_generations(partition.remote_key()).await?.next_id(now(), self.entry.epoch);
-        let generation = Generation { id, end: partition.progress().last_stable_offset };
-        Ok(Draft { stored: StoredGeneration { generation, size_bytes: 0 }, next: Offset::ZERO, cleanings })
+    async fn begin_compacted_copy(&self, partition: &Partition, cleanings: u64) -> Result<Draft, TaskError> {
+        let id =
+            self.remote.load_compacted_copies(partition.remote_key()).await?.next_id(now(), self.entry.epoch);
+        let compacted_copy = CompactedCopy { id, end: partition.progress().last_stable_offset };
+        Ok(Draft { stored: StoredCopy { compacted_copy, size_bytes: 0 }, next: Offset::ZERO, cleanings })
     }
 
-    async fn extend_generation(
+    async fn extend_compacted_copy(
         &self,
         partition: &Arc<Partition>,
         mut draft: Draft,
     ) -> Result<Draft, TaskError> {
         let Some(_permit) = self.resources.reserve_upload().await else { return Ok(draft) };
-        let generation = draft.stored.generation;
-        let built = match self.build(partition, draft.next, ChunkKind::Of(generation)).await? {
+        let compacted_copy = draft.stored.compacted_copy;
+        let built = match self.build(partition, draft.next, ChunkKind::Of(compacted_copy)).await? {
             Some(built) => built,
             None if partition.local_start_offset() > draft.next => return Ok(draft),
             // The log has moved to another directory.
             None => return Err(ErrorCode::ReplicaNotAvailable.into()),
         };
-        let prefix = self.remote.timeline()?.generation_prefix(partition.remote_key(), generation.id);
+        let prefix = self.remote.timeline()?.compacted_copy_prefix(partition.remote_key(), compacted_copy.id);
         let key = format!("{prefix}{}", built.chunk.name());
         self.put(&key, built.parts).await?;
         draft.next = built.chunk.end;
@@ -148,16 +149,16 @@ impl Job {
         Ok(draft)
     }
 
-    async fn complete_generation(&self, partition: &Partition, draft: Draft) -> Result<(), TaskError> {
+    async fn complete_compacted_copy(&self, partition: &Partition, draft: Draft) -> Result<(), TaskError> {
         let Draft { stored, cleanings, .. } = draft;
         partition.check_leader(self.entry.epoch)?;
         let timeline = self.remote.timeline()?;
-        let Generation { id, end } = stored.generation;
-        let key = format!("{}end-{end}", timeline.generation_prefix(partition.remote_key(), id));
+        let CompactedCopy { id, end } = stored.compacted_copy;
+        let key = format!("{}end-{end}", timeline.compacted_copy_prefix(partition.remote_key(), id));
         self.put(&key, vec![Bytes::new()]).await?;
         self.remote.verify_start(&timeline).await?;
         let baseline = Baseline {
-            generation: Some(stored),
+            compacted_copy: Some(stored),
             since: now(),
             cleaned_end: end,
             required_end: Offset::ZERO,
@@ -167,21 +168,21 @@ impl Job {
         Ok(())
     }
 
-    /// On a leader, stores some superseded chunks under names that are newer than the generation. Each copy replaces its
+    /// On a leader, stores some superseded chunks under names that are newer than the compacted copy. Each copy replaces its
     /// original, so it must have the same records: earlier points need those that the cleaner has removed.
     pub(super) async fn renew_superseded(
         &self,
         partition: &Partition,
-        listed: &Generations,
+        listed: &CompactedCopies,
     ) -> Result<Outcome, TaskError> {
         let mut outcome = Outcome::Done;
-        let Some((generation, catalog)) = listed.newest.zip(self.leader_catalog(partition)) else {
+        let Some((compacted_copy, catalog)) = listed.newest.zip(self.leader_catalog(partition)) else {
             return Ok(outcome);
         };
         let (timeline, key) = (self.remote.timeline()?, partition.remote_key());
         for span in listed.superseded(&catalog, partition.local_start_offset()).into_iter().take(RENEWALS_MAX)
         {
-            let renewed = Chunk { written: generation.id.plus_ms(1), ..span.chunk };
+            let renewed = Chunk { written: compacted_copy.id.plus_ms(1), ..span.chunk };
             let (from, to) = (timeline.chunk_key(key, &span.chunk), timeline.chunk_key(key, &renewed));
             if catalog.chunks().binary_search(&renewed).is_ok() {
                 return Err(self.failed_check(format!("{to} does not replace {from}")));
@@ -208,8 +209,8 @@ impl Job {
             return Ok(());
         }
         let chunks = self.remote.list_tail(&self.entry, partition).await?;
-        let listed = self.remote.load_generations(partition.remote_key()).await?;
-        self.check_generation(partition, &listed);
+        let listed = self.remote.load_compacted_copies(partition.remote_key()).await?;
+        self.check_compacted_copy(partition, &listed);
         let release = move |partition: &Partition| -> Result<bool, ErrorCode> {
             let has_risen =
                 partition.release_hold(epoch, || listed_end(partition, chunks, &listed, is_leader))?;
@@ -226,11 +227,11 @@ impl Job {
         Ok(())
     }
 
-    /// Requires a new generation if the current one has lost an object, or a deposed leader has completed one with a higher id.
-    fn check_generation(&self, partition: &Partition, listed: &Generations) {
-        let Some(current) = self.entry.coverage(partition).and_then(|it| it.generation) else { return };
+    /// Requires a new compacted copy if the current one has lost an object, or a deposed leader has completed one with a higher id.
+    fn check_compacted_copy(&self, partition: &Partition, listed: &CompactedCopies) {
+        let Some(current) = self.entry.coverage(partition).and_then(|it| it.compacted_copy) else { return };
         let valid = listed.valid(partition.local_start_offset(), &partition.history());
-        if valid.is_none_or(|it| it.generation.end < current.end)
+        if valid.is_none_or(|it| it.compacted_copy.end < current.end)
             && let Some(baseline) = self.entry.lock_baseline().as_mut()
         {
             baseline.required_end = current.end;
@@ -246,14 +247,19 @@ fn has_competing_epochs(catalog: &Catalog, from: Offset) -> bool {
         .any(|chunk| catalog.span_at(chunk.base.max(from)).is_some_and(|span| span.chunk.epoch < chunk.epoch))
 }
 
-fn listed_end(partition: &Partition, chunks: Vec<Chunk>, listed: &Generations, is_leader: bool) -> Offset {
+fn listed_end(
+    partition: &Partition,
+    chunks: Vec<Chunk>,
+    listed: &CompactedCopies,
+    is_leader: bool,
+) -> Offset {
     let (start, history) = (partition.local_start_offset(), partition.history());
     let catalog = Catalog::new(chunks, &history);
-    let end = catalog.covered_end(listed.valid(start, &history).map_or(start, |it| it.generation.end));
+    let end = catalog.covered_end(listed.valid(start, &history).map_or(start, |it| it.compacted_copy.end));
     if is_leader || !partition.is_or_was_compacted() {
         return end;
     }
     // This follower can lack epochs whose records were all cleaned, and then sees gaps that the leader will never fill. Leaders
-    // upload in order, so its last valid chunk is enough. If it is elected, a gap makes it upload a generation.
+    // upload in order, so its last valid chunk is enough. If it is elected, a gap makes it upload a compacted copy.
     catalog.spans().last().map_or(end, |last| last.end.max(end))
 }

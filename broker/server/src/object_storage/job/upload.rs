@@ -94,7 +94,7 @@ impl Job {
             // The cleaner may have changed the records during the read.
             Ok(Some(built))
                 if built.chunk.base < self.entry.cleaned_end(partition)
-                    && partition.tier_state().allows_generations() =>
+                    && partition.tier_state().allows_compacted_copies() =>
             {
                 return Ok(Outcome::Done);
             }
@@ -165,12 +165,12 @@ impl Job {
         self.remote.bucket.put(key, parts).await
     }
 
-    /// Returns the first local offset that is not uploaded. A generation does not count for a tiered log, whose readers need
+    /// Returns the first local offset that is not uploaded. A compacted copy does not count for a tiered log, whose readers need
     /// chunks.
     pub(super) fn uploaded_end(&self, partition: &Partition) -> Offset {
         let (catalog, state) = (self.entry.catalog(partition), partition.tier_state());
-        let stored = self.entry.baseline().and_then(|it| it.generation).filter(|_| !state.copies);
-        let start = stored.map_or(state.remote.end, |it| it.generation.end.max(state.remote.end));
+        let stored = self.entry.baseline().and_then(|it| it.compacted_copy).filter(|_| !state.copies);
+        let start = stored.map_or(state.remote.end, |it| it.compacted_copy.end.max(state.remote.end));
         catalog.map_or(start, |catalog| catalog.covered_end(start))
     }
 }

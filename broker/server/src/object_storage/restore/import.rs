@@ -90,12 +90,12 @@ impl RemoteStorage {
         self.running_import().map_or(Duration::ZERO, |_| self.interval.min(START_DELAY_MAX))
     }
 
-    /// Returns true if the plan proves that the leader in `epoch` would find no generation and no cleaned records.
+    /// Returns true if the plan proves that the leader in `epoch` would find no compacted copy and no cleaned records.
     pub(crate) fn has_restored_baseline(&self, partition: &Partition, epoch: LeaderEpoch) -> bool {
         let Some(importer) = self.import.get().and_then(|import| import.importer.load_full()) else {
             return false;
         };
-        importer.excludes_generations(partition.remote_key(), epoch, partition.tier_state().remote)
+        importer.excludes_compacted_copies(partition.remote_key(), epoch, partition.tier_state().remote)
             && !partition.is_or_was_compacted()
     }
 
@@ -171,8 +171,8 @@ impl Import {
 }
 
 impl Importer {
-    /// A leader with a remote part uploads no generation. The first leader has had one since the restore if its end is unchanged.
-    fn excludes_generations(&self, key: Key, epoch: LeaderEpoch, remote: Range<Offset>) -> bool {
+    /// A leader with a remote part uploads no compacted copy. The first leader has had one since the restore if its end is unchanged.
+    fn excludes_compacted_copies(&self, key: Key, epoch: LeaderEpoch, remote: Range<Offset>) -> bool {
         self.source.plan().epoch.0.checked_add(1) == Some(epoch.0)
             && !remote.is_empty()
             && self.source.remote_cut(key).is_some_and(|cut| cut.restored_end() == remote.end)

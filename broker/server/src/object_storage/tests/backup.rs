@@ -1,4 +1,4 @@
-//! Tests of the coverage, the holds and the generations of a backup.
+//! Tests of the coverage, the holds and the compacted copies of a backup.
 
 use std::io;
 use std::path::Path;
@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::metrics::BucketOperation;
-use crate::object_storage::backup::coverage::GENERATION_DELAY_MS;
+use crate::object_storage::backup::coverage::COMPACTED_COPY_DELAY_MS;
 use crate::replica::partition::tests::host::USED_PERCENT;
 use crate::replica::partition::{ChunkKind, TableLimits};
 use crate::runtime::clock::CLOCK_OFFSET_MS;
 
-const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::Generate, Step::Release];
+const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::CopyCompacted, Step::Release];
 
 /// Each segment holds one record.
 fn compacted(config: &mut TopicConfig) {
@@ -71,9 +71,9 @@ impl Leader {
         Self::of(partition).await
     }
 
-    /// Returns the end of the coverage and of its generation.
+    /// Returns the end of the coverage and of its compacted copy.
     fn covered(&self) -> Option<(i64, Option<i64>)> {
-        self.remote.coverage(&self.partition).map(|it| (it.end.0, it.generation.map(|it| it.end.0)))
+        self.remote.coverage(&self.partition).map(|it| (it.end.0, it.compacted_copy.map(|it| it.end.0)))
     }
 
     /// Returns a follower with the same bucket. `partition` must have the same records.
@@ -120,7 +120,7 @@ async fn retention_stops_at_the_first_record_that_a_listing_lacks_until_the_disk
 }
 
 #[tokio::test]
-async fn cleaner_waits_for_chunks_and_the_next_leader_finds_the_generation() {
+async fn cleaner_waits_for_chunks_and_the_next_leader_finds_the_compacted_copy() {
     let mut leader = Leader::backing_up(mk_log(compacted)).await;
     assert_eq!(compact(&leader.partition), None);
     leader.run(&STEPS).await.unwrap();
@@ -138,16 +138,16 @@ async fn cleaner_waits_for_chunks_and_the_next_leader_finds_the_generation() {
 }
 
 #[tokio::test]
-async fn log_that_was_cleaned_before_the_backup_needs_a_generation() {
+async fn log_that_was_cleaned_before_the_backup_needs_a_compacted_copy() {
     let partition = mk_log(compacted);
     assert_eq!(compact(&partition), Some(4));
     partition.resume_cleaning(Offset::NONE);
     let mut leader = Leader::backing_up(partition.clone()).await;
     leader.run(&STEPS[..3]).await.unwrap();
-    leader.job.run_step(Step::Generate, &partition).await.unwrap();
+    leader.job.run_step(Step::CopyCompacted, &partition).await.unwrap();
     assert!(partition.try_lock_for_cleaning().is_none());
     leader.bucket.set_faults(Faults { error_percent: 100, ..Faults::default() });
-    assert!(leader.run(&[Step::Generate]).await.is_err());
+    assert!(leader.run(&[Step::CopyCompacted]).await.is_err());
     assert!(partition.try_lock_for_cleaning().is_some() && leader.covered().is_none());
     leader.bucket.set_faults(Faults::default());
     leader.run(&STEPS).await.unwrap();
@@ -155,7 +155,7 @@ async fn log_that_was_cleaned_before_the_backup_needs_a_generation() {
 }
 
 #[tokio::test]
-async fn cleaning_above_the_chunks_ends_the_coverage_until_the_next_generation() {
+async fn cleaning_above_the_chunks_ends_the_coverage_until_the_next_compacted_copy() {
     let mut leader = Leader::backing_up(mk_log(compacted)).await;
     leader.run(&STEPS).await.unwrap();
     append(&leader.partition, 2, None);
@@ -182,7 +182,7 @@ async fn topic_that_becomes_tiered_survives_the_late_deletion_of_superseded_chun
         assert_eq!(compact(&leader.partition), cleaned);
         leader.run(&STEPS).await.unwrap();
     }
-    CLOCK_OFFSET_MS.set(GENERATION_DELAY_MS);
+    CLOCK_OFFSET_MS.set(COMPACTED_COPY_DELAY_MS);
     assert_eq!(leader.covered(), Some((5, Some(5))));
     let superseded = leader.chunk_keys();
     for replica in [&mut follower, &mut leader] {
@@ -261,7 +261,7 @@ async fn follower_lists_only_while_it_is_held_and_deletes_only_uploaded_records(
 }
 
 #[tokio::test]
-async fn cleaner_of_a_follower_waits_for_chunks_or_a_generation() {
+async fn cleaner_of_a_follower_waits_for_chunks_or_a_compacted_copy() {
     for is_cleaned in [false, true] {
         let partition = mk_log(compacted);
         if is_cleaned {
@@ -333,7 +333,7 @@ async fn upload_that_keeps_failing_counts_as_a_failed_check() {
 }
 
 #[tokio::test]
-async fn journals_name_a_generation_after_a_delay_or_a_cleaning_above_the_chunks() {
+async fn journals_name_a_compacted_copy_after_a_delay_or_a_cleaning_above_the_chunks() {
     for cleans in [false, true] {
         let mut leader = Leader::backing_up(mk_log(compacted)).await;
         for cleaned in [None, Some(4)] {
@@ -351,7 +351,7 @@ async fn journals_name_a_generation_after_a_delay_or_a_cleaning_above_the_chunks
             report_full_disk(&leader.partition);
             assert_eq!(compact(&leader.partition), Some(5));
         } else {
-            assert_eq!(covered_after(GENERATION_DELAY_MS), Some((5, Some(5))));
+            assert_eq!(covered_after(COMPACTED_COPY_DELAY_MS), Some((5, Some(5))));
         }
         assert_eq!(covered_after(0), Some((5, Some(5))));
     }

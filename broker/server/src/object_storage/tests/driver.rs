@@ -21,12 +21,12 @@ impl JobDriver {
 
     pub(crate) fn set_horizon(&self, point: Point) {
         self.remote
-            .topics_with_generations
+            .topics_with_compacted_copies
             .store(Arc::new(point.partitions.keys().map(|key| key.topic_id).collect()));
         self.remote.protected.store(Arc::new(Protected::PointsFrom(Arc::new(point))));
     }
 
-    /// Abandons an incomplete generation, which releases the cleaner's lock.
+    /// Abandons an incomplete compacted copy, which releases the cleaner's lock.
     pub(crate) fn end_job(&mut self) {
         self.job = None;
     }
@@ -38,7 +38,8 @@ impl JobDriver {
         let job = self.job.get_or_insert_with(|| Job::new(remote.clone(), Resources::new(remote), entry));
         job.unchunked = is_overdue.then(|| (partition.log_end_offset(), Instant::now()));
         let mut has_more = false;
-        for step in [Step::List, Step::Cover, Step::Collect, Step::Upload, Step::Generate, Step::Release] {
+        for step in [Step::List, Step::Cover, Step::Collect, Step::Upload, Step::CopyCompacted, Step::Release]
+        {
             has_more |= job.run_step(step, partition).await? == Outcome::More;
         }
         Ok(has_more)

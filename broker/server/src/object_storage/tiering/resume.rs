@@ -43,7 +43,7 @@ impl RemoteStorage {
         let prefers_last = resumes >= RESUMES_AT_LOCAL_START_MAX
             || (is_empty && self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE));
         let takes_last = prefers_last && {
-            let listed = self.generations_if_any(partition.remote_key()).await?;
+            let listed = self.compacted_copies_if_any(partition.remote_key()).await?;
             listed.superseded(&catalog, leader.local_start).is_empty()
         };
         let from = if takes_last { leader.last_tiered + 1 } else { leader.local_start.max(log_start) };

@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use milena_core::remote::{CHUNK_BYTES, Chunk, Generation};
+use milena_core::remote::{CHUNK_BYTES, Chunk, CompactedCopy};
 use milena_protocol::records::batches;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::log::ProducersAt;
@@ -39,8 +39,8 @@ pub(crate) enum ChunkKind {
     Short,
     /// Like `Short`, but has no batch that begins at or above this offset.
     Until(Offset),
-    /// Can also end at the generation's end. It has no producers, and the same name in each attempt.
-    Of(Generation),
+    /// Can also end at the compacted copy's end. It has no producers, and the same name in each attempt.
+    Of(CompactedCopy),
 }
 
 impl Partition {
@@ -90,8 +90,8 @@ impl Partition {
         if progress.high_watermark < progress.epoch_start? || !log.is_start_confirmed() {
             return None;
         }
-        if let ChunkKind::Of(generation) = kind {
-            return Some(generation.end.min(progress.last_stable_offset));
+        if let ChunkKind::Of(compacted_copy) = kind {
+            return Some(compacted_copy.end.min(progress.last_stable_offset));
         }
         // A backup needs all records, but a tiered mirror keeps its last segment unless retention waits for it.
         let needs_all = self.is_backed_up() && (!self.tier_state().copies || self.held_at().is_some());
@@ -157,7 +157,9 @@ impl Partition {
             .take(index + 1)
             .map(|it| EpochStart { start_offset: it.start_offset.min(base), ..*it });
         let (producers, written) = match kind {
-            ChunkKind::Of(generation) => (ProducersAt { offset: end, entries: Vec::new() }, generation.id),
+            ChunkKind::Of(compacted_copy) => {
+                (ProducersAt { offset: end, entries: Vec::new() }, compacted_copy.id)
+            }
             _ => (self.producers_at(log, end, seed)?, now()),
         };
         let info = ChunkInfo {

@@ -53,7 +53,7 @@ pub(crate) struct CompactionStats {
     pub(crate) bytes_after: u64,
 }
 
-/// Gives one thread at a time the exclusive right to clean a partition, or to copy it into a generation.
+/// Gives one thread at a time the exclusive right to clean a partition, or to copy it into the bucket.
 pub(crate) struct CleanerGuard<P: Deref<Target = Partition>>(P);
 
 impl<P: Deref<Target = Partition>> CleanerGuard<P> {

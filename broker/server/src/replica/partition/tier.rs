@@ -31,8 +31,8 @@ pub(crate) struct TierState {
 }
 
 impl TierState {
-    /// A generation copies the whole log, so all records must be on the disk and stay there.
-    pub(crate) fn allows_generations(&self) -> bool {
+    /// A compacted copy copies the whole log, so all records must be on the disk and stay there.
+    pub(crate) fn allows_compacted_copies(&self) -> bool {
         self.remote.is_empty() && !self.copies
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::metadata::features::METADATA_VERSION_LEVEL_MIN;
-use crate::remote::{Generation, Plan, Timeline, decode_metadata, durable_records, encode_metadata};
+use crate::remote::{CompactedCopy, Plan, Timeline, decode_metadata, durable_records, encode_metadata};
 
 const JOURNAL: &[u8] = include_bytes!("../../../../../storage/src/pack/golden/journal-v1.bin");
 const START: &[u8] = include_bytes!("../../../../../storage/src/pack/golden/restored-start-v1.bin");
@@ -21,7 +21,7 @@ fn golden_journal_and_plan_are_read_and_written() {
     let entry = Entry {
         log_start: Offset(2),
         floor: Some(Offset(1)),
-        generation: Some(Generation { id: Timestamp(8000), end: Offset(3) }),
+        compacted_copy: Some(CompactedCopy { id: Timestamp(8000), end: Offset(3) }),
         chunked: Offset(4),
         since: Timestamp(8500),
         position: 11,
@@ -102,7 +102,10 @@ fn keys_keep_their_form() {
             "journal/1/0000002/000000121/0000007260000-18446744073709551615-00000000000000000002",
         ),
         (timeline.metadata_key(NodeId(1), time), "metadata/1/0000007260000"),
-        (timeline.generation_prefix(mk_key(0), time), "generations/AAAAAAAAAAAAAAAAAAAAZA/0/0000007260000/"),
+        (
+            timeline.compacted_copy_prefix(mk_key(0), time),
+            "generations/AAAAAAAAAAAAAAAAAAAAZA/0/0000007260000/",
+        ),
         (timeline.horizon_key(time), "horizon/0000007260000"),
         (timeline.pin_key(&timeline, time), "pins/0000000000005-00000000000000ff-0000007260000"),
         (timeline.imported_key(), "imported"),

@@ -301,7 +301,7 @@ impl Place {
         Entry {
             log_start: target.log_start,
             floor: target.floor,
-            generation: target.coverage.generation,
+            compacted_copy: target.coverage.compacted_copy,
             chunked: self.chunked,
             journaled_from: self.journals.front().map_or(Timestamp::NONE, |(time, _)| *time),
             since: self.since.max(target.coverage.since),
@@ -329,7 +329,7 @@ pub(super) fn claim_only(key: Key, epoch: LeaderEpoch, claim: Claim) -> Entry {
         claim,
         log_start: Offset::ZERO,
         floor: None,
-        generation: None,
+        compacted_copy: None,
         chunked: Offset::ZERO,
         journaled_from: Timestamp::NONE,
         since: Timestamp(0),

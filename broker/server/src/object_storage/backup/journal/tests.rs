@@ -31,7 +31,11 @@ struct Chunked(Mutex<Option<i64>>);
 
 impl cursor::Chunks for Chunked {
     fn covered(&self, _: &Arc<Partition>) -> Option<Coverage> {
-        self.0.lock().unwrap().map(|end| Coverage { end: Offset(end), generation: None, since: Timestamp(0) })
+        self.0.lock().unwrap().map(|end| Coverage {
+            end: Offset(end),
+            compacted_copy: None,
+            since: Timestamp(0),
+        })
     }
 
     fn request(&self, _: &Arc<Partition>) {}

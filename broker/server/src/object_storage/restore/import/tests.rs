@@ -113,11 +113,11 @@ async fn a_chunk_that_is_replaced_before_its_copy_is_no_damage() {
 }
 
 #[tokio::test]
-async fn only_the_first_leader_with_the_restored_remote_part_skips_the_search_for_generations() {
+async fn only_the_first_leader_with_the_restored_remote_part_skips_the_search_for_compacted_copies() {
     let bucket: Arc<dyn Bucket> = Arc::new(MemoryBucket::new(0));
     let importer = mk_importer(&bucket, &bucket, &mk_backup(&bucket).await).await;
     let skips = |epoch, start, end| {
-        importer.excludes_generations(KEYS[0], LeaderEpoch(epoch), Offset(start)..Offset(end))
+        importer.excludes_compacted_copies(KEYS[0], LeaderEpoch(epoch), Offset(start)..Offset(end))
     };
     assert!(skips(1001, 0, 9) && skips(1001, 5, 9));
     assert!(!skips(1002, 0, 9) && !skips(1001, 9, 9) && !skips(1001, 0, 10));

@@ -3,7 +3,7 @@
 //! Its state ends one margin before the point. An application that commits after it has produced then finds its output for every
 //! restored offset. The later data batches at the end of the log are left out; transaction markers stay.
 //!
-//! A later timestamp comes from a wrong clock, and its batch stays, if an earlier timestamp follows it, if it is in a generation,
+//! A later timestamp comes from a wrong clock, and its batch stays, if an earlier timestamp follows it, if it is in a compacted copy,
 //! or if it is far after the point.
 
 use milena_core::fetcher::Key;
@@ -49,7 +49,7 @@ impl CoordinatorCut {
         };
         let until = Timestamp(plan.point.time.0.saturating_sub(plan.point.margin_ms));
         let kept_end =
-            if plan.is_partial { cut.end } else { cut.generation.map_or(Offset::ZERO, |it| it.end) };
+            if plan.is_partial { cut.end } else { cut.compacted_copy.map_or(Offset::ZERO, |it| it.end) };
         Some(Self { state, until, kept_end, held: Vec::new(), held_bytes: 0 })
     }
 

@@ -7,7 +7,7 @@ use milena_bucket::BucketError;
 use milena_core::group::{Coordinator, GroupRecord};
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_core::metadata::{ResourceType, topic_name};
-use milena_core::remote::{Generation, IMPORTING_KEY, JournalName, PartitionCut, Point, TIMELINE_KEY};
+use milena_core::remote::{CompactedCopy, IMPORTING_KEY, JournalName, PartitionCut, Point, TIMELINE_KEY};
 use milena_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
 use milena_protocol::messages::metadata_records::{
     ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord,
@@ -77,7 +77,7 @@ fn mk_cut(offsets: Range<i64>, is_downloaded: bool) -> PartitionCut {
         floor: None,
         end: Offset(offsets.end),
         epochs: vec![(LeaderEpoch(3), Offset::ZERO)],
-        generation: None,
+        compacted_copy: None,
         chunked: Offset(offsets.end),
         journal: JournalName { node: NodeId(1), time: Timestamp(TIME), run: 0, sequence: 0 },
         journaled_from: Timestamp::NONE,
@@ -254,9 +254,9 @@ async fn logs_from_before_the_restore_stop_the_start_and_stay_unchanged() {
 #[test]
 fn only_late_data_at_the_end_of_a_coordinator_log_is_left_out() {
     // `None` is a marker.
-    let kept = |generation_end: i64, late_ms: &[Option<i64>]| -> Vec<i64> {
-        let generation = Some(Generation { id: Timestamp(0), end: Offset(generation_end) });
-        let cut = PartitionCut { generation, ..mk_cut(0..9, true) };
+    let kept = |compacted_copy_end: i64, late_ms: &[Option<i64>]| -> Vec<i64> {
+        let compacted_copy = Some(CompactedCopy { id: Timestamp(0), end: Offset(compacted_copy_end) });
+        let cut = PartitionCut { compacted_copy, ..mk_cut(0..9, true) };
         let mut coordinator = CoordinatorCut::new(TOPICS[2], &mk_plan(), &cut).unwrap();
         let log = (0..).zip(late_ms).map(|(base, late_ms)| match late_ms {
             Some(late_ms) => mk_commit(base, *late_ms, 0),

@@ -369,7 +369,7 @@ fn full_disk_at_any_call_keeps_the_remote_part() {
 }
 
 #[test]
-fn points_before_and_after_a_generation_survive_any_failed_read() {
+fn points_before_and_after_a_compacted_copy_survive_any_failed_read() {
     let job = || Operation::BackUp { rounds: 100, is_overdue: true };
     let operations = [
         produce(&[Kind::Plain, IN_TRANSACTION, ABORT, IN_TRANSACTION, COMMIT, Kind::Plain]),

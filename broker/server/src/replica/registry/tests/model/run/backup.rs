@@ -29,7 +29,7 @@ pub(super) struct Backup {
     process: Option<Process>,
     runs: u64,
     points: Vec<(Point, Expected)>,
-    /// Each chunk that the bucket has held, also as part of a generation.
+    /// Each chunk that the bucket has held, also as part of a compacted copy.
     uploaded: BTreeSet<Chunk>,
     /// The bucket can have the records below this offset.
     copied_end: i64,
@@ -159,7 +159,7 @@ impl Run {
         for operation in [Operation::Journal(1), job, Operation::Journal(2)] {
             self.step(&Step { operation, disturbance: None });
         }
-        // An open transaction can delay a required generation.
+        // An open transaction can delay a required compacted copy.
         let may_wait = self.topic.compact
             && self.partition().progress().last_stable_offset.0 < self.expected.borrow().end();
         assert!(self.tick().is_some() || may_wait, "the backup does not catch up");

@@ -23,7 +23,7 @@ impl Run {
         let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
         let is_mirroring = self.expected.borrow().is_mirroring();
         if matches!(operation, Operation::Move) {
-            // A move waits for an incomplete generation.
+            // A move waits for an incomplete compacted copy.
             self.end_backup_job();
         }
         match operation {
