@@ -2,7 +2,7 @@
 //! authenticates as a super user with a certificate that it issues to itself.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -11,6 +11,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use milena_client::security::{SecurityError, Tls, TlsSettings};
 use milena_client::{Admin, Options, Security};
+use milena_sync::Mutex;
 
 use crate::ca::{Ca, CaError};
 use crate::cluster::certificates::{files, plan};
@@ -64,7 +65,7 @@ impl Sessions {
     /// nodes use TLS.
     pub(crate) fn admin(&self, key: &ClusterKey, addresses: Vec<String>, ca: Option<&Secret>) -> Arc<Admin> {
         let addresses = self.address_override.clone().map_or(addresses, |address| vec![address]);
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         let session = match sessions.remove(key).filter(|session| session.is_current(ca)) {
             Some(session) => session,
             None => self.connect(key, ca),
@@ -75,7 +76,7 @@ impl Sessions {
 
     /// Closes the connection to a cluster that is deleted or no longer used.
     pub(crate) fn close(&self, key: &ClusterKey) {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
+        self.sessions.lock().remove(key);
     }
 
     fn connect(&self, key: &ClusterKey, ca: Option<&Secret>) -> Session {

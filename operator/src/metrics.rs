@@ -2,9 +2,10 @@
 
 mod resources;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use milena_sync::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -60,7 +61,7 @@ impl Metrics {
     /// Adds the gauges that describe the watched resources.
     pub(crate) fn export_resources(&self, operator: &Arc<Operator>) {
         let collector = Box::new(resources::ResourceCollector(Arc::downgrade(operator)));
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner).register_collector(collector);
+        self.registry.lock().register_collector(collector);
     }
 
     pub(crate) fn set_leader(&self, leading: bool) {
@@ -69,7 +70,7 @@ impl Metrics {
 
     pub(crate) fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
-        encode(&mut text, &self.registry.lock().unwrap_or_else(PoisonError::into_inner))?;
+        encode(&mut text, &self.registry.lock())?;
         Ok(text)
     }
 }

@@ -18,12 +18,13 @@ const GENERATED: &str = "broker/protocol/src/messages";
 /// Names that say nothing about what a file holds.
 const BANNED_FILE_STEMS: [&str; 5] = ["common", "util", "utils", "helpers", "manager"];
 
-/// The workspace crates that each crate may depend on.
-const MAY_IMPORT: [(&str, &[&str]); 14] = [
+/// The workspace crates that each crate may depend on, in addition to `milena-sync`.
+const MAY_IMPORT: [(&str, &[&str]); 15] = [
     ("broker/protocol/derive", &[]),
     ("broker/protocol", &["milena-protocol-derive"]),
     ("broker/core", &["milena-protocol"]),
     ("broker/storage", &["milena-protocol"]),
+    ("broker/sync", &[]),
     ("broker/bucket", &[]),
     ("broker/backup", &["milena-protocol", "milena-core", "milena-storage", "milena-bucket"]),
     ("broker/sim-runtime", &[]),
@@ -105,7 +106,7 @@ fn crates_import_only_in_the_direction_of_the_design() {
         let runtime = manifest.split("[dev-dependencies]").next().unwrap_or(&manifest);
         for line in runtime.lines().filter(|line| line.starts_with("milena-")) {
             let name = line.split(['.', ' ', '=']).next().unwrap_or(line);
-            if !allowed.contains(&name) {
+            if name != "milena-sync" && !allowed.contains(&name) {
                 broken.push(format!("{directory} must not depend on {name}"));
             }
         }

@@ -10,7 +10,6 @@
 //! have executed the request.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -70,7 +69,7 @@ const SLOW_CONNECT_MS: u64 = 1500;
 /// An admin client for one cluster. It is cheap to create, because it connects only on the first call.
 #[derive(Debug)]
 pub struct Admin {
-    bootstrap: std::sync::Mutex<Vec<String>>,
+    bootstrap: milena_sync::Mutex<Vec<String>>,
     options: Options,
     /// Replaces the address of every broker. Tests use it to reach a cluster's pods.
     address_override: Option<String>,
@@ -91,7 +90,7 @@ impl Admin {
     /// Creates a client that connects to the first reachable address of `bootstrap` (`host:port`).
     pub fn new(bootstrap: impl IntoIterator<Item = String>, options: Options) -> Self {
         Self {
-            bootstrap: std::sync::Mutex::new(bootstrap.into_iter().collect()),
+            bootstrap: milena_sync::Mutex::new(bootstrap.into_iter().collect()),
             options,
             address_override: None,
             report: None,
@@ -133,14 +132,14 @@ impl Admin {
 
     /// Replaces the bootstrap addresses for future connections. An existing connection stays open.
     pub fn set_bootstrap(&self, bootstrap: Vec<String>) {
-        *self.bootstrap.lock().unwrap_or_else(PoisonError::into_inner) = bootstrap;
+        *self.bootstrap.lock() = bootstrap;
     }
 
     /// Tries each bootstrap address, starting at index `first`. Returns the connection and the index of its address.
     async fn connect_any(&self, first: usize) -> Result<(usize, Connection), ClientError> {
         let mut failure =
             ClientError::Dial { address: String::new(), reason: "no bootstrap address is known".to_owned() };
-        let bootstrap = self.bootstrap.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let bootstrap = self.bootstrap.lock().clone();
         let indexes = (0..bootstrap.len()).map(|step| (first + step) % bootstrap.len());
         for at in indexes {
             match self.connect_to(&bootstrap[at], None).await {

@@ -1,8 +1,9 @@
 //! Opens connections with a connect timeout that grows after each consecutive failure for an address (KIP-601).
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use milena_sync::{Mutex, MutexGuard};
 
 use crate::{ClientError, Connection, Options};
 
@@ -54,7 +55,7 @@ impl Dialer {
     }
 
     fn failing(&self) -> MutexGuard<'_, HashMap<String, u32>> {
-        self.failing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failing.lock()
     }
 }
 

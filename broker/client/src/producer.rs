@@ -6,13 +6,14 @@
 //! split in half.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::records::Compression;
 use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
+use milena_sync::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -187,7 +188,7 @@ impl Producer {
         let partition = match record.partition {
             Some(partition) => partition,
             None => options.partitioner.partition(&record, leaders.len()).unwrap_or_else(|| {
-                let mut sticky = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut sticky = self.sticky.lock();
                 sticky.partition(&record.topic, &leaders, size_bytes, options.batch_bytes)
             }),
         };
@@ -223,14 +224,14 @@ impl Producer {
         self.flushes.send_modify(|waiting| *waiting -= 1);
         // With `acks=0`, batches may still wait in a connection. A broker processes requests in order, so any response shows
         // that it has read them. An error means that the connection has closed, which `acks=0` does not report.
-        let connections = self.shared.unacknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let connections = self.shared.unacknowledged.lock().clone();
         for connection in connections.into_values() {
             connection.send_at(0, &ApiVersionsRequest::default()).await.ok();
         }
     }
 
     fn queue(&self, key: (String, PartitionIndex), queued: QueuedRecord) {
-        let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut partitions = self.partitions.lock();
         let queue = partitions.entry(key).or_insert_with_key(|(topic, index)| {
             // The channel needs no bound. Every queued record holds buffer permits, so the buffer size limits the queue.
             let (queue, records) = mpsc::unbounded_channel();

@@ -4,9 +4,10 @@
 //! be replaced while it is in use. Existing connections keep their old settings.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use milena_sync::RwLock;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -142,7 +143,7 @@ impl Tls {
     }
 
     fn put(&self, config: ClientConfig) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
+        *self.0.write() = Arc::new(config);
     }
 
     /// Performs the TLS handshake with the server at `address` (`host:port`).
@@ -150,7 +151,7 @@ impl Tls {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.0.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let config = self.0.read().clone();
         TlsConnector::from(config).connect(server_name(address), stream).await.map_err(explain_tls_error)
     }
 }

@@ -1,10 +1,11 @@
 //! A cache of partition leaders, for producers and consumers.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_protocol::{NodeId, PartitionIndex};
+use milena_sync::Mutex;
 use tokio::time::Instant;
 
 use crate::{Admin, ClientError};
@@ -28,12 +29,12 @@ impl LeaderCache {
 
     /// Returns the leaders of `topic`. Creates the topic if the broker has auto-creation enabled.
     pub(crate) async fn leaders(&self, topic: &str) -> Result<Leaders, ClientError> {
-        let cached = self.lock_entries().get(topic).filter(|(since, _)| since.elapsed() < AGE_MAX).cloned();
+        let cached = self.entries.lock().get(topic).filter(|(since, _)| since.elapsed() < AGE_MAX).cloned();
         if let Some((_, leaders)) = cached {
             return Ok(leaders);
         }
         let leaders = Arc::new(self.admin.leaders(topic).await?);
-        self.lock_entries().insert(topic.to_owned(), (Instant::now(), leaders.clone()));
+        self.entries.lock().insert(topic.to_owned(), (Instant::now(), leaders.clone()));
         Ok(leaders)
     }
 
@@ -50,10 +51,6 @@ impl LeaderCache {
 
     /// Drops the cached leaders of `topic`, so that the next lookup fetches them again.
     pub(crate) fn invalidate(&self, topic: &str) {
-        self.lock_entries().remove(topic);
-    }
-
-    fn lock_entries(&self) -> MutexGuard<'_, HashMap<String, (Instant, Leaders)>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().remove(topic);
     }
 }

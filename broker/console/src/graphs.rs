@@ -1,10 +1,10 @@
 //! Graphs of the last hour for the cluster and this broker. They do not need Prometheus.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
 use milena_core::acl::Operation;
+use milena_sync::Mutex;
 use serde::Serialize;
 
 use crate::chart::{Chart, Unit};
@@ -55,7 +55,7 @@ impl History {
             let (earlier, since) = (view.sample(), Instant::now());
             tokio::time::sleep(Duration::from_secs(STEP_SECONDS.into())).await;
             let step = Step { earlier, later: view.sample(), seconds: since.elapsed().as_secs_f64() };
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.0.lock();
             for (series, (_, _, measure)) in all.iter_mut().zip(MEASURES) {
                 series.push(series::now(), measure(&step));
             }
@@ -63,7 +63,7 @@ impl History {
     }
 
     fn charts(&self) -> Vec<Chart> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = self.0.lock().clone();
         let chart =
             |(points, (title, unit, _)): (_, Measure)| Chart { title: title.to_owned(), unit, points };
         all.into_iter().zip(MEASURES).map(chart).collect()

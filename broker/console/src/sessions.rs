@@ -3,7 +3,7 @@
 //! session.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::http::header::{AUTHORIZATION, COOKIE};
@@ -14,6 +14,7 @@ use milena_client::security::scram::Hash;
 use milena_client::security::{Login, Mechanism, fingerprint};
 use milena_client::{Admin, Options, Security, address};
 use milena_protocol::{Bytes, Uuid};
+use milena_sync::Mutex;
 
 use crate::failure::Failure;
 use crate::{CLIENT_ID, Console};
@@ -62,7 +63,7 @@ pub(crate) struct Sessions(Mutex<HashMap<SessionKey, Session>>);
 impl Sessions {
     /// Returns the session identified by the request's cookie or `Authorization` header.
     pub(crate) async fn find(&self, console: &Console, headers: &HeaderMap) -> Result<Session, Failure> {
-        let by_cookie = cookie(console, headers).filter(|key| self.lock().contains_key(key));
+        let by_cookie = cookie(console, headers).filter(|key| self.0.lock().contains_key(key));
         let (key, credentials) = match by_cookie {
             _ if console.view.mechanisms().is_none() => (SessionKey::Anonymous, None),
             Some(key) => (key, None),
@@ -79,7 +80,7 @@ impl Sessions {
             return Ok(cached);
         }
         let renewed = Session::open(console, cached.credentials).await;
-        let mut sessions = self.lock();
+        let mut sessions = self.0.lock();
         if renewed.as_ref().is_err_and(|failure| failure.status == StatusCode::UNAUTHORIZED) {
             sessions.remove(&key);
         }
@@ -96,11 +97,11 @@ impl Sessions {
     }
 
     pub(crate) fn end(&self, console: &Console, headers: &HeaderMap) {
-        cookie(console, headers).and_then(|key| self.lock().remove(&key));
+        cookie(console, headers).and_then(|key| self.0.lock().remove(&key));
     }
 
     fn touch(&self, key: &SessionKey) -> Option<Session> {
-        let mut sessions = self.lock();
+        let mut sessions = self.0.lock();
         sessions.retain(|_, session| session.used_at.elapsed() < IDLE_MAX);
         let session = sessions.get_mut(key)?;
         session.used_at = Instant::now();
@@ -108,17 +109,13 @@ impl Sessions {
     }
 
     fn insert(&self, key: SessionKey, session: Session) -> Session {
-        let mut sessions = self.lock();
+        let mut sessions = self.0.lock();
         if sessions.len() >= SESSIONS_MAX {
             let oldest =
                 sessions.iter().min_by_key(|(_, session)| session.used_at).map(|(key, _)| key.clone());
             oldest.and_then(|key| sessions.remove(&key));
         }
         sessions.entry(key).or_insert(session).clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<SessionKey, Session>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

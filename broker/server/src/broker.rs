@@ -3,7 +3,7 @@
 //! One `Broker` exists for the lifetime of the process. Handlers take it by reference and have no access to sockets.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -18,6 +18,7 @@ use milena_core::share::ShareStates;
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::NodeId;
 use milena_storage::{Disk, LogDirLock};
+use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -423,12 +424,7 @@ impl ConnectionTables {
 /// whole cleanup.
 async fn expire_sessions(sessions: &Mutex<Sessions<Watcher>>) {
     const INTERVAL: Duration = Duration::from_secs(60);
-    let expire_one = || {
-        sessions
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .expire_one(crate::runtime::clock::now())
-    };
+    let expire_one = || sessions.lock().expire_one(crate::runtime::clock::now());
     loop {
         tokio::time::sleep(INTERVAL).await;
         while expire_one() {

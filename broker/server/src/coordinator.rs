@@ -10,7 +10,7 @@
 //! - If this broker does not lead the partition, callers get NOT_COORDINATOR and look up the coordinator again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
@@ -20,6 +20,7 @@ use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage, topic_name};
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -346,7 +347,7 @@ impl<K: Kind> Coordinators<K> {
             return;
         }
         for running in self.table().values() {
-            let mut pending = running.deleted_topics.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut pending = running.deleted_topics.lock();
             if pending.is_empty() {
                 crate::runtime::task::spawn(remove_state(
                     running.calls.clone(),
@@ -371,13 +372,13 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, CoordinatorHandle<K>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 }
 
 /// Sends cleanup requests for the `pending` topics to a coordinator, until the list is empty or the coordinator stops.
 async fn remove_state<K: Kind>(calls: mpsc::Sender<Call<K>>, pending: DeletedTopics) {
-    let lock = || pending.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || pending.lock();
     while !calls.is_closed() {
         let topics = lock().clone();
         let count = topics.len();

@@ -5,7 +5,7 @@
 //! the source. The replica rejects the appends of an old leader epoch or state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -14,6 +14,7 @@ use milena_core::metadata::{ConfigResource, MetadataDelta, MetadataImage, Resour
 use milena_core::mirror::fetch::Assignment;
 use milena_core::mirror::{MirrorSettings, MirroredTopic, TopicState, keys, mirrors};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, TopicId};
+use milena_sync::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +79,7 @@ impl Mirrors {
 
     /// Updates the fetchers to match the new image. All tasks end with `stop`. Makes no disk call.
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>, stop: &CancellationToken) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.image.clone_from(image);
         for topic in &delta.deleted_topics {
             if table.topics.remove(&topic.id) {
@@ -116,12 +117,12 @@ impl Mirrors {
 
     /// Finds the replicas that were reopened, or got their roles, outside of an image update.
     pub(crate) fn on_reopened(&self, stop: &CancellationToken) {
-        self.update_all(&mut self.table(), stop);
+        self.update_all(&mut self.table.lock(), stop);
     }
 
     /// Returns the progress of the mirrored partitions that this broker leads and that are not promoted.
     pub(crate) fn partitions(&self) -> Vec<PartitionStatus> {
-        let table = self.table();
+        let table = self.table.lock();
         table.led.iter().map(|(key, led)| table.status(*key, led)).collect()
     }
 
@@ -182,10 +183,6 @@ impl Mirrors {
         let stop_error =
             is_stopped.then(|| running.unwrap_or_else(|| spawn_stop(leader.clone(), stop.clone())));
         table.led.insert(key, LedPartition { leader, topic, unstored_failure, stop_error });
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

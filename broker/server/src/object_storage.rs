@@ -15,7 +15,7 @@
 //! Partitions never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown waits for no request.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -29,6 +29,7 @@ use milena_core::config::broker::tier::{
 };
 use milena_core::remote::Timeline;
 use milena_protocol::{ErrorCode, TopicId};
+use milena_sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

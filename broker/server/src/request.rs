@@ -2,7 +2,7 @@
 //! on none of them.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytestring::ByteString;
 use futures::future::BoxFuture;
@@ -12,6 +12,7 @@ use milena_core::controller::Client;
 use milena_core::principal::Principal;
 use milena_protocol::frames::{self, RequestFrame};
 use milena_protocol::{Encoder, NodeId, Request};
+use milena_sync::Mutex;
 
 use crate::config::{Config, Listener};
 use crate::request::session::Session;
@@ -138,11 +139,11 @@ pub(crate) struct HeartbeatSource(Arc<Mutex<Option<RegistrationId>>>);
 impl HeartbeatSource {
     /// Records a heartbeat from this broker registration.
     pub(crate) fn record(&self, registered: RegistrationId) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(registered);
+        *self.0.lock() = Some(registered);
     }
 
     pub(crate) fn last(&self) -> Option<RegistrationId> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use milena_core::clamp;
 use milena_core::config::broker::coordinators as keys;
@@ -15,6 +15,7 @@ use milena_core::config::group::GroupConfig;
 use milena_core::group::{Partitions as PartitionSet, TopicPartition};
 use milena_core::share::{Acknowledgement, RecordCounts, SessionKey, Sessions, ShareKey, ShareSettings};
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
+use milena_sync::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
@@ -186,6 +187,6 @@ impl Shares {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }

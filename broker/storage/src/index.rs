@@ -10,7 +10,9 @@
 //! guards the buffer and is never held during I/O.
 
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
+
+use milena_sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
@@ -270,11 +272,11 @@ impl<E: Entry> Index<E> {
     }
 
     fn read_tail(&self) -> RwLockReadGuard<'_, Tail<E>> {
-        self.tail.read().unwrap_or_else(PoisonError::into_inner)
+        self.tail.read()
     }
 
     fn write_tail(&self) -> RwLockWriteGuard<'_, Tail<E>> {
-        self.tail.write().unwrap_or_else(PoisonError::into_inner)
+        self.tail.write()
     }
 }
 

@@ -22,12 +22,13 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use milena_sync::{Mutex, MutexGuard};
 use pending_deletes::PendingDeletes;
 
 use crate::disk::Disk;
@@ -295,7 +296,7 @@ impl Log {
 
     /// Whether an append would have to wait. For tests that interleave calls on one thread.
     pub fn is_locked(&self) -> bool {
-        self.writer.try_lock().is_err()
+        self.writer.try_lock().is_none()
     }
 
     /// Changes the configuration for future appends.
@@ -347,11 +348,11 @@ impl Log {
     }
 
     fn lock_syncs(&self) -> MutexGuard<'_, ()> {
-        self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.syncs.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writer.lock()
     }
 
     fn out_of_range(&self, offset: Offset) -> StorageError {

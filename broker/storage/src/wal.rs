@@ -12,7 +12,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use milena_sync::{Mutex, MutexGuard};
 
 use crate::Log;
 use crate::disk::{Disk, DiskFile, Open, remove_if_exists};
@@ -132,7 +134,7 @@ impl Wal {
     /// # Errors
     /// Disk errors. The call can be repeated after a transient error. After any other, the WAL takes no more entries.
     pub fn maintain(&self) -> Result<(), StorageError> {
-        let _maintenance = self.maintenance.lock().unwrap_or_else(PoisonError::into_inner);
+        let _maintenance = self.maintenance.lock();
         let state = self.state();
         let Some(disk) = state.disk.clone().filter(|_| !state.is_closed) else { return Ok(()) };
         let due =
@@ -175,13 +177,13 @@ impl Wal {
     /// # Errors
     /// Disk errors. The files may then remain, which is harmless.
     pub fn remove(&self) -> Result<(), StorageError> {
-        let _maintenance = self.maintenance.lock().unwrap_or_else(PoisonError::into_inner);
+        let _maintenance = self.maintenance.lock();
         let state = std::mem::replace(&mut *self.state(), State { is_closed: true, ..State::default() });
         state.disk.map_or(Ok(()), |disk| remove_files(&*disk, &self.dir))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -12,11 +12,11 @@ pub(crate) mod volumes;
 pub(crate) mod zone;
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{DynamicObject, Patch, PatchParams, ValidationDirective};
 use kube::{Api, Client};
+use milena_sync::Mutex;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
@@ -86,14 +86,14 @@ type NormalisedForm = (Value, Value);
 
 impl ApplyTracker {
     fn matches(&self, key: &ClusterKey, manifest: &Manifest, cached: &Value) -> bool {
-        let forms = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
+        let forms = self.forms.lock();
         let entry = forms.get(&(manifest.kind, key.namespace.clone(), manifest.name.clone()));
         entry.is_some_and(|(body, stored)| *body == manifest.body && project(cached, body) == *stored)
     }
 
     fn record_normalised_form(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
         let entry = (manifest.kind, key.namespace.clone(), manifest.name.clone());
-        let mut forms = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forms = self.forms.lock();
         if covers(stored, &manifest.body) {
             forms.remove(&entry);
         } else {
@@ -106,17 +106,14 @@ impl ApplyTracker {
     pub(crate) fn remove_cluster(&self, key: &ClusterKey) {
         let others =
             |(_, namespace, name): &ObjectKey| *namespace != key.namespace || !name.starts_with(&key.name);
-        self.forms.lock().unwrap_or_else(PoisonError::into_inner).retain(|object_key, _| others(object_key));
-        self.written
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|object_key, _| others(object_key));
+        self.forms.lock().retain(|object_key, _| others(object_key));
+        self.written.lock().retain(|object_key, _| others(object_key));
     }
 
     /// Records a write that the cache may not have yet.
     fn record_write(&self, key: &ClusterKey, manifest: &Manifest, stored: &Value) {
         let object_key = (manifest.kind, key.namespace.clone(), manifest.name.clone());
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         written.extend(version(stored).map(|version| (object_key, (version, manifest.body.clone()))));
     }
 
@@ -128,7 +125,7 @@ impl ApplyTracker {
         cached: Option<&Value>,
     ) -> Option<bool> {
         let object_key = (manifest.kind, key.namespace.clone(), manifest.name.clone());
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         let (newest, body) = written.get(&object_key)?;
         if cached.and_then(version).is_some_and(|cached| cached < *newest) {
             return Some(*body == manifest.body);

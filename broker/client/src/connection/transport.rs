@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use milena_protocol::{Segment, frames};
+use milena_sync::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
@@ -37,11 +38,11 @@ struct PendingCalls(Mutex<VecDeque<Reply>>);
 
 impl PendingCalls {
     fn push(&self, reply: Reply) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(reply);
+        self.0.lock().push_back(reply);
     }
 
     fn pop(&self) -> Option<Reply> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.0.lock().pop_front()
     }
 }
 

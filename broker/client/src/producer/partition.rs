@@ -1,6 +1,6 @@
 //! The task that sends the records of one partition.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{InitProducerIdRequest, ProduceRequest};
@@ -169,7 +169,7 @@ impl Sender {
         };
         if options.acks == Acks::None {
             connection.tell(VERSION_MAX, &request).await?;
-            unacknowledged.lock().unwrap_or_else(PoisonError::into_inner).insert(leader, connection);
+            unacknowledged.lock().insert(leader, connection);
             return Ok(None);
         }
         let response = connection.send_up_to(VERSION_MAX, &request).await?;

@@ -4,10 +4,11 @@
 //! Source: `OAuthBearerLoginCallbackHandler` and `ClientCredentialsJwtRetriever` of Apache Kafka.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use form_urlencoded::byte_serialize;
+use milena_sync::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -116,7 +117,7 @@ impl AccessTokens {
             }
             TokenSource::Provider { endpoint, client, form } => (endpoint, client, form),
         };
-        let fetched = || self.0.fetched.lock().unwrap_or_else(PoisonError::into_inner);
+        let fetched = || self.0.fetched.lock();
         if let Some((token, _)) = fetched().as_ref().filter(|(_, end)| *end > Instant::now()) {
             return Ok(token.clone());
         }

@@ -4,11 +4,12 @@
 //! A running compiler cannot be stopped, so each schema is checked against limits before it is compiled.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_client::security::SecurityError;
 use milena_client::security::http::{Endpoint, Place};
+use milena_sync::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use tokio::sync::{Semaphore, oneshot};
@@ -169,7 +170,7 @@ impl Registry {
     }
 
     async fn schema(&self, id: i32) -> LoadResult {
-        let known = self.cache().schemas.get(&id).cloned();
+        let known = self.cache.lock().schemas.get(&id).cloned();
         if let Some(entry) =
             known.filter(|entry| entry.loaded.is_ok() || entry.loaded_at.elapsed() < RETRY_AFTER)
         {
@@ -179,7 +180,7 @@ impl Registry {
             Ok((schema, size_bytes)) => (Ok(Arc::new(schema)), size_bytes),
             Err(error) => (Err(LoadFailure(error.to_string().chars().take(REASON_CHARS_MAX).collect())), 0),
         };
-        self.cache().insert(id, Entry { loaded: loaded.clone(), loaded_at: Instant::now(), size_bytes });
+        self.cache.lock().insert(id, Entry { loaded: loaded.clone(), loaded_at: Instant::now(), size_bytes });
         loaded
     }
 
@@ -209,11 +210,11 @@ impl Registry {
 
     /// Reads one document of a schema and adds its size to `received_bytes`.
     async fn document(&self, path: &str, received_bytes: &mut usize) -> Result<Document, SchemaError> {
-        if self.cache().timed_out_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+        if self.cache.lock().timed_out_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
             return Err(SchemaError::RegistryTimeout);
         }
         let Ok(response) = timeout(REQUEST_TIMEOUT, self.endpoint.get(path)).await else {
-            self.cache().timed_out_at = Some(Instant::now());
+            self.cache.lock().timed_out_at = Some(Instant::now());
             return Err(SchemaError::RegistryTimeout);
         };
         let body = response.map_err(|error| SchemaError::Registry { reason: error.reason })?;
@@ -222,10 +223,6 @@ impl Registry {
             return Err(SchemaError::TooLarge { bytes_max: DOCUMENTS_BYTES_MAX });
         }
         serde_json::from_slice(&body).map_err(SchemaError::InvalidResponse)
-    }
-
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

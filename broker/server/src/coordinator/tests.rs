@@ -46,7 +46,7 @@ struct Inner {
 
 impl MemoryLog {
     fn end(&self) -> Offset {
-        self.0.batches.lock().unwrap().last().map_or(Offset::ZERO, |batch| batch.header().last_offset() + 1)
+        self.0.batches.lock().last().map_or(Offset::ZERO, |batch| batch.header().last_offset() + 1)
     }
 
     fn pause_commits(&self, paused: bool) {
@@ -57,22 +57,22 @@ impl MemoryLog {
     }
 
     fn reject_with(&self, code: Option<ErrorCode>) {
-        *self.0.rejection.lock().unwrap() = code;
+        *self.0.rejection.lock() = code;
     }
 }
 
 impl CoordinatorLog for MemoryLog {
     async fn append(&self, batch: RecordBatch, _origin: AppendOrigin) -> Result<Offset, ErrorCode> {
-        if let Some(code) = *self.0.rejection.lock().unwrap() {
-            let mut left = self.0.rejects_after.lock().unwrap();
+        if let Some(code) = *self.0.rejection.lock() {
+            let mut left = self.0.rejects_after.lock();
             self.0.rejections.send_modify(|count| *count += usize::from(*left == 0));
             *left = left.checked_sub(1).ok_or(code)?;
         }
-        if self.0.batch_bytes_max.lock().unwrap().is_some_and(|max| batch.size_bytes() > max) {
+        if self.0.batch_bytes_max.lock().is_some_and(|max| batch.size_bytes() > max) {
             return Err(ErrorCode::MessageTooLarge);
         }
         let batch = batch.stamped(self.end(), LeaderEpoch(0));
-        self.0.batches.lock().unwrap().push(batch);
+        self.0.batches.lock().push(batch);
         if !*self.0.commits_paused.borrow() {
             self.0.high_watermark.send_replace(self.end());
         }
@@ -97,7 +97,7 @@ impl CoordinatorLog for MemoryLog {
     }
 
     fn read(&self, offset: Offset) -> Result<Bytes, ErrorCode> {
-        let batches = self.0.batches.lock().unwrap();
+        let batches = self.0.batches.lock();
         let found = batches.iter().find(|batch| batch.header().last_offset() >= offset);
         Ok(found.map(|batch| batch.bytes().clone()).unwrap_or_default())
     }
@@ -330,7 +330,7 @@ async fn appended_part_of_a_rejected_request_is_visible_before_and_after_a_resta
     };
     large.topics[0].partitions = (0..300).map(partition).collect();
     memory.reject_with(Some(ErrorCode::KafkaStorageError));
-    *memory.0.rejects_after.lock().unwrap() = 1;
+    *memory.0.rejects_after.lock() = 1;
     assert_eq!(send_request(&calls, Request::Commit(large)).await, Err(ErrorCode::NotCoordinator));
     let appended = fetch(&calls).await;
     assert!(!appended.is_empty() && appended.len() < 300, "{}", appended.len());

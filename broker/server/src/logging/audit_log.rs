@@ -5,11 +5,12 @@
 use std::collections::{BTreeSet, HashSet};
 use std::io::Write as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use bytestring::ByteString;
+use milena_sync::{Mutex, MutexGuard};
 use serde::Serialize;
 
 use super::file::LogFile;
@@ -93,7 +94,7 @@ impl AuditLog {
 
 impl Inner {
     fn uses(&self) -> MutexGuard<'_, Uses> {
-        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.uses.lock()
     }
 }
 

@@ -4,9 +4,10 @@
 //! of its nearest parent, or else of [`ROOT`].
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use anyhow::Context as _;
+use milena_sync::Mutex;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 /// The parent of all loggers.
@@ -90,14 +91,14 @@ pub(super) fn install(filter: EnvFilter) -> reload::Layer<EnvFilter, Registry> {
 /// Returns the effective level of every logger. The simulation has no loggers.
 pub(crate) fn current() -> BTreeMap<String, String> {
     let Some(installed) = INSTALLED.get() else { return BTreeMap::new() };
-    let levels = installed.levels.lock().unwrap_or_else(PoisonError::into_inner);
+    let levels = installed.levels.lock();
     levels.own.keys().map(|name| (name.clone(), levels.effective(name).to_owned())).collect()
 }
 
 /// Sets the levels of loggers from [`current`], all or none. With `None`, a logger inherits its level again.
 pub(crate) fn change(changes: BTreeMap<String, Option<String>>) -> anyhow::Result<()> {
     let installed = INSTALLED.get().context("this process has no log output")?;
-    let mut levels = installed.levels.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut levels = installed.levels.lock();
     for (logger, level) in &changes {
         tracing::warn!(logger, to = level.as_deref().unwrap_or("inherited"), "changing a log level");
     }

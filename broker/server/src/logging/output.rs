@@ -4,10 +4,12 @@
 //! is dropped and counted if the buffer is full or the write fails. A warning reports the loss when the output works again.
 
 use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
+
+use milena_sync::{Condvar, Mutex, MutexGuard};
 
 /// Maximum number of buffered bytes. Further lines are dropped.
 const BUFFER_BYTES_MAX: usize = 1024 * 1024;
@@ -69,7 +71,7 @@ impl Write for Output {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Buffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock()
     }
 
     fn put(&self, lines: &[u8]) {
@@ -100,8 +102,7 @@ impl Shared {
 
     fn take(&self) -> Vec<u8> {
         let is_idle = |buffer: &mut Buffer| buffer.lines.is_empty();
-        let filled = self.changed.wait_while(self.lock(), is_idle);
-        let mut buffer = filled.unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = self.changed.wait_while(self.lock(), is_idle);
         buffer.is_writing = true;
         std::mem::take(&mut buffer.lines)
     }

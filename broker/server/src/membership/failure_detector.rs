@@ -15,13 +15,14 @@
 //! it probes only if that key is set.
 
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_core::config::broker::server;
 use milena_core::controller::ProcessGone;
 use milena_core::metadata::MetadataImage;
 use milena_protocol::NodeId;
+use milena_sync::Mutex;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -79,7 +80,7 @@ impl FailureDetector {
         config: Arc<Config>,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let inbox = self.inbox.lock().take();
         async move {
             if let Some(inbox) = inbox {
                 probe(inbox, quorum, config, stop).await;

@@ -5,7 +5,7 @@
 //! [`Lifecycle::join`] registers the broker, [`Lifecycle::ready`] gets it unfenced, and [`Lifecycle::leave`] moves its
 //! leaderships to other brokers while clients are still served.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -22,6 +22,7 @@ use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use milena_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp, Uuid};
 use milena_storage::BrokerRun;
+use milena_sync::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -205,7 +206,7 @@ impl Lifecycle {
     }
 
     fn run(&self, member: Member) -> anyhow::Result<()> {
-        let channels = self.thread_channels.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let channels = self.thread_channels.lock().take();
         let ThreadChannels { inbox, status } = channels.context("this broker has joined already")?;
         task::run_on_dedicated_thread("lifecycle", member.run(inbox, status))
             .context("start the lifecycle thread")

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use milena_sync::Mutex;
 
 use super::page::{Family, Page, family};
 
@@ -75,7 +77,7 @@ impl Connections {
 
     /// Returns the series of `listener`.
     pub(crate) fn for_listener(&self, listener: &str) -> Arc<Listener> {
-        let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = self.0.lock();
         match listeners.get(listener) {
             Some(series) => series.clone(),
             None => listeners.entry(listener.to_owned()).or_default().clone(),
@@ -84,11 +86,11 @@ impl Connections {
 
     /// Returns the number of open connections on all listeners.
     pub(crate) fn open(&self) -> i64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().map(|series| series.open()).sum()
+        self.0.lock().values().map(|series| series.open()).sum()
     }
 
     pub(crate) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
-        let listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let listeners = self.0.lock().clone();
         let each = |value_of: fn(&Listener) -> u64| {
             listeners.iter().map(move |(name, series)| ([("listener", name.as_str())], value_of(series)))
         };

@@ -13,10 +13,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use milena_protocol::error_code::error_name;
+use milena_sync::Mutex;
 
 use super::Histogram;
 use super::page::{Family, Page, family};
@@ -54,7 +54,7 @@ impl Api {
 
 impl Api {
     fn errors(&self) -> Vec<(&'static str, i16, u64)> {
-        let counted = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let counted = self.errors.lock();
         counted.iter().map(|(code, count)| (self.name, *code, *count)).collect()
     }
 }
@@ -122,7 +122,7 @@ impl Requests {
     /// Records the error codes in a response, each with its count.
     pub(crate) fn record_errors(&self, timing: &Timing, errors: &BTreeMap<i16, u32>) {
         let Some(api) = self.api(timing.key).filter(|_| !errors.is_empty()) else { return };
-        let mut counted = api.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = api.errors.lock();
         errors.iter().for_each(|(code, count)| *counted.entry(*code).or_default() += u64::from(*count));
     }
 

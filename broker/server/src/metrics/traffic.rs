@@ -3,11 +3,12 @@
 //! All partitions of a topic share the counters. The counts are kept when a partition leaves this broker.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_core::clamp;
 use milena_protocol::TopicId;
+use milena_sync::Mutex;
 
 /// The traffic counters of one topic, updated with relaxed atomic additions.
 #[derive(Debug, Default)]
@@ -53,16 +54,12 @@ pub(crate) struct TrafficByTopic(Mutex<HashMap<TopicId, Arc<Traffic>>>);
 impl TrafficByTopic {
     /// Returns the counters of a topic.
     pub(crate) fn for_topic(&self, topic: TopicId) -> Arc<Traffic> {
-        self.lock().entry(topic).or_default().clone()
+        self.0.lock().entry(topic).or_default().clone()
     }
 
     /// Removes the counters of a deleted topic.
     pub(crate) fn remove(&self, topic: TopicId) {
-        self.lock().remove(&topic);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<TopicId, Arc<Traffic>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(&topic);
     }
 }
 

@@ -2,7 +2,7 @@
 //! does not respond delays only its own commands.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -14,6 +14,7 @@ use milena_core::fetcher::Key;
 use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::fetch::{Assignment, Command, CopyStatus, Event, MirrorFetcher};
 use milena_protocol::Timestamp;
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -163,6 +164,6 @@ impl Shared {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

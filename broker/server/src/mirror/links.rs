@@ -5,7 +5,7 @@
 //! expire counts as closed, and its replacement authenticates again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -14,6 +14,7 @@ use milena_client::{Connection, Options};
 use milena_core::mirror::fetch::{Event, SourceRequest};
 use milena_protocol::NodeId;
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use milena_sync::Mutex;
 
 use super::source::{self, Attempt};
 
@@ -43,7 +44,7 @@ impl Links {
 
     /// Closes the connections that are no longer used.
     pub(super) fn retain(&self, is_used: impl Fn(NodeId) -> bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.connections.retain(|node, _| is_used(*node));
         state.failing.retain(|node| is_used(*node));
     }
@@ -51,7 +52,7 @@ impl Links {
     pub(super) async fn send(self: Arc<Self>, node: NodeId, request: SourceRequest) -> Event {
         let event =
             self.try_send(node, request).await.unwrap_or_else(|error| Event::Disconnected(node, Some(error)));
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Event::Disconnected(_, error) = &event {
             state.connections.remove(&node);
             if let Some(error) = error
@@ -67,7 +68,7 @@ impl Links {
 
     async fn try_send(&self, node: NodeId, request: SourceRequest) -> Result<Event, String> {
         let (open, address) = {
-            let state = self.state();
+            let state = self.state.lock();
             (state.connections.get(&node).cloned(), state.addresses.get(&node).cloned())
         };
         let connection = match open {
@@ -77,7 +78,7 @@ impl Links {
             None => {
                 let address = address.ok_or_else(|| format!("source broker {node} is not available"))?;
                 let connection = source::dial(&address, self.options.clone()).await?;
-                self.state().connections.insert(node, connection.clone());
+                self.state.lock().connections.insert(node, connection.clone());
                 connection
             }
         };
@@ -95,7 +96,7 @@ impl Links {
     pub(super) async fn metadata(self: Arc<Self>, request: MetadataRequest) -> Event {
         let response = source::first_success(self.metadata_attempts(&request), NEXT_BROKER_DELAY).await;
         if let Ok(response) = &response {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.addresses = source::addresses(response);
             state.cluster_id.clone_from(&response.cluster_id);
         }
@@ -103,7 +104,7 @@ impl Links {
     }
 
     fn metadata_attempts<'a>(&'a self, request: &'a MetadataRequest) -> Vec<Attempt<'a, MetadataResponse>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.metadata_requests += 1;
         let mut attempts = Vec::new();
         for (node, address) in &state.addresses {
@@ -136,9 +137,5 @@ impl Links {
             return Err(format!("{address} belongs to another cluster"));
         }
         Ok(response)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,7 +4,7 @@
 //! topics. [`transitions`] never waits for the source: it handles timeouts, stores divergences and promotes stopped topics.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -13,6 +13,7 @@ use milena_core::config::effective::Values;
 use milena_core::mirror::sync::{self, Copies, SyncState};
 use milena_core::mirror::{MIRRORS_MAX, MirrorSettings, mirrors};
 use milena_protocol::Timestamp;
+use milena_sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -90,7 +91,7 @@ struct Mirror {
 
 impl Mirror {
     fn state(&self) -> MutexGuard<'_, SyncState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn fail(&self, error: &str) {

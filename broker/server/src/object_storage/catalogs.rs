@@ -4,7 +4,7 @@
 //! local segments are never deleted because of it. A listing is either complete or an error.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -13,6 +13,7 @@ use milena_bucket::{BucketError, Reply};
 use milena_core::fetcher::Key;
 use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, History};
 use milena_protocol::{LeaderEpoch, Offset};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use super::{Backoff, RemoteStorage};
@@ -81,7 +82,7 @@ struct Refreshes {
 impl RemoteStorage {
     /// Returns the cached catalog, or `None` if there has been no full listing in this leader epoch.
     pub(crate) fn catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
-        let entry = lock(&self.catalogs.entries).get(&partition.remote_key()).cloned();
+        let entry = self.catalogs.entries.lock().get(&partition.remote_key()).cloned();
         entry.filter(|entry| entry.is_for(partition))?.catalog(partition)
     }
 
@@ -96,7 +97,7 @@ impl RemoteStorage {
     }
 
     fn share_refresh(self: &Arc<Self>, entry: &Arc<Entry>, partition: &Arc<Partition>) -> Shared<Reply<()>> {
-        let mut refreshes = lock(&entry.refreshes);
+        let mut refreshes = entry.refreshes.lock();
         let previous = match refreshes.newest.clone() {
             Some(waiting) if refreshes.is_waiting => return waiting,
             previous => previous,
@@ -116,11 +117,11 @@ impl RemoteStorage {
     }
 
     async fn run_refresh(&self, entry: &Entry, partition: &Partition) -> Result<(), BucketError> {
-        let delay = lock(&entry.refreshes).backoff.remaining();
+        let delay = entry.refreshes.lock().backoff.remaining();
         tokio::time::sleep(delay).await;
-        lock(&entry.refreshes).is_waiting = false;
+        entry.refreshes.lock().is_waiting = false;
         let listed = self.list_fully(entry, partition).await;
-        lock(&entry.refreshes).backoff.advance();
+        entry.refreshes.lock().backoff.advance();
         listed.map(drop).inspect_err(|error| {
             tracing::warn!(topic = %partition.topic, partition = partition.index.0, %error, "cannot list chunks");
         })
@@ -144,7 +145,7 @@ impl RemoteStorage {
         entry: &Entry,
         partition: &Partition,
     ) -> Result<(), BucketError> {
-        lock(&entry.state).added.clear();
+        entry.state.lock().added.clear();
         self.list_fully(entry, partition).await.map(drop)
     }
 
@@ -202,7 +203,7 @@ impl Catalogs {
 
     /// Returns the entry for the replica's current leader epoch and role.
     pub(super) fn entry(&self, partition: &Arc<Partition>) -> Arc<Entry> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.entry(partition.remote_key()).or_insert_with(|| Entry::new(partition));
         if !entry.is_for(partition) {
             *entry = Entry::new(partition);
@@ -212,7 +213,7 @@ impl Catalogs {
 
     /// Drops the entries of the partitions for which `is_needed` returns false.
     pub(super) fn retain(&self, is_needed: impl Fn(&Key) -> bool) {
-        lock(&self.entries).retain(|key, _| is_needed(key));
+        self.entries.lock().retain(|key, _| is_needed(key));
     }
 }
 
@@ -238,18 +239,18 @@ impl Entry {
     }
 
     pub(super) fn lock_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
-        lock(&self.baseline)
+        self.baseline.lock()
     }
 
     pub(super) fn lock_previous_baseline(&self) -> MutexGuard<'_, Option<Baseline>> {
-        lock(&self.previous_baseline)
+        self.previous_baseline.lock()
     }
 
     /// Records that a follower looks up a resume point, and returns the number of its earlier resumes.
     ///
     /// Only lookups without progress back off. The leader offloads during the delay, which makes the result outdated.
     pub(super) fn begin_lookup(&self, log_end: Offset) -> u32 {
-        let mut refreshes = lock(&self.refreshes);
+        let mut refreshes = self.refreshes.lock();
         if refreshes.lookup_end.replace(log_end).is_some_and(|previous| previous < log_end) {
             refreshes.resumes = refreshes.resumes.saturating_add(1);
             refreshes.backoff.reset(Duration::ZERO);
@@ -267,7 +268,7 @@ impl Entry {
     /// Returns the catalog for the replica's current history, or `None` before the first full listing.
     pub(super) fn catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
         let history = partition.history();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let cached = state.cached.as_mut()?;
         if !cached.is_valid_for(&history) {
             *cached = Cached::new(cached.catalog.chunks().to_vec(), history);
@@ -278,7 +279,7 @@ impl Entry {
     /// Adds chunks that are in the bucket.
     pub(super) fn add(&self, partition: &Partition, added: &[Chunk]) {
         let log_start = partition.log_start_offset();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.ended < state.begun {
             state.added.extend_from_slice(added);
         }
@@ -292,7 +293,7 @@ impl Entry {
 
     /// Removes chunks that have been deleted from the bucket.
     pub(super) fn remove(&self, deleted: &[Chunk]) {
-        if let Some(cached) = &mut lock(&self.state).cached {
+        if let Some(cached) = &mut self.state.lock().cached {
             let mut chunks = cached.catalog.chunks().to_vec();
             chunks.retain(|chunk| !deleted.contains(chunk));
             *cached = Cached::new(chunks, cached.history.clone());
@@ -301,7 +302,7 @@ impl Entry {
 
     /// Returns the id for [`Self::end_listing`].
     pub(super) fn begin_listing(&self) -> u64 {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.begun += 1;
         state.begun
     }
@@ -309,7 +310,7 @@ impl Entry {
     /// Caches a full listing, unless it has failed or a newer one is cached.
     pub(super) fn end_listing(&self, partition: &Partition, id: u64, listed: Option<&[Chunk]>) {
         let history = partition.history();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(listed) = listed
             && id > state.cached_id
         {
@@ -340,10 +341,6 @@ fn cancelled() -> BucketError {
     BucketError::Unreachable("the listing was cancelled".to_owned())
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use milena_storage::MemDisk;
@@ -355,9 +352,9 @@ mod tests {
     async fn only_progress_of_a_follower_ends_the_delay_of_its_listing() {
         let entry = Entry::new(&mk_partition(&MemDisk::new(), |_| {}));
         for (log_end, resumes, is_due) in [(5, 0, false), (5, 0, false), (8, 1, true), (8, 1, false)] {
-            lock(&entry.refreshes).backoff.reset(Duration::MAX);
+            entry.refreshes.lock().backoff.reset(Duration::MAX);
             assert_eq!(entry.begin_lookup(Offset(log_end)), resumes);
-            assert_eq!(lock(&entry.refreshes).backoff.is_due(), is_due);
+            assert_eq!(entry.refreshes.lock().backoff.is_due(), is_due);
         }
     }
 }

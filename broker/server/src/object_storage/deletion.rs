@@ -22,7 +22,6 @@ use milena_protocol::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::RemoteStorage;
-use super::catalogs::lock;
 use crate::quorum::QuorumHandle;
 use crate::runtime::clock::now;
 
@@ -133,7 +132,7 @@ impl RemoteStorage {
 
     fn steady_time(&self) -> Timestamp {
         let retention = clamp::millis(self.live.current().long(&BACKUP_RETENTION_MS));
-        lock(&self.clock).correct(now(), Instant::now(), retention)
+        self.clock.lock().correct(now(), Instant::now(), retention)
     }
 
     fn protection(&self) -> Protected {

@@ -7,16 +7,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use milena_core::fetcher::Key;
+use milena_sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::RemoteStorage;
-use super::catalogs::lock;
 use crate::object_storage::job::{Job, Outcome, Resources};
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
@@ -35,7 +35,7 @@ pub(super) struct Requests {
 
 impl Requests {
     pub(super) fn add(&self, key: Key) {
-        lock(&self.keys).insert(key);
+        self.keys.lock().insert(key);
         self.added.notify_one();
     }
 }
@@ -129,7 +129,7 @@ impl Schedule {
     }
 
     fn queue_requested(&mut self) {
-        let keys = std::mem::take(&mut *lock(&self.remote.requests.keys));
+        let keys = std::mem::take(&mut *self.remote.requests.keys.lock());
         self.queue.extend(keys.into_iter().filter(|key| self.active.insert(*key)));
     }
 
@@ -146,7 +146,7 @@ impl Schedule {
     /// Skips a running job. The journal repeats its request at the next tick.
     fn take_search(&mut self) -> Option<(Job, Arc<Partition>)> {
         loop {
-            let key = lock(&self.remote.baseline_requests.keys).pop_first()?;
+            let key = self.remote.baseline_requests.keys.lock().pop_first()?;
             if let Some(taken) = self.take(key) {
                 return Some(taken);
             }

@@ -5,7 +5,7 @@
 //! broken connection indicates that the remote process is down, while a timeout does not.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytestring::ByteString;
@@ -15,6 +15,7 @@ use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_core::raft::{Address, PeerRequest, PeerResponse, RequestFailure};
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
+use milena_sync::Mutex;
 
 use super::peer_reader::Transport;
 use super::wire;
@@ -110,7 +111,7 @@ impl Peers {
 
     /// Logs a replica's failure once. It is logged again only if the cause changes or the replica has responded since.
     fn log_failure(&self, to: &Address, error: Option<&ClientError>) {
-        let mut failures = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.0.failures.lock();
         let Some(error) = error else {
             failures.remove(to);
             return;
@@ -127,12 +128,12 @@ impl Peers {
 
     async fn connection(&self, to: &Address, lane: Lane) -> Result<Connection, ClientError> {
         let key = (to.clone(), lane);
-        let open = self.0.connections.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
+        let open = self.0.connections.lock().get(&key).cloned();
         if let Some(connection) = open.filter(|connection| !connection.is_closed()) {
             return Ok(connection);
         }
         let connection = self.0.dialer.dial(&address(&to.host, to.port)).await?;
-        let mut connections = self.0.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.0.connections.lock();
         connections.retain(|_, connection| !connection.is_closed());
         connections.insert(key, connection.clone());
         Ok(connection)

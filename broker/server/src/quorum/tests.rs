@@ -145,14 +145,14 @@ async fn a_reply_waits_until_the_broker_has_acted_on_it() {
     let disk = Arc::new(MemDisk::new());
     let config = config(&[]);
     let quorum = open(config.clone(), disk).await.unwrap();
-    let acted = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let acted = Arc::new(milena_sync::Mutex::new(Vec::new()));
     let recorder = acted.clone();
     tokio::spawn(quorum.clone().follow(move |delta, _| {
-        recorder.lock().unwrap().extend(delta.created_topics.iter().map(|topic| topic.name.to_string()));
+        recorder.lock().extend(delta.created_topics.iter().map(|topic| topic.name.to_string()));
     }));
     register_broker(&config, &quorum).await.unwrap();
     assert!(create(&quorum, "a").await);
-    assert_eq!(*acted.lock().unwrap(), ["a"]);
+    assert_eq!(*acted.lock(), ["a"]);
     assert_eq!(names(&quorum.image()), ["a"]);
 }
 

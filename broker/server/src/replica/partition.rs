@@ -13,7 +13,7 @@
 //! every log error is handled by `failure`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use bytestring::ByteString;
@@ -21,6 +21,7 @@ use milena_core::config::effective::TopicConfig;
 use milena_core::partition::{ProducerSnapshotEntry, Replica, ReplicaSettings, check_leader};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
 use milena_storage::{Log, LogConfig, PartitionKey};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::metrics::Traffic;
@@ -261,17 +262,17 @@ impl Partition {
     }
 
     fn lock_writes(&self) -> MutexGuard<'_, ()> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writes.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, Replica> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns true if an append would block on a lock.
     #[cfg(test)]
     pub(crate) fn is_locked(&self) -> bool {
-        self.writes.try_lock().is_err() || self.state.try_lock().is_err() || self.log().is_locked()
+        self.writes.try_lock().is_none() || self.state.try_lock().is_none() || self.log().is_locked()
     }
 
     /// Returns the log directory that holds the log.

@@ -16,8 +16,8 @@
 //! | `Inner::changes`, the registry's lock | only at shutdown | the image or the set of hosted and offline replicas changes |
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
@@ -28,6 +28,7 @@ use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_core::partition::{Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 use milena_storage::{BrokerRun, Disk, PartitionKey};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::config::{Config, LiveProperties};
@@ -297,7 +298,7 @@ impl Inner {
     }
 
     fn lock_changes(&self) -> MutexGuard<'_, ()> {
-        lock(&self.changes)
+        self.changes.lock()
     }
 
     /// Applies `change` to the hosted partitions under the registry's lock, and publishes the result. `change` must not block.
@@ -321,7 +322,7 @@ impl Inner {
     fn lock_for_shutdown(&self) -> Vec<MutexGuard<'_, ()>> {
         let dirs = self.dirs.all();
         let mut guards: Vec<_> =
-            dirs.iter().flat_map(|dir| [lock(&dir.changes), lock(&dir.truncations)]).collect();
+            dirs.iter().flat_map(|dir| [dir.changes.lock(), dir.truncations.lock()]).collect();
         guards.push(self.lock_changes());
         for dir in dirs {
             self.delete(dir, dir.job.with_updates(|updates| std::mem::take(updates).deleted));
@@ -359,10 +360,6 @@ fn live_replica(image: &MetadataImage, assigned: &PartitionImage, node: NodeId) 
     // A replica whose log was lost counts as live, because it is being replicated again.
     assigned.directory(node).filter(|directory| *directory == LOST || broker.has_online(*directory))?;
     Some(LiveBroker { epoch: broker.epoch, is_stopping: broker.in_controlled_shutdown })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn key(topic: &TopicImage, index: PartitionIndex) -> PartitionKey {

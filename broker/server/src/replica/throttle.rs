@@ -4,11 +4,12 @@
 //! They apply only to out-of-sync replicas of the partitions listed in a topic's `*.replication.throttled.replicas`. The rate
 //! limit is read from the current configuration on every check. Moves and tiered storage have throttles of the same type.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use milena_core::config::Key;
 use milena_core::config::broker::{server, throttles, tier};
 use milena_core::quota::{ByteRate, Windows};
+use milena_sync::Mutex;
 
 use crate::config::LiveProperties;
 use crate::runtime::clock::now;
@@ -80,14 +81,14 @@ impl Throttle {
     /// Records bytes transferred for a throttled partition.
     pub(crate) fn record(&self, bytes: usize) {
         if bytes > 0 {
-            self.rate.lock().unwrap_or_else(PoisonError::into_inner).record(now(), bytes as u64);
+            self.rate.lock().record(now(), bytes as u64);
         }
     }
 
     /// Returns true if the rate exceeds the limit, so that throttled replicas must wait.
     pub(crate) fn is_exceeded(&self) -> bool {
         let limit = self.live.current().long(self.limit).max(0).unsigned_abs();
-        self.rate.lock().unwrap_or_else(PoisonError::into_inner).is_above(now(), limit)
+        self.rate.lock().is_above(now(), limit)
     }
 }
 

@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use milena_core::config::broker::server;
 use milena_core::fetcher::{FetcherSettings, Key};
 use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{LeaderEpoch, NodeId};
+use milena_sync::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
@@ -136,7 +137,7 @@ impl Followers {
     }
 
     fn image(&self) -> MutexGuard<'_, Arc<MetadataImage>> {
-        self.0.image.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.image.lock()
     }
 
     fn release_topic(&self, topic: &TopicImage) {
@@ -168,7 +169,7 @@ impl Followers {
     fn follow(&self, key: Key, partition: &Arc<Partition>, leader: NodeId, epoch: LeaderEpoch) {
         let id = FetcherId { leader, number: fetcher_number(key, self.0.per_leader) };
         let (is_elsewhere, is_followed) = {
-            let table = self.table();
+            let table = self.0.table.lock();
             let follows =
                 |fetching: &Arc<FetcherTask>| !fetching.is_over() && fetching.follows(key, partition, epoch);
             let assigned = table.assigned.get(&key);
@@ -183,7 +184,7 @@ impl Followers {
         if is_elsewhere {
             self.release(key);
         }
-        let mut table = self.table();
+        let mut table = self.0.table.lock();
         table.assigned.insert(key, id);
         if let Some(fetching) = table.fetchers.get(&id).filter(|fetching| !fetching.is_over()) {
             fetching.follow(key, partition.clone(), epoch);
@@ -202,17 +203,13 @@ impl Followers {
     }
 
     fn release(&self, key: Key) {
-        let mut table = self.table();
+        let mut table = self.0.table.lock();
         if let Some(id) = table.assigned.remove(&key)
             && let Some(fetching) = table.fetchers.get(&id)
             && fetching.remove(key)
         {
             table.fetchers.remove(&id);
         }
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

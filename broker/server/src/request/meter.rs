@@ -4,10 +4,11 @@
 //! each response, the time used since the previous charge is charged to the client's quota.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use milena_sync::{Mutex, MutexGuard};
 use tokio::time;
 
 /// The meter of a connection. Clones share the state.
@@ -48,7 +49,7 @@ impl State {
 
 impl Meter {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Runs the connection's task, and measures its polls while `is_enabled` returns true.

@@ -13,7 +13,6 @@
 //! Requests from this process, requests from other nodes, and authentication requests are exempt.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -23,6 +22,7 @@ use milena_core::config::broker::server;
 use milena_core::metadata::{ClientQuotas, MetadataDelta, MetadataImage};
 use milena_core::quota::{Account, Accounts, Kind, Limit, Limits, QuotaKey};
 use milena_protocol::Timestamp;
+use milena_sync::Mutex;
 use tokio::sync::watch;
 
 use crate::request::RequestContext;
@@ -220,7 +220,7 @@ impl Quota {
 
     fn charge<T>(&self, quota_key: QuotaKey, charge: impl FnOnce(Timestamp, &mut Account) -> T) -> T {
         let now = Timestamp(i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX));
-        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.accounts.lock();
         charge(now, accounts.get_or_insert(now, quota_key, QuotaKey::to_owned))
     }
 
@@ -231,7 +231,7 @@ impl Quota {
 
     /// Returns the usage and the throttle times of all clients that have this quota.
     pub(crate) fn accounts(&self) -> Vec<(QuotaKey, Account)> {
-        let accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let accounts = self.accounts.lock();
         accounts.iter().map(|(quota_key, account)| (quota_key.clone(), *account)).collect()
     }
 }

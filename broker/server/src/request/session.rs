@@ -1,6 +1,6 @@
 //! The authentication state of a connection: its principal, the SASL exchange and the expiry time.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use milena_client::security::Mechanism;
 use milena_client::security::scram::Hash;
 use milena_core::principal::Principal;
 use milena_protocol::ErrorCode;
+use milena_sync::Mutex;
 use tokio::time::Instant;
 
 use crate::security::{Accounts, AuthFailure, SaslConfig, SaslServer, Step};
@@ -130,21 +131,17 @@ impl Session {
         Self { state: Arc::new(Mutex::new(state)), identity: ClientIdentity::Client }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn principal(&self) -> Arc<Principal> {
-        self.state().principal.clone()
+        self.state.lock().principal.clone()
     }
 
     /// Returns true if the client's credentials have expired.
     pub(crate) fn is_expired(&self) -> bool {
-        self.state().expires_at.is_some_and(|end| end <= Instant::now())
+        self.state.lock().expires_at.is_some_and(|end| end <= Instant::now())
     }
 
     pub(crate) fn auth_state(&self) -> AuthState {
-        match &self.state().sasl {
+        match &self.state.lock().sasl {
             SaslState::NotRequired | SaslState::Done { .. } => AuthState::Ready,
             SaslState::Running { is_raw: true, .. } => AuthState::AwaitingRawToken,
             SaslState::AwaitingHandshake | SaslState::Running { .. } | SaslState::Rejected(_) => {
@@ -155,7 +152,7 @@ impl Session {
 
     /// Returns the reason why the ongoing exchange will fail. Used if the client disconnects before the final error.
     pub(crate) fn pending_rejection(&self) -> Option<String> {
-        match &self.state().sasl {
+        match &self.state.lock().sasl {
             SaslState::Running { exchange, .. } => exchange.pending_rejection().map(str::to_owned),
             _ => None,
         }
@@ -163,7 +160,7 @@ impl Session {
 
     /// Returns the reason if authentication has failed and the connection must be closed.
     pub(crate) fn rejection(&self) -> Option<String> {
-        match &self.state().sasl {
+        match &self.state.lock().sasl {
             SaslState::Rejected(reason) => Some(reason.clone()),
             _ => None,
         }
@@ -171,7 +168,7 @@ impl Session {
 
     /// Starts authentication or re-authentication with the mechanism `name`.
     pub(crate) fn begin(&self, name: &str, is_raw: bool, sasl: &SaslConfig) -> Result<(), ErrorCode> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let previous = match &state.sasl {
             SaslState::AwaitingHandshake => None,
             SaslState::Done { mechanism, at } if at.elapsed() >= REAUTHENTICATION_INTERVAL_MIN => {
@@ -191,7 +188,7 @@ impl Session {
 
     /// Returns the delegation token with which `message` tries to authenticate.
     pub(crate) fn claimed_token(&self, message: &[u8]) -> Option<(Hash, String)> {
-        match &self.state().sasl {
+        match &self.state.lock().sasl {
             SaslState::Running { exchange, .. } => exchange.claimed_token(message),
             _ => None,
         }
@@ -199,7 +196,7 @@ impl Session {
 
     /// Returns the user name with which `message` tries to authenticate.
     pub(crate) fn claimed_user(&self, message: &[u8]) -> Option<String> {
-        match &self.state().sasl {
+        match &self.state.lock().sasl {
             SaslState::Running { exchange, .. } => exchange.claimed_user(message),
             _ => None,
         }
@@ -212,7 +209,7 @@ impl Session {
         sasl: &SaslConfig,
         accounts: Accounts<'_>,
     ) -> Result<SaslReply, SaslError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let sasl_state = std::mem::replace(&mut state.sasl, SaslState::NotRequired);
         let SaslState::Running { exchange, is_raw, previous } = sasl_state else {
             state.sasl = sasl_state;

@@ -5,16 +5,15 @@
 //! handle a lost response.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use milena_client::{ClientError, Connection, Dialer, Options, address};
 use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_protocol::{NodeId, Request};
+use milena_sync::Mutex;
 
-use crate::config::Config;
-use crate::config::dialer;
+use crate::config::{Config, dialer};
 use crate::quorum::QuorumHandle;
 use crate::request::LocalChannel;
 
@@ -72,12 +71,12 @@ impl BrokerChannel {
 
     /// Returns the open connection to a broker, or opens a new one.
     async fn connection(&self, to: NodeId, address: &str) -> Result<Connection, ClientError> {
-        let open = self.connections.lock().unwrap_or_else(PoisonError::into_inner).get(&to).cloned();
+        let open = self.connections.lock().get(&to).cloned();
         if let Some(open) = open.filter(|open| open.address() == address && !open.is_closed()) {
             return Ok(open);
         }
         let connection = self.dialer.dial(address).await?;
-        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         connections.retain(|_, connection| !connection.is_closed());
         connections.insert(to, connection.clone());
         Ok(connection)

@@ -10,7 +10,7 @@
 //! A channel has one connection, and responses arrive in order. A caller that must not wait behind other requests creates a
 //! separate connection with [`ControllerChannel::with_separate_connection`].
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -28,11 +28,11 @@ use milena_protocol::messages::create_topics::CreateTopicsRequest;
 use milena_protocol::messages::envelope::EnvelopeRequest;
 use milena_protocol::messages::{CreateAclsRequest, CreatePartitionsRequest, IncrementalAlterConfigsRequest};
 use milena_protocol::{ErrorCode, Request};
+use milena_sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::config::Config;
-use crate::config::dialer;
+use crate::config::{Config, dialer};
 use crate::quorum::QuorumLeader;
 use crate::request::LocalChannel;
 
@@ -175,10 +175,7 @@ impl ControllerChannel {
                 Ok(Err(error)) => failure = error,
                 Err(_) => return Err(failure),
             }
-            self.connection
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take_if(|dial| dial.result.peek().is_some());
+            self.connection.lock().take_if(|dial| dial.result.peek().is_some());
             let pause = tokio::time::timeout(RETRY_PAUSE, changed(&mut leader));
             if timeout_at(deadline, pause).await.is_err() {
                 return Err(failure);
@@ -218,7 +215,7 @@ impl ControllerChannel {
         };
         let address = address(host, *port);
         let result = {
-            let mut current = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut current = self.connection.lock();
             current.take_if(|dial| !dial.may_reach(&address));
             let dialer = self.dialer.clone();
             let dial = || Dial {

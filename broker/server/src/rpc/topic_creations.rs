@@ -4,10 +4,10 @@
 //! retries, and keeps the errors for the heartbeat responses.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_protocol::messages::create_topics::CreatableTopic;
+use milena_sync::Mutex;
 use tokio::time::Instant;
 
 /// Maximum number of topics in the table.
@@ -44,7 +44,7 @@ pub(crate) struct StartedCreations {
 impl TopicCreations {
     /// Marks the creation of each topic as running, unless it is running or has failed recently.
     pub(crate) fn start(&self, topics: Vec<CreatableTopic>, now: Instant) -> StartedCreations {
-        let (mut table, mut started) = (self.table(), StartedCreations::default());
+        let (mut table, mut started) = (self.0.lock(), StartedCreations::default());
         if table.len() + topics.len() > CREATIONS_MAX {
             table.retain(|_, attempt| now < attempt.retry_at);
         }
@@ -68,19 +68,15 @@ impl TopicCreations {
 
     /// Records that the topic exists.
     pub(crate) fn complete(&self, name: &str) {
-        self.table().remove(name);
+        self.0.lock().remove(name);
     }
 
     /// Records that the creation has failed.
     pub(crate) fn fail(&self, name: &str, error: &str, now: Instant) {
-        if let Some(attempt) = self.table().get_mut(name) {
+        if let Some(attempt) = self.0.lock().get_mut(name) {
             let error = Some(error.chars().take(ERROR_CHARS_MAX).collect());
             *attempt = Attempt { retry_at: now + CREATION_RETRY, error };
         }
-    }
-
-    fn table(&self) -> MutexGuard<'_, BTreeMap<String, Attempt>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,10 +6,11 @@
 //! The batches pass through the queue in key order. Failed updates wait for the next pass, so that they cannot block the others.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_protocol::{PartitionIndex, TopicId};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -45,7 +46,7 @@ impl<V> UpdateQueue<V> {
 
     /// Returns the pending updates.
     pub(crate) fn waiting(&self) -> MutexGuard<'_, BTreeMap<Key, V>> {
-        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.waiting.lock()
     }
 
     /// Sends the pending updates with `send_batch` until `stop` is cancelled. `send_batch` returns the updates to retry.
@@ -134,7 +135,7 @@ mod tests {
         (0..3).for_each(|partition| queue.submit(key(partition), "old"));
         let sent = Mutex::new(Vec::new());
         let send_batch = |now: BTreeMap<Key, &'static str>| {
-            let mut sent = sent.lock().unwrap();
+            let mut sent = sent.lock();
             sent.push(now.iter().map(|((_, index), value)| (index.0, *value)).collect::<Vec<_>>());
             match sent.len() {
                 1 => queue.submit(key(0), "new"),
@@ -173,7 +174,7 @@ mod tests {
         queue.submit(key(0), ());
         let sent = Mutex::new(Vec::new());
         let send_batch = |now: BTreeMap<Key, ()>| {
-            let mut sent = sent.lock().unwrap();
+            let mut sent = sent.lock();
             sent.push(tokio::time::Instant::now());
             if sent.len() == 5 {
                 stop.cancel();

@@ -83,7 +83,7 @@ pub(crate) fn in_parallel<T: Send, R: Send>(
     threads: usize,
     work: impl Fn(T) -> R + Sync,
 ) -> Vec<R> {
-    use std::sync::{Mutex, PoisonError};
+    use milena_sync::Mutex;
 
     let workers = threads.min(items.len());
     if workers <= 1 {
@@ -91,18 +91,18 @@ pub(crate) fn in_parallel<T: Send, R: Send>(
     }
     let queue = Mutex::new(items);
     let results = Mutex::new(Vec::new());
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let next = || queue.lock().pop();
     std::thread::scope(|scope| {
         for _ in 0..workers {
             scope.spawn(|| {
                 while let Some(item) = next() {
                     let result = work(item);
-                    results.lock().unwrap_or_else(PoisonError::into_inner).push(result);
+                    results.lock().push(result);
                 }
             });
         }
     });
-    results.into_inner().unwrap_or_else(PoisonError::into_inner)
+    results.into_inner()
 }
 
 /// Runs `work` on the items sequentially.

@@ -7,7 +7,7 @@
 //! Source: `DelegationTokenManager` of Apache Kafka.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
@@ -19,6 +19,7 @@ use milena_client::security::scram::{Credential, Hash};
 use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
 use milena_protocol::messages::metadata_records::DelegationTokenRecord;
+use milena_sync::Mutex;
 
 use crate::runtime::task;
 
@@ -84,7 +85,7 @@ impl TokenSecrets {
     }
 
     async fn credential(&self, id: ByteString, hash: Hash) -> Option<Credential> {
-        let hashed = || self.0.hashed.lock().unwrap_or_else(PoisonError::into_inner);
+        let hashed = || self.0.hashed.lock();
         let cache_key = (id.clone(), hash);
         if let Some(credential) = hashed().get(&cache_key) {
             return Some(credential.clone());

@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::ensure;
 use arc_swap::ArcSwap;
@@ -12,6 +12,7 @@ use milena_client::security::{self, Purpose, SecurityError, Tls, TlsSettings};
 use milena_core::config::Properties;
 use milena_core::java_regex::RegexError;
 use milena_core::principal::mapping::MappingRules;
+use milena_sync::Mutex;
 use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
 
@@ -96,7 +97,7 @@ impl ListenerTls {
     /// Returns TLS settings for connections on behalf of a user. This node's certificate is presented only on a SASL listener.
     /// Without SASL, the certificate would authenticate the connection as this node instead of the user.
     pub(super) fn for_users(&self) -> Result<Tls, SecurityError> {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock();
         Tls::to_peers(
             &current.tls,
             self.spec.protocol.has_sasl() && current.client_auth == ClientAuth::Required,
@@ -104,11 +105,11 @@ impl ListenerTls {
     }
 
     pub(super) fn needs_certificate(&self) -> bool {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).client_auth == ClientAuth::Required
+        self.current.lock().client_auth == ClientAuth::Required
     }
 
     pub(super) fn certificate_info(&self) -> Option<CertificateInfo<'_>> {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock();
         let identity = current.tls.identity.as_ref()?.chain.first()?;
         Some(CertificateInfo {
             listener: &self.spec.name,
@@ -121,8 +122,8 @@ impl ListenerTls {
     /// Checks that a reload from `properties` would succeed, and would not disconnect nodes that keep the current settings.
     pub(super) fn check_change(&self, properties: &Properties) -> anyhow::Result<()> {
         let next = Self::load(properties, self.spec.clone())?;
-        let next = next.current.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = next.current.into_inner();
+        let current = self.current.lock();
         // Settings that no longer work, such as an expired certificate, may be replaced completely.
         if self.spec.is_served && self.spec.is_outbound && current.tls.check_among_equals().is_ok() {
             ensure!(
@@ -138,7 +139,7 @@ impl ListenerTls {
     /// Reloads the settings if a config or a file has changed, or if the last reload failed.
     pub(super) fn reload_if_changed(&self, properties: &Properties, is_changed: bool) {
         let next = files(properties, &self.spec.name);
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock();
         if is_changed || *files != next || self.is_stale.load(Ordering::Relaxed) {
             *files = next;
             self.reload(properties);
@@ -169,7 +170,7 @@ impl ListenerTls {
     /// Reads and applies the settings. Returns true if they have changed.
     fn try_reload(&self, properties: &Properties) -> anyhow::Result<bool> {
         let next = TlsConfig::read(properties, &self.spec)?;
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if next == *current {
             return Ok(false);
         }

@@ -6,7 +6,7 @@
 //!
 //! Source: `RefreshingHttpsJwks` of Apache Kafka. Unlike Milena, Kafka rejects the first token that uses a new key.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -14,6 +14,7 @@ use arc_swap::ArcSwap;
 use milena_client::security::http::{self, Place};
 use milena_client::security::jaas::Module;
 use milena_client::security::jwt::KeySet;
+use milena_sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -93,13 +94,9 @@ impl ProviderKeys {
         self.keys.load_full()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a fetch if one is due.
     pub(super) fn refresh_if_due(self: &Arc<Self>) {
-        let is_due = self.state().next_at <= Instant::now();
+        let is_due = self.state.lock().next_at <= Instant::now();
         if is_due {
             self.start_refresh();
         }
@@ -121,7 +118,7 @@ impl ProviderKeys {
 
     /// Starts a fetch for an unknown key, unless the rate limit prevents it. Returns true if a fetch is running.
     fn refresh_on_demand(self: &Arc<Self>) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_reading {
             return true;
         }
@@ -136,7 +133,7 @@ impl ProviderKeys {
     }
 
     fn start_refresh(self: &Arc<Self>) {
-        if !std::mem::replace(&mut self.state().is_reading, true) {
+        if !std::mem::replace(&mut self.state.lock().is_reading, true) {
             let keys = self.clone();
             task::spawn(async move { keys.read().await });
         }
@@ -145,7 +142,7 @@ impl ProviderKeys {
     async fn read(&self) {
         let document = self.location.read().await.map_err(|error| error.reason);
         let keys = document.and_then(|document| KeySet::parse(&document));
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_reading = false;
         let pause = match keys {
             Ok(keys) => {

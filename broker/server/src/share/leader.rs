@@ -4,13 +4,14 @@
 //! One write is in flight at a time, and it contains all changes since the previous write. If a write fails, the share partition
 //! stops as if the leader had changed: its callers get an error, and the next fetch loads the persisted state.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytestring::ByteString;
 use milena_core::share::{OffsetReset, ShareKey, SharePartition, ShareSettings, Stored, dead_letter};
 use milena_protocol::{ErrorCode, Offset, Timestamp};
+use milena_sync::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -77,7 +78,7 @@ impl LeaderSharePartition {
     /// Runs `step` on the state and wakes the affected tasks. Returns `None` if the state is not loaded or the leadership is
     /// lost.
     pub(super) fn change<T>(&self, step: impl FnOnce(&mut SharePartition, Timestamp) -> T) -> Option<T> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let state = state.as_mut().filter(|_| self.leads(&self.log.progress()))?;
         state.writes_dead_letters = dead_letter::is_enabled(&self.quorum.image(), &self.key.group);
         let before = (state.changes(), state.settings);
@@ -155,7 +156,7 @@ impl LeaderSharePartition {
     }
 
     fn set_state(&self, state: Option<SharePartition>) {
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = state;
+        *self.state.lock() = state;
     }
 
     async fn serve(&self, shares: &Shares) -> Result<(), ErrorCode> {

@@ -13,10 +13,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwapOption;
 use milena_protocol::{Records, Timestamp};
+use milena_sync::Mutex;
 
 use super::{DirEntry, Disk, DiskFile, Open, check_may_block};
 use crate::error::StorageError;
@@ -54,7 +55,7 @@ impl LazyDisk {
     /// Returns the existing handle for `path`, or registers a new one.
     fn file(&self, path: &Path) -> Arc<LazyFile> {
         let location = Location::new(path);
-        let mut files = lock(&self.0.files);
+        let mut files = self.0.files.lock();
         if let Some(file) = files.get(&location).and_then(Weak::upgrade) {
             return file;
         }
@@ -71,7 +72,7 @@ impl LazyDisk {
     /// Returns the handles for `path` itself and for all files below it.
     fn files_in(&self, path: &Path) -> Vec<Arc<LazyFile>> {
         let (itself, first) = (Location::new(path), Location::first_in(path));
-        let files = lock(&self.0.files);
+        let files = self.0.files.lock();
         let inside =
             files.range(first.clone()..).take_while(|(location, _)| location.is_below_dir_of(&first));
         files.get(&itself).into_iter().chain(inside.map(|(_, file)| file)).filter_map(Weak::upgrade).collect()
@@ -81,9 +82,9 @@ impl LazyDisk {
     /// the file is removed or replaced.
     fn keep_open(&self, path: &Path) {
         let unlinked = Location::new(path);
-        let file = lock(&self.0.files).remove(&unlinked).and_then(|file| file.upgrade());
+        let file = self.0.files.lock().remove(&unlinked).and_then(|file| file.upgrade());
         let Some(file) = file else { return };
-        let mut location = lock(&file.location);
+        let mut location = file.location.lock();
         // A concurrent rename may have moved the file.
         if location.as_ref() == Some(&unlinked) {
             // If the file cannot be opened now, every later call on its handle fails.
@@ -96,7 +97,7 @@ impl Disk for LazyDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.file(path);
         if open != Open::Listed {
-            file.open_at(lock(&file.location).as_ref(), open)?;
+            file.open_at(file.location.lock().as_ref(), open)?;
         }
         Ok(file)
     }
@@ -124,9 +125,9 @@ impl Disk for LazyDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.keep_open(to);
         let moved = self.files_in(from);
-        let mut locations: Vec<_> = moved.iter().map(|file| lock(&file.location)).collect();
+        let mut locations: Vec<_> = moved.iter().map(|file| file.location.lock()).collect();
         self.0.disk.rename(from, to)?;
-        let mut files = lock(&self.0.files);
+        let mut files = self.0.files.lock();
         for (location, file) in locations.iter_mut().zip(&moved) {
             let Some(location) = &mut **location else { continue };
             let path = location.path();
@@ -193,7 +194,7 @@ impl LazyFile {
             return Ok(descriptor.file.clone());
         }
         check_may_block()?;
-        self.open_at(lock(&self.location).as_ref(), Open::Existing)
+        self.open_at(self.location.lock().as_ref(), Open::Existing)
     }
 
     /// Opens the file unless it is open. The caller must hold the `location` lock.
@@ -207,7 +208,7 @@ impl LazyFile {
         let file = self.shared.disk.open(&location.path(), open)?;
         self.descriptor
             .store(Some(Arc::new(Descriptor { file: file.clone(), is_used: AtomicBool::new(true) })));
-        let handle = lock(&self.shared.files).get(location).filter(|handle| self.is(handle)).cloned();
+        let handle = self.shared.files.lock().get(location).filter(|handle| self.is(handle)).cloned();
         if let Some(handle) = handle {
             self.shared.open.add(handle, (open == Open::Existing).then_some(location));
         }
@@ -217,7 +218,7 @@ impl LazyFile {
     /// Closes the file unless it was used since the last call. Returns whether a later call may still close it.
     fn keep_or_close(&self) -> bool {
         // The holder of the lock may be waiting for a disk.
-        let Ok(location) = self.location.try_lock() else { return true };
+        let Some(location) = self.location.try_lock() else { return true };
         if location.is_none() {
             return false;
         }
@@ -235,10 +236,10 @@ impl LazyFile {
 
 impl Drop for LazyFile {
     fn drop(&mut self) {
-        let Some(location) = self.location.get_mut().unwrap_or_else(PoisonError::into_inner).take() else {
+        let Some(location) = self.location.get_mut().take() else {
             return;
         };
-        let mut files = lock(&self.shared.files);
+        let mut files = self.shared.files.lock();
         if files.get(&location).is_some_and(|handle| self.is(handle)) {
             files.remove(&location);
         }
@@ -277,10 +278,6 @@ impl DiskFile for LazyFile {
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
         self.file()?.slice(position, length)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_protocol::{Records, Timestamp};
+use milena_sync::Mutex;
 
 use super::name::Name;
 use super::{DirEntry, Disk, DiskFile, Open, check_may_block};
@@ -98,38 +99,38 @@ impl MemDisk {
 
     /// Returns the number of changes so far: writes, syncs and directory changes.
     pub fn changes(&self) -> u64 {
-        lock(&self.0).changes
+        self.0.lock().changes
     }
 
     /// How often a file was opened.
     pub fn opens(&self) -> u64 {
-        lock(&self.0).opens
+        self.0.lock().opens
     }
 
     /// How many bytes were read.
     pub fn bytes_read(&self) -> u64 {
-        lock(&self.0).bytes_read
+        self.0.lock().bytes_read
     }
 
     /// How many files are open.
     pub fn open_files(&self) -> u64 {
-        lock(&self.0).open_files
+        self.0.lock().open_files
     }
 
     /// Sets whether nonblocking reads succeed, which they do on a new disk.
     pub fn set_cached(&self, is_cached: bool) {
-        lock(&self.0).is_uncached = !is_cached;
+        self.0.lock().is_uncached = !is_cached;
     }
 
     /// Allows `changes` more changes, and fails all later ones. A failing write stores half of its bytes.
     pub fn fail_after(&self, changes: u64) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.changes_max = Some(state.changes + changes);
     }
 
     /// Makes every `call` fail with the OS error `errno`. `None` removes the fault.
     pub fn inject_error(&self, call: Call, errno: Option<i32>) {
-        let errors = &mut lock(&self.0).injected_errors;
+        let errors = &mut self.0.lock().injected_errors;
         match errno {
             Some(errno) => drop(errors.insert(call, errno)),
             None => drop(errors.remove(&call)),
@@ -139,14 +140,14 @@ impl MemDisk {
     /// Returns a copy of the disk as it would be after a crash and restart. This disk is unchanged.
     #[must_use]
     pub fn crash(&self, survival: Survival) -> Self {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let mut random = Random(if let Survival::Some(seed) = survival { seed } else { 0 });
         let names = state
             .names
             .iter()
             .map(|(path, file)| {
                 let file =
-                    file.as_ref().map(|file| Arc::new(Mutex::new(lock(file).crash(survival, &mut random))));
+                    file.as_ref().map(|file| Arc::new(Mutex::new(file.lock().crash(survival, &mut random))));
                 (path.clone(), file)
             })
             .collect();
@@ -154,10 +155,6 @@ impl MemDisk {
         let (mounts, files_created) = (state.mounts.clone(), state.files_created);
         Self(Arc::new(Mutex::new(State { names, boots, mounts, files_created, ..State::default() })))
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl State {
@@ -256,7 +253,7 @@ impl Random {
 
 impl Disk for MemDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.allow(Call::Open)?;
         let contents = match (state.names.get(&Name::new(path)), open) {
             (Some(Some(contents)), _) => contents.clone(),
@@ -280,22 +277,22 @@ impl Disk for MemDisk {
     }
 
     fn boot_id(&self) -> Option<String> {
-        Some(lock(&self.0).boots.to_string())
+        Some(self.0.lock().boots.to_string())
     }
 
     fn file_id(&self, path: &Path) -> Option<String> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let contents = state.names.get(&Name::new(path))?.as_ref()?;
-        Some(lock(contents).number.to_string())
+        Some(contents.lock().number.to_string())
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         Some(path.ancestors().find_map(|dir| state.mounts.get(dir)).unwrap_or(&0).to_string())
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if matches!(state.names.get(&Name::new(path)), Some(None)) {
             return Ok(());
         }
@@ -307,7 +304,7 @@ impl Disk for MemDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         if !matches!(state.names.get(&Name::new(path)), Some(None)) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -316,14 +313,14 @@ impl Disk for MemDisk {
         Ok(below
             .filter_map(|(name, file)| {
                 let name = name.child_of(&dir)?.to_owned();
-                let size_bytes = file.as_ref().map_or(0, |file| lock(file).current.len() as u64);
+                let size_bytes = file.as_ref().map_or(0, |file| file.lock().current.len() as u64);
                 Some(DirEntry { name, is_dir: file.is_none(), size_bytes })
             })
             .collect())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to, mut state) = (Name::new(from), Name::new(to), lock(&self.0));
+        let (from, to, mut state) = (Name::new(from), Name::new(to), self.0.lock());
         if !state.names.contains_key(&from) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -338,7 +335,7 @@ impl Disk for MemDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if !matches!(state.names.get(&Name::new(path)), Some(Some(_))) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -348,7 +345,7 @@ impl Disk for MemDisk {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.change(Call::Remove)?;
         let dir = Name::new(path);
         state.names.retain(|name, _| !name.starts_with(&dir));
@@ -356,16 +353,16 @@ impl Disk for MemDisk {
     }
 
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.allow(Call::OpenDir)?;
         state.change(Call::Sync)
     }
 
     fn sync_all(&self, _path: &Path) -> io::Result<()> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.change(Call::Sync)?;
         for contents in state.names.values().flatten() {
-            lock(contents).sync();
+            contents.lock().sync();
         }
         Ok(())
     }
@@ -379,21 +376,21 @@ struct MemFile {
 
 impl Drop for MemFile {
     fn drop(&mut self) {
-        lock(&self.disk).open_files -= 1;
+        self.disk.lock().open_files -= 1;
     }
 }
 
 impl DiskFile for MemFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(lock(&self.contents).current.len() as u64)
+        Ok(self.contents.lock().current.len() as u64)
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        if lock(&self.disk).is_uncached {
+        if self.disk.lock().is_uncached {
             check_may_block()?;
         }
-        lock(&self.disk).bytes_read += buffer.len() as u64;
-        let contents = lock(&self.contents);
+        self.disk.lock().bytes_read += buffer.len() as u64;
+        let contents = self.contents.lock();
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(contents.current.len());
         let count = buffer.len().min(contents.current.len() - start);
         buffer[..count].copy_from_slice(&contents.current[start..start + count]);
@@ -401,39 +398,39 @@ impl DiskFile for MemFile {
     }
 
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        let allowed = lock(&self.disk).change(Call::Write);
+        let allowed = self.disk.lock().change(Call::Write);
         let mut bytes = parts.concat();
         if allowed.is_err() {
             bytes.truncate(bytes.len() / 2);
         }
         let position = usize::try_from(position).map_err(io::Error::other)?;
-        lock(&self.contents).apply(Change::Write { position, bytes });
+        self.contents.lock().apply(Change::Write { position, bytes });
         allowed
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         let length = usize::try_from(length).map_err(io::Error::other)?;
-        let grows = length > lock(&self.contents).current.len();
-        match lock(&self.disk).change(Call::Write) {
+        let grows = length > self.contents.lock().current.len();
+        match self.disk.lock().change(Call::Write) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && !grows => {}
             changed => changed?,
         }
-        lock(&self.contents).apply(Change::Length(length));
+        self.contents.lock().apply(Change::Length(length));
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
-        lock(&self.disk).change(Call::Sync)?;
-        lock(&self.contents).sync();
+        self.disk.lock().change(Call::Sync)?;
+        self.contents.lock().sync();
         Ok(())
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
-        Ok(lock(&self.contents).modified)
+        Ok(self.contents.lock().modified)
     }
 
     fn set_modified(&self, at: Timestamp) -> io::Result<()> {
-        lock(&self.contents).modified = Some(at);
+        self.contents.lock().modified = Some(at);
         Ok(())
     }
 

@@ -6,12 +6,13 @@
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::os::unix::fs::FileExt as _;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use milena_protocol::FileSlice;
+use milena_sync::Mutex;
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 /// The distance between the bytes that [`is_cached`] tests. Testing every page would cost more than sending the slice.
@@ -87,13 +88,13 @@ pub(super) struct ColdRange {
 
 impl ColdRange {
     pub(super) fn contains(&self, position: u64) -> bool {
-        let used_at = || *self.used_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let used_at = || *self.used_at.lock();
         position < self.end.load(Ordering::Relaxed)
             && used_at().is_some_and(|at| at.elapsed() < COLD_DURATION)
     }
 
     pub(super) fn on_use(&self) {
-        *self.used_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.used_at.lock() = Some(Instant::now());
     }
 
     pub(super) fn on_miss(&self) {
@@ -120,9 +121,9 @@ mod tests {
         cold.on_miss();
         cold.on_write(100);
         cold.on_write(200);
-        *cold.used_at.lock().unwrap() = Some(Instant::now() + Duration::from_secs(3_600));
+        *cold.used_at.lock() = Some(Instant::now() + Duration::from_secs(3_600));
         assert_eq!([99, 100].map(|position| cold.contains(position)), [true, false]);
-        *cold.used_at.lock().unwrap() = Instant::now().checked_sub(COLD_DURATION);
+        *cold.used_at.lock() = Instant::now().checked_sub(COLD_DURATION);
         assert!(!cold.contains(99));
     }
 

@@ -8,9 +8,10 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use milena_protocol::{Records, Timestamp};
+use milena_sync::Mutex;
 use rustix::fs::FallocateFlags;
 
 use super::{DirEntry, Disk, DiskFile, FsDisk, Open};
@@ -60,7 +61,7 @@ impl Reserve {
 
     /// Grows the reserve if it is below its full size. Errors are ignored, because the next call tries again.
     fn replenish(&self) {
-        let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_complete = self.is_complete.lock();
         *is_complete = *is_complete || self.grow().unwrap_or(false);
     }
 
@@ -87,7 +88,7 @@ impl Reserve {
 
     /// Shrinks the reserve file by `STEP_BYTES`. Returns false if the file was already empty.
     fn release(&self) -> io::Result<bool> {
-        let mut is_complete = self.is_complete.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_complete = self.is_complete.lock();
         *is_complete = false;
         let file = self.open()?;
         let reserved_bytes = file.metadata()?.len();

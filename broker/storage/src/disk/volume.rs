@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use milena_sync::Mutex;
 
 use super::MemDisk;
-use super::memory::{Contents, lock};
+use super::memory::Contents;
 use super::name::Name;
 
 /// A snapshot of everything below a directory, by relative path.
@@ -15,16 +17,16 @@ pub struct Volume(BTreeMap<PathBuf, Option<Contents>>);
 impl MemDisk {
     /// Returns a snapshot of everything below the directory.
     pub fn volume(&self, dir: &Path) -> Volume {
-        let (state, dir) = (lock(&self.0), Name::new(dir));
+        let (state, dir) = (self.0.lock(), Name::new(dir));
         let inside = state.names.iter().filter_map(|(name, file)| {
-            Some((name.below(&dir)?, file.as_ref().map(|file| lock(file).clone())))
+            Some((name.below(&dir)?, file.as_ref().map(|file| file.lock().clone())))
         });
         Volume(inside.collect())
     }
 
     /// Replaces everything below the directory with `volume`. With `None`, the directory becomes empty.
     pub fn mount(&self, dir: &Path, volume: Option<&Volume>) {
-        let (mut state, root) = (lock(&self.0), Name::new(dir));
+        let (mut state, root) = (self.0.lock(), Name::new(dir));
         state.names.retain(|name, _| !name.starts_with(&root));
         state.names.insert(root, None);
         *state.mounts.entry(dir.to_owned()).or_default() += 1;

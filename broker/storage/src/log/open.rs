@@ -5,11 +5,12 @@
 //! [`REBUILD_MARKER`] remains, and the next start repeats the rebuild.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use milena_protocol::Offset;
+use milena_sync::Mutex;
 
 use super::epochs::RecoveredEpochs;
 use super::listing::Listing;

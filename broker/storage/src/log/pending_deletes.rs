@@ -2,7 +2,7 @@
 //! when the log is reopened. Readers that hold a segment can continue to read it.
 
 use std::path::PathBuf;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use milena_protocol::Timestamp;
 
@@ -23,13 +23,13 @@ impl Log {
     pub(super) fn schedule_deletion(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
         let paths = segments.iter().flat_map(|segment| EXTENSIONS.map(|it| segment.path.with_extension(it)));
         for path in paths {
-            if self.lock_pending_deletes().len() >= FILES_MAX {
+            if self.pending_deletes.lock().len() >= FILES_MAX {
                 remove_if_exists(&*self.disk, &path)?;
                 continue;
             }
             let target = path.with_added_extension(DELETED);
             match self.disk.rename(&path, &target).context("rename", &path) {
-                Ok(()) => self.lock_pending_deletes().push((target, None)),
+                Ok(()) => self.pending_deletes.lock().push((target, None)),
                 Err(error) if error.is_missing() => {}
                 // Renaming to a longer name can need disk space, but removing needs none.
                 Err(error) if error.is_full() => remove_if_exists(&*self.disk, &path)?,
@@ -54,7 +54,7 @@ impl Log {
 
     /// Returns true if deleted files or an update of `.milena_remote` wait for [`Log::sweep`].
     pub fn has_pending_deletes(&self) -> bool {
-        !self.lock_pending_deletes().is_empty() || self.remote.is_file_due()
+        !self.pending_deletes.lock().is_empty() || self.remote.is_file_due()
     }
 
     /// Like [`Log::sweep`], but ignores the delay. Used when the disk is full.
@@ -69,10 +69,10 @@ impl Log {
         let is_due = |(_, since): &mut (PathBuf, Option<Timestamp>)| {
             now.ms_since(*since.get_or_insert(now)) >= delay_ms
         };
-        let mut due: Vec<_> = self.lock_pending_deletes().extract_if(.., is_due).collect();
+        let mut due: Vec<_> = self.pending_deletes.lock().extract_if(.., is_due).collect();
         while let Some((path, _)) = due.last() {
             if let Err(error) = self.close_unless_transient(|| remove_if_exists(&*self.disk, path)) {
-                self.lock_pending_deletes().append(&mut due);
+                self.pending_deletes.lock().append(&mut due);
                 return Err(error);
             }
             due.pop();
@@ -84,9 +84,5 @@ impl Log {
     pub(super) fn sweep_unless_delayed(&self) -> Result<(), StorageError> {
         let is_delayed = self.lock().config.file_delete_delay_ms > 0;
         if is_delayed { Ok(()) } else { self.sweep_now() }
-    }
-
-    fn lock_pending_deletes(&self) -> MutexGuard<'_, PendingDeletes> {
-        self.pending_deletes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::ops::RangeBounds;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::{MutexGuard, PoisonError};
 
 use milena_protocol::Offset;
 
@@ -50,8 +49,8 @@ impl Log {
         }
         written?;
         self.names_changed.fetch_add(1, Ordering::AcqRel);
-        self.snapshots().insert(end);
-        let earlier: Vec<_> = self.snapshots().range(self.active_base_offset() + 1..).copied().collect();
+        self.snapshots.lock().insert(end);
+        let earlier: Vec<_> = self.snapshots.lock().range(self.active_base_offset() + 1..).copied().collect();
         // The new snapshot is not durable yet. Keep the last durable snapshot, unless a replay from the first segment can restore
         // all producers.
         let durable = earlier.iter().rfind(|at| **at <= self.recovery_point() && **at < end).copied();
@@ -65,7 +64,7 @@ impl Log {
     /// Durably writes a snapshot from another replica. The caller closes the log if this fails.
     pub(super) fn install_snapshot(&self, state: &ProducersAt) -> Result<(), StorageError> {
         self.disk.replace(&self.snapshot_path(state.offset), &producers::encode(&state.entries), true)?;
-        self.snapshots().insert(state.offset);
+        self.snapshots.lock().insert(state.offset);
         Ok(())
     }
 
@@ -80,11 +79,11 @@ impl Log {
     pub fn lacks_snapshot(&self) -> bool {
         let first = self.first_base_offset();
         first > Offset::ZERO
-            && self.snapshots().range(first..).next().is_none_or(|at| *at > self.recovery_point())
+            && self.snapshots.lock().range(first..).next().is_none_or(|at| *at > self.recovery_point())
     }
 
     pub(super) fn has_snapshot_at(&self, offset: Offset) -> bool {
-        self.snapshots().contains(&offset)
+        self.snapshots.lock().contains(&offset)
     }
 
     /// Returns true if a replay can restore producer state from below `offset`, out of a segment or a snapshot.
@@ -101,7 +100,7 @@ impl Log {
         let is_below = |it: &ProducerEntry| {
             if it.last_sequence >= 0 { it.last_offset < offset } else { it.coordinator_epoch < 0 }
         };
-        let offsets: Vec<_> = self.snapshots().range(first..).copied().collect();
+        let offsets: Vec<_> = self.snapshots.lock().range(first..).copied().collect();
         for path in offsets.into_iter().map(|at| self.snapshot_path(at)) {
             let entries = producers::decode(&self.disk.read(&path).context("read", &path)?);
             if entries.iter().flatten().any(is_below) {
@@ -118,7 +117,7 @@ impl Log {
     ) -> Result<Option<(Offset, Vec<ProducerEntry>)>, StorageError> {
         let first = self.first_base_offset();
         loop {
-            let newest = self.snapshots().range(..=limit).next_back().copied();
+            let newest = self.snapshots.lock().range(..=limit).next_back().copied();
             let Some(offset) = newest.filter(|offset| *offset >= first) else { return Ok(None) };
             let path = self.snapshot_path(offset);
             match producers::decode(&self.disk.read(&path).context("read", &path)?) {
@@ -129,10 +128,10 @@ impl Log {
     }
 
     pub(super) fn remove_snapshots(&self, offsets: impl RangeBounds<Offset>) -> Result<(), StorageError> {
-        let offsets: Vec<_> = self.snapshots().range(offsets).copied().collect();
+        let offsets: Vec<_> = self.snapshots.lock().range(offsets).copied().collect();
         for offset in offsets {
             remove_if_exists(&*self.disk, &self.snapshot_path(offset))?;
-            self.snapshots().remove(&offset);
+            self.snapshots.lock().remove(&offset);
         }
         Ok(())
     }
@@ -140,7 +139,7 @@ impl Log {
     /// Syncs the snapshots at or after `from`. Skips a snapshot that a concurrent change has removed, because it is no longer
     /// needed.
     pub(super) fn sync_snapshots(&self, from: Offset) -> Result<(), StorageError> {
-        let offsets: Vec<_> = self.snapshots().range(from..).copied().collect();
+        let offsets: Vec<_> = self.snapshots.lock().range(from..).copied().collect();
         for path in offsets.into_iter().map(|offset| self.snapshot_path(offset)) {
             match self.disk.open(&path, Open::Existing) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
@@ -152,9 +151,5 @@ impl Log {
 
     fn snapshot_path(&self, offset: Offset) -> PathBuf {
         segment_path(&self.dir, offset, producers::EXTENSION)
-    }
-
-    fn snapshots(&self) -> MutexGuard<'_, BTreeSet<Offset>> {
-        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,10 +8,11 @@
 //!
 //! Both run under the sync lock. A commit does not take that lock, so it never waits for a sync of a single log.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_protocol::{Offset, Uuid};
+use milena_sync::{Mutex, MutexGuard};
 
 use super::Log;
 use crate::disk::{Disk, Open};
@@ -43,7 +44,7 @@ pub(crate) struct Copied {
 
 impl Membership {
     fn lock(&self) -> MutexGuard<'_, Option<Box<Member>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn member(&self) -> Option<Member> {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use milena_client::ClientError;
+use milena_sync::Mutex;
 
 /// The minimum time between two equal warnings.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
@@ -19,7 +20,7 @@ static IS_WRITING: AtomicBool = AtomicBool::new(false);
 
 /// Prints a warning, unless the same one was printed recently or an earlier one is still being written.
 pub(crate) fn warn(error: &ClientError) {
-    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut recent = RECENT.lock();
     recent.retain(|_, printed| printed.elapsed() < REPEAT_INTERVAL);
     let text = error.to_string();
     if recent.contains_key(&text) || IS_WRITING.swap(true, Ordering::Relaxed) {

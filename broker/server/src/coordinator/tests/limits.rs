@@ -26,7 +26,7 @@ fn large_commit() -> CommitOffsets {
 #[tokio::test]
 async fn commit_above_the_batch_size_limit_is_rejected_as_a_whole() {
     let memory = MemoryLog::default();
-    *memory.0.batch_bytes_max.lock().unwrap() = Some(1_000);
+    *memory.0.batch_bytes_max.lock() = Some(1_000);
     let (calls, _stop) = start(&memory).await;
     assert_eq!(
         send_request(&calls, Request::Commit(large_commit())).await.err(),
@@ -42,7 +42,7 @@ async fn offsets_of_a_deleted_topic_are_removed_within_the_batch_size_limit() {
     let request = large_commit();
     let deleted = vec![(request.topics[0].name.clone(), request.topics[0].id)];
     send_request(&calls, Request::Commit(request)).await.unwrap();
-    *memory.0.batch_bytes_max.lock().unwrap() = Some(1_000);
+    *memory.0.batch_bytes_max.lock() = Some(1_000);
     assert_eq!(send_request(&calls, Request::TopicsDeleted(deleted)).await, Ok(Reply::TopicsDeleted));
     assert!(fetch(&calls).await.is_empty());
     stop.cancel();
@@ -77,7 +77,7 @@ fn start_transactions(
 #[tokio::test]
 async fn transactional_ids_expire_within_the_batch_size_limit() {
     let memory = MemoryLog::default();
-    *memory.0.batch_bytes_max.lock().unwrap() = Some(1_000);
+    *memory.0.batch_bytes_max.lock() = Some(1_000);
     let calls = start_transactions(&memory, transaction_terms(TransactionSettings::default()));
     for number in 0..200 {
         let (id, fresh) = (ByteString::from(format!("id-{number}")), Some(ProducerId(number)));

@@ -3,13 +3,13 @@
 //! A broker knows only the partitions that it leads. The active controller therefore also searches the bucket for the newest
 //! point, whose age shows an offline partition or a broker without journals.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_backup::{Backup, BackupError, format_time};
 use milena_bucket::BucketError;
 use milena_core::remote::{MARGIN_MS_MAX, Plan, Timeline, is_importing};
 use milena_protocol::Timestamp;
+use milena_sync::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -129,7 +129,7 @@ impl Status {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

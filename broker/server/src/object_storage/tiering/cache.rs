@@ -4,8 +4,8 @@
 //! failure is cached until its back-off ends.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use milena_core::fetcher::Key;
 use milena_core::remote::Chunk;
 use milena_protocol::Offset;
 use milena_storage::pack::{self, BLOCK_BYTES, ChunkFooter};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use crate::metrics::ObjectStorageMetrics;
@@ -63,7 +64,7 @@ impl Cache {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     fn report_size(&self, table: &Table) {

@@ -6,7 +6,7 @@
 //! waits until they are rebuilt.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use milena_core::remote::{Catalog, Chunk, Span};
 use milena_protocol::records::batches;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Records, Segment};
 use milena_storage::pack::ChunkFooter;
+use milena_sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::config::LiveProperties;
@@ -171,7 +172,7 @@ impl RemoteStorage {
 
     fn listing_for(self: &Arc<Self>, partition: &Arc<Partition>, offset: Option<Offset>) -> Listing {
         let cause = Cause { key: partition.remote_key(), epoch: partition.progress().leader_epoch, offset };
-        let mut listings = self.reader.listings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listings = self.reader.listings.lock();
         listings.request(cause, Instant::now(), || self.refresh(partition))
     }
 

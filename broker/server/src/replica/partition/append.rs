@@ -1,6 +1,6 @@
 //! Appends to a partition: validates a batch, plans its append, writes it to the log and applies it to the replica state.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_core::clamp;
@@ -12,6 +12,7 @@ use milena_protocol::records::{
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_storage::AssignedBatch;
+use milena_sync::MutexGuard;
 
 use super::producers::{self, DeferredProducers, ReplicaProducers};
 use super::{Failure, Partition};

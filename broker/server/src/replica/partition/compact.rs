@@ -2,7 +2,6 @@
 //! continue during a cleaning.
 
 use std::ops::Deref;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use milena_core::partition::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFacts, plan_cleaning};
@@ -257,7 +256,7 @@ impl Partition {
     /// Runs `work`, which accesses files in the log's directory by name. Skips `work` and returns `None` if this partition has
     /// given up the directory, because another log may now use the same path.
     pub(super) fn with_dir_lock<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
-        let is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_retired = self.is_retired.lock();
         if *is_retired { Ok(None) } else { work().map(Some) }
     }
 }

@@ -6,11 +6,12 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use milena_storage::{Log, StorageError, Wal};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::{Failure, Partition};
@@ -66,7 +67,7 @@ impl Flusher {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Option<Vec<SyncRequest>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Takes the waiting requests. If there are none, the calling thread must stop committing.

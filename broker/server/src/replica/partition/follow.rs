@@ -147,7 +147,7 @@ impl Partition {
         {
             return false;
         }
-        let Ok(_writes) = self.writes.try_lock() else { return false };
+        let Some(_writes) = self.writes.try_lock() else { return false };
         let mut state = self.lock();
         let applies = state.check_follower(epoch).is_ok() && self.dir.load().is_online();
         if applies {

@@ -4,12 +4,12 @@
 //! limit. If the log is still held at their next attempt and the disk is nearly full, they continue without the backup.
 
 use std::ops::Range;
-use std::sync::{MutexGuard, PoisonError};
 
 use milena_core::metadata::topic_name::TRANSACTION_STATE;
 use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_storage::{Log, ReadLimits, Retention, StorageError};
+use milena_sync::MutexGuard;
 
 #[cfg(test)]
 use super::tests::host::volume_bytes;
@@ -159,7 +159,7 @@ impl Partition {
     }
 
     fn lock_hold(&self) -> Option<MutexGuard<'_, Hold>> {
-        self.hold.get().map(|hold| hold.lock().unwrap_or_else(PoisonError::into_inner))
+        self.hold.get().map(|hold| hold.lock())
     }
 }
 

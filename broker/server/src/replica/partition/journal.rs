@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_core::fetcher::Key;
 use milena_core::remote::OpenTransaction;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::{ReadLimits, StorageError};
+use milena_sync::Mutex;
 
 use super::chunk::ChunkKind;
 use super::{Partition, Progress};
@@ -19,7 +20,7 @@ pub(crate) struct ChangedPartitions(Mutex<BTreeSet<Key>>);
 
 impl ChangedPartitions {
     pub(crate) fn take(&self) -> BTreeSet<Key> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
@@ -27,13 +28,13 @@ impl Partition {
     /// Returns the published state. The next change adds this partition to `changed`, before any client can see that change.
     pub(crate) fn watch_for_journal(&self, changed: &Arc<ChangedPartitions>) -> Progress {
         let _state = self.lock();
-        *self.journal.lock().unwrap_or_else(PoisonError::into_inner) = Some(changed.clone());
+        *self.journal.lock() = Some(changed.clone());
         self.progress()
     }
 
     pub(super) fn report_to_journal(&self) {
-        if let Some(changed) = self.journal.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            changed.0.lock().unwrap_or_else(PoisonError::into_inner).insert(self.remote_key());
+        if let Some(changed) = self.journal.lock().take() {
+            changed.0.lock().insert(self.remote_key());
         }
     }
 

@@ -19,13 +19,14 @@
 //! Source: `ReplicaAlterLogDirsThread` and `Partition.maybeReplaceCurrentWithFutureReplica` of Apache Kafka.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use milena_core::partition::Replica;
 use milena_protocol::Uuid;
 use milena_protocol::records::{RecordBatch, batches};
 use milena_storage::{Disk, Log, LogOpenOptions, ReadLimits, StorageError, dir};
+use milena_sync::{Mutex, MutexGuard};
 
 use super::follow::{groups, placed};
 use super::{DeferredProducers, Partition, ReplicaProducers, log_config, producers, replica_rules};
@@ -232,12 +233,8 @@ impl Partition {
         renamed: &str,
     ) -> Result<Option<Arc<LogDir>>, StorageError> {
         let Some(_cleaner_guard) = self.try_lock_for_cleaning() else { return Ok(None) };
-        let is_retired = match self.is_retired.try_lock() {
-            Ok(guard) => guard,
-            Err(TryLockError::Poisoned(error)) => error.into_inner(),
-            // Retention holds this lock during long syncs.
-            Err(TryLockError::WouldBlock) => return Ok(None),
-        };
+        // Retention holds this lock during long syncs.
+        let Some(is_retired) = self.is_retired.try_lock() else { return Ok(None) };
         let _writes = self.lock_writes();
         let (Some(future), former) = (self.future(), self.log.load_full()) else { return Ok(None) };
         let mut state = future.lock();
@@ -316,7 +313,7 @@ impl Partition {
     }
 
     fn lock_future(&self) -> MutexGuard<'_, Option<Future>> {
-        self.future.lock().unwrap_or_else(PoisonError::into_inner)
+        self.future.lock()
     }
 }
 
@@ -327,7 +324,7 @@ impl LogCopy {
     }
 
     fn lock(&self) -> MutexGuard<'_, Replica> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn discard(&self) {

@@ -1,8 +1,8 @@
 //! Opening a partition, its checkpoints, and its clean shutdown.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
@@ -10,6 +10,7 @@ use milena_core::config::effective::TopicConfig;
 use milena_core::partition::Replica;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::{Disk, Log, LogOpenOptions, PartitionKey, StorageError, dir};
+use milena_sync::Mutex;
 use tokio::sync::watch;
 
 use super::compact::Compaction;
@@ -183,7 +184,7 @@ impl Partition {
     /// Resigns permanently and passes the partition directory to `consume`. Afterwards the partition creates and deletes no files
     /// under that path.
     pub(crate) fn retire<T>(&self, consume: impl FnOnce(&Path) -> T) -> T {
-        let mut is_retired = self.is_retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_retired = self.is_retired.lock();
         *is_retired = true;
         self.resign(self.progress().leader_epoch);
         self.log().retire();

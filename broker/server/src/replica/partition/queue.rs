@@ -3,7 +3,9 @@
 //! The queue belongs to the partition, so a move to another directory keeps the order, and a slow log occupies only one thread.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use milena_sync::{Mutex, MutexGuard};
 
 use super::Partition;
 use crate::disk_io::{Job, Pending};
@@ -15,7 +17,7 @@ pub(super) struct WriteQueue(Mutex<Option<Vec<Job>>>);
 
 impl WriteQueue {
     fn lock(&self) -> MutexGuard<'_, Option<Vec<Job>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

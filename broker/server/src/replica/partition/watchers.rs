@@ -8,13 +8,14 @@
 //! Lock order: `Partition::state`, [`Subscriptions`], `Shared::changed`. None is held during a disk call.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_core::acl::Acls;
 use milena_core::partition::Replica;
 use milena_core::principal::Principal;
 use milena_protocol::{NodeId, Offset, Timestamp};
+use milena_sync::Mutex;
 use tokio::sync::Notify;
 
 use super::{FollowerId, Isolation, Partition, Progress, Read, ReadRequest};
@@ -75,7 +76,7 @@ impl Watcher {
 
     /// Takes the positions of the changed partitions.
     pub(crate) fn take_changed(&self) -> Vec<u64> {
-        std::mem::take(&mut *lock(&self.shared.changed))
+        std::mem::take(&mut *self.shared.changed.lock())
     }
 
     /// Waits for a change, and takes the positions of the changed partitions. Cancel safe.
@@ -99,7 +100,7 @@ impl Drop for Watcher {
 impl Shared {
     fn report(self: &Arc<Self>, position: u64) {
         if !self.is_dropped.load(Ordering::Relaxed) {
-            lock(&self.changed).push(position);
+            self.changed.lock().push(position);
             let shared = self.clone();
             task::after_brief(move || shared.notify.notify_one());
         }
@@ -182,7 +183,7 @@ impl Partition {
         read: &Read,
     ) -> bool {
         let follower = watcher.scope.follower.map(|follower| (follower, self.lock()));
-        let mut subscriptions = lock(&self.subscriptions);
+        let mut subscriptions = self.subscriptions.lock();
         subscriptions.remove(watcher);
         // Changes are published before they are reported under this lock, so none falls between the check and the subscription.
         if !self.is_current(request, read) {
@@ -206,7 +207,7 @@ impl Partition {
 
     /// Ends the subscription of `watcher` without a report.
     pub(crate) fn unsubscribe(&self, watcher: &Watcher) {
-        lock(&self.subscriptions).remove(watcher);
+        self.subscriptions.lock().remove(watcher);
     }
 
     /// Reports the publication of `state` to the watchers that it affects.
@@ -214,7 +215,7 @@ impl Partition {
         let view = |it: &Progress| {
             (it.high_watermark, it.last_stable_offset, it.leader_epoch, it.is_leader, it.is_follower)
         };
-        let (log_start, mut subscriptions) = (self.log_start_offset(), lock(&self.subscriptions));
+        let (log_start, mut subscriptions) = (self.log_start_offset(), self.subscriptions.lock());
         let affects_all = std::mem::replace(&mut subscriptions.log_start, log_start) != log_start
             || view(before) != view(after);
         subscriptions.report_if(|it| {
@@ -229,12 +230,12 @@ impl Partition {
     /// Reports to all watchers that reads have started to fail.
     pub(super) fn report_unreadable(&self) {
         self.report_to_journal();
-        lock(&self.subscriptions).report_if(|_| true);
+        self.subscriptions.lock().report_if(|_| true);
     }
 
     /// Passes the times of the skipped fetches to the replica state.
     pub(super) fn apply_idle_fetches(&self, state: &mut Replica) {
-        let mut subscriptions = lock(&self.subscriptions);
+        let mut subscriptions = self.subscriptions.lock();
         let ended = std::mem::take(&mut subscriptions.idle_fetches);
         for (node, at) in subscriptions.open.iter().filter_map(Subscription::idle_fetch).chain(ended) {
             state.on_idle_fetch(node, at);
@@ -254,10 +255,6 @@ pub(crate) async fn wake_fetches_on_stalls(partitions: Partitions, dir: Arc<LogD
             task::spawn_blocking(task::report_panic("stalled fetches", report)).await.ok();
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::mem::take;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use super::{Inner, LogDir, lock};
+use milena_sync::Mutex;
+
+use super::{Inner, LogDir};
 use crate::replica::partition::{Partition, Work};
 use crate::rpc::update_queue::Key;
 use crate::runtime::turn::with_yields;
@@ -22,15 +24,15 @@ pub(crate) struct Activity {
 impl Activity {
     /// Records that a partition has changed, has been published in this directory, or has left it.
     pub(crate) fn add(&self, partition: &Partition) {
-        lock(&self.changed).push((partition.topic_id, partition.index));
+        self.changed.lock().push((partition.topic_id, partition.index));
     }
 }
 
 impl Inner {
     /// Returns the partitions of `dir` that need `work`. Can block while `dir` is stalled.
     pub(super) fn due(&self, dir: &LogDir, work: Work) -> Vec<Arc<Partition>> {
-        let mut due = lock(&dir.activity.due);
-        let changed = take(&mut *lock(&dir.activity.changed));
+        let mut due = dir.activity.due.lock();
+        let changed = take(&mut *dir.activity.changed.lock());
         // Loaded after the list was taken, so that it has every new partition of the list.
         let hosted = self.hosted.load_full();
         for id in with_yields(changed.into_iter()) {

@@ -15,7 +15,7 @@ use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicI
 use milena_protocol::{PartitionIndex, TopicId};
 
 use super::hosting::LogToOpen;
-use super::{HostedPartitions, Inner, LogDir, Partitions, live_replica, lock};
+use super::{HostedPartitions, Inner, LogDir, Partitions, live_replica};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
@@ -123,7 +123,7 @@ impl Inner {
 
     /// Runs one round of a directory's job. Blocks.
     pub(super) fn update_dir(&self, dir: &Arc<LogDir>) {
-        let _changes = lock(&dir.changes);
+        let _changes = dir.changes.lock();
         let (hosted, updates) = self.take_updates(dir);
         self.update_replicas(dir, &hosted, &updates);
         // A new topic may reuse the name of a deleted one, so the old directories are renamed first.

@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::MutexGuard;
 
 use milena_protocol::Offset;
 use milena_storage::dir::{self, Offsets};
 use milena_storage::{Disk, PartitionKey, StorageError};
+use milena_sync::MutexGuard;
 
-use super::{HostedPartitions, Inner, LogDir, Partitions, lock};
+use super::{HostedPartitions, Inner, LogDir, Partitions};
 use crate::replica::partition::{Partition, Work};
 use crate::runtime::turn::with_yields;
 
@@ -159,7 +159,7 @@ impl Checkpoints {
 
 impl LogDir {
     pub(super) fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        lock(&self.checkpoints)
+        self.checkpoints.lock()
     }
 
     /// Writes each file in `files` that is stale. If a write fails, the file stays stale, and the error updates the directory's
@@ -188,7 +188,7 @@ impl LogDir {
     fn write_checkpoint(&self, disk: &dyn Disk, file: File) -> Result<(), StorageError> {
         let column = file as usize;
         let required = self.checkpoints().versions[column];
-        let _writes = lock(&self.checkpoint_writes);
+        let _writes = self.checkpoint_writes.lock();
         let checkpoints = self.checkpoints();
         if checkpoints.written[column] >= required {
             return Ok(());
@@ -252,7 +252,7 @@ impl Partitions {
 impl Inner {
     /// Copies the offsets of the changed partitions to the lines, and writes the stale ones of `files`.
     pub(super) fn write_current(&self, dir: &LogDir, files: &[File]) -> Result<(), StorageError> {
-        let truncations = lock(&dir.truncations);
+        let truncations = dir.truncations.lock();
         for partition in with_yields(self.due(dir, Work::StoreOffsets).into_iter()) {
             let mut checkpoints = dir.checkpoints();
             // Checked under the lock, so that the removed lines of a deleted log are not added again.

@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_protocol::{PartitionIndex, TopicId};
 use milena_storage::{Disk, DiskFile, Open, StorageError};
+use milena_sync::Mutex;
 
 use crate::rpc::update_queue::Key;
 
@@ -39,10 +40,6 @@ pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<BTreeSet<Key>, St
 }
 
 impl CreatedLogs {
-    fn file(&self) -> MutexGuard<'_, Option<(Arc<dyn DiskFile>, u64)>> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a log that is not yet listed in `.milena_made` or `replication-offset-checkpoint`.
     pub(super) fn add(&self, disk: &dyn Disk, dir_path: &Path, log: Key) -> Result<(), StorageError> {
         let path = dir_path.join(NAME);
@@ -51,7 +48,7 @@ impl CreatedLogs {
     }
 
     fn write(&self, disk: &dyn Disk, path: &Path, (topic, index): Key) -> io::Result<()> {
-        let mut opened = self.file();
+        let mut opened = self.file.lock();
         self.added.fetch_add(1, Ordering::AcqRel);
         let (file, end) = match opened.take() {
             Some(opened) => opened,
@@ -76,7 +73,7 @@ impl CreatedLogs {
 
     /// Removes the file if `replication-offset-checkpoint` lists every log. It lists the first `listed` logs that were added.
     pub(super) fn clear(&self, disk: &dyn Disk, dir_path: &Path, listed: u64) {
-        let mut opened = self.file();
+        let mut opened = self.file.lock();
         if self.added() != listed {
             return;
         }

@@ -4,13 +4,14 @@
 //! they succeed. A retried rename checks the topic id first, because the name may belong to another log by then.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use milena_protocol::{ErrorCode, Offset, Timestamp, TopicId, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
+use milena_sync::Mutex;
 
 use super::checkpoints::File;
-use super::{Inner, LogDir, Partitions, lock};
+use super::{Inner, LogDir, Partitions};
 use crate::replica::partition::Partition;
 use crate::runtime::clock::now;
 
@@ -34,16 +35,16 @@ struct PendingRename {
 
 impl PendingDeletes {
     pub(super) fn add(&self, path: PathBuf, delay_ms: i64) {
-        lock(&self.renamed).push((Timestamp(now().0.saturating_add(delay_ms)), path));
+        self.renamed.lock().push((Timestamp(now().0.saturating_add(delay_ms)), path));
     }
 
     pub(super) fn has_renames_in(&self, dir: &LogDir) -> bool {
-        lock(&self.pending_renames).iter().any(|log| log.log_dir == dir.path)
+        self.pending_renames.lock().iter().any(|log| log.log_dir == dir.path)
     }
 
     /// Adds a deleted log whose directory has not been renamed yet.
     pub(super) fn add_pending_rename(&self, log_dir: &Path, key: PartitionKey, topic_id: TopicId) {
-        lock(&self.pending_renames).push(PendingRename { log_dir: log_dir.to_owned(), key, topic_id });
+        self.pending_renames.lock().push(PendingRename { log_dir: log_dir.to_owned(), key, topic_id });
     }
 }
 
@@ -58,13 +59,13 @@ impl Partitions {
     /// Removes the deleted logs of `dir` that have waited for `file.delete.delay.ms`. Blocks.
     pub(super) fn sweep_logs_in(&self, dir: &LogDir) {
         if self.0.pending_deletes.has_renames_in(dir) {
-            let _changes = lock(&dir.changes);
+            let _changes = dir.changes.lock();
             self.0.rename_deleted(dir);
         }
         let now = now();
         let is_due =
             |(due, path): &mut (Timestamp, PathBuf)| *due <= now && path.parent() == Some(&*dir.path);
-        let due: Vec<_> = lock(&self.0.pending_deletes.renamed).extract_if(.., is_due).collect();
+        let due: Vec<_> = self.0.pending_deletes.renamed.lock().extract_if(.., is_due).collect();
         for (_, path) in due {
             match self.0.disk.remove_dir_all(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -130,7 +131,7 @@ impl Inner {
     pub(super) fn rename_deleted(&self, dir: &LogDir) {
         let changes = self.lock_changes();
         let (hosted, pending) = (self.hosted.load_full(), &self.pending_deletes.pending_renames);
-        let mut logs: Vec<_> = lock(pending).extract_if(.., |log| log.log_dir == dir.path).collect();
+        let mut logs: Vec<_> = pending.lock().extract_if(.., |log| log.log_dir == dir.path).collect();
         drop(changes);
         // Skip a replica that was assigned to this broker again, because the new replica uses the existing log.
         let is_deleted =
@@ -138,7 +139,7 @@ impl Inner {
         // Postpone the rename while a log with the same name is being opened. That log can replace the directory at any moment.
         let must_retry = |log: &PendingRename| self.is_opening(&log.key) || self.rename_if_same(log).is_err();
         logs.retain(|log| dir.is_online() && is_deleted(log) && must_retry(log));
-        lock(pending).append(&mut logs);
+        pending.lock().append(&mut logs);
     }
 
     fn rename_if_same(&self, log: &PendingRename) -> Result<(), StorageError> {

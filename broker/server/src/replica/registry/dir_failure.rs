@@ -14,7 +14,7 @@ use milena_core::clamp;
 use milena_core::config::broker::log;
 use milena_protocol::Uuid;
 
-use super::{LogDir, Partitions, lock};
+use super::{LogDir, Partitions};
 use crate::quorum::QuorumHandle;
 use crate::runtime::task;
 
@@ -69,7 +69,7 @@ impl Partitions {
     /// Takes all logs of a directory offline.
     pub(super) fn take_dir_offline(&self, dir: &LogDir) {
         self.0.dirs.unmark_failed(&*self.0.disk);
-        let _changes = lock(&dir.changes);
+        let _changes = dir.changes.lock();
         let lost = self.0.take_offline(dir, |_| true);
         for partition in self.0.moves.partitions() {
             if partition.future_dir().is_some_and(|target| std::ptr::eq(&*target, dir)) {

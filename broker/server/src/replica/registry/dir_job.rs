@@ -3,12 +3,14 @@
 //! If the directory stalls, [`Partitions::apply`] stops waiting for the job. The replica roles may then be outdated, so the
 //! directory rejects reads and writes until the job has ended.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::{fmt, mem};
 
+use milena_sync::{Condvar, Mutex};
+
 use super::apply::Updates;
-use super::{LogDir, Partitions, lock};
+use super::{LogDir, Partitions};
 use crate::runtime::task;
 
 #[derive(Default)]
@@ -27,11 +29,11 @@ struct State {
 
 impl DirJob {
     pub(super) fn with_updates<T>(&self, access: impl FnOnce(&mut Updates) -> T) -> T {
-        access(&mut lock(&self.state).updates)
+        access(&mut self.state.lock().updates)
     }
 
     pub(super) fn on_stall(&self) {
-        let _state = lock(&self.state);
+        let _state = self.state.lock();
         self.changed.notify_all();
     }
 }
@@ -46,8 +48,7 @@ impl LogDir {
     /// Blocks until the job has ended or the directory is stalled.
     pub(super) fn wait_for_job(&self) {
         let must_wait = |state: &mut State| state.is_running && !self.io.is_stalled();
-        let state = self.job.changed.wait_while(lock(&self.job.state), must_wait);
-        let state = state.unwrap_or_else(PoisonError::into_inner);
+        let state = self.job.changed.wait_while(self.job.state.lock(), must_wait);
         if state.is_running {
             self.health.set_outdated(true);
         }
@@ -60,7 +61,7 @@ impl Partitions {
     pub(super) fn start_job(&self, dir: &Arc<LogDir>) {
         let has_other_work =
             dir.has_power_loss() || self.0.has_offline_in(dir) || self.0.pending_deletes.has_renames_in(dir);
-        let mut state = lock(&dir.job.state);
+        let mut state = dir.job.state.lock();
         state.needs_round |= has_other_work || !state.updates.is_empty();
         if !state.needs_round || mem::replace(&mut state.is_running, true) {
             return;
@@ -92,7 +93,7 @@ impl RunningJob {
 
     /// Ends the job unless another round is needed.
     fn next_round(&mut self) -> bool {
-        let mut state = lock(&self.dir.job.state);
+        let mut state = self.dir.job.state.lock();
         if mem::take(&mut state.needs_round) {
             return true;
         }
@@ -115,7 +116,7 @@ impl Drop for RunningJob {
             self.dir.health.fail("the job that applies metadata changes panicked");
         }
         self.dir.health.set_outdated(true);
-        lock(&self.dir.job.state).is_running = false;
+        self.dir.job.state.lock().is_running = false;
         self.dir.job.changed.notify_all();
     }
 }

@@ -13,8 +13,8 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::ensure;
 use futures::FutureExt as _;
@@ -27,6 +27,7 @@ use milena_storage::{
     BrokerRun, CleanShutdown, Disk, PartitionKey, StorageError, has_earlier_power_loss, has_run_marker,
     machine_has_rebooted,
 };
+use milena_sync::Mutex;
 
 use super::activity::Activity;
 use super::checkpoints::Checkpoints;
@@ -196,21 +197,17 @@ impl LogDir {
             let checkpointed = checkpointed.iter().filter(|(key, end)| !found.contains(key) && counts(**end));
             checkpointed.map(|(key, _)| key.clone()).collect()
         };
-        *self.missing() = checkpointed.map(missing);
-    }
-
-    fn missing(&self) -> MutexGuard<'_, Option<BTreeSet<PartitionKey>>> {
-        self.missing.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.missing.lock() = checkpointed.map(missing);
     }
 
     /// Returns true if the last run left a checkpoint that lists its logs.
     pub(super) fn has_log_list(&self) -> bool {
-        self.missing().is_some()
+        self.missing.lock().is_some()
     }
 
     /// For a log that startup did not find, returns whether it existed here in the last run. Returns `None` if that is unknown.
     pub(super) fn had_log(&self, key: &PartitionKey, id: &Key) -> Option<bool> {
-        let is_checkpointed = self.missing().as_ref().is_none_or(|missing| missing.contains(key));
+        let is_checkpointed = self.missing.lock().as_ref().is_none_or(|missing| missing.contains(key));
         match self.clean_shutdown.is_some() || self.last_run.is_some() {
             true => Some(is_checkpointed || self.created_in_last_run.contains(id)),
             false if is_checkpointed || self.machine_crashed => Some(is_checkpointed),
@@ -234,11 +231,11 @@ impl LogDir {
     }
 
     pub(super) fn found_future(&self, key: PartitionKey, path: PathBuf) {
-        self.futures.lock().unwrap_or_else(PoisonError::into_inner).push((key, path));
+        self.futures.lock().push((key, path));
     }
 
     pub(super) fn take_futures(&self) -> Vec<(PartitionKey, PathBuf)> {
-        std::mem::take(&mut *self.futures.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.futures.lock())
     }
 
     /// Increments the log count for a log that is in this directory or is about to be created in it.

@@ -20,12 +20,12 @@
 //! If a missing log is not lost according to this table, it stays offline until the failed directory is available again.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST, is_reserved};
 use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::PartitionKey;
+use milena_sync::{Mutex, MutexGuard};
 
 use super::checkpoints::File;
 use super::{Inner, Partitions, key};
@@ -45,11 +45,11 @@ pub(super) struct LostLogs {
 
 impl LostLogs {
     fn all(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 
     fn reported(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reported.lock()
     }
 }
 

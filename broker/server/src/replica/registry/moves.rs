@@ -11,14 +11,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
+use milena_sync::{Mutex, MutexGuard};
 
 use super::stalls::run_unless_stalled;
-use super::{HostedPartitions, Inner, LogDir, Partitions, absolute, lock};
+use super::{HostedPartitions, Inner, LogDir, Partitions, absolute};
 use crate::replica::partition::{LogCopy, Partition, future_dir_name};
 use crate::replica::throttle::Throttle;
 
@@ -70,11 +71,11 @@ impl Moves {
     }
 
     fn moving(&self) -> MutexGuard<'_, BTreeMap<Key, Move>> {
-        self.moving.lock().unwrap_or_else(PoisonError::into_inner)
+        self.moving.lock()
     }
 
     fn preferred_dirs(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, Arc<LogDir>>> {
-        self.preferred_dirs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.preferred_dirs.lock()
     }
 }
 
@@ -171,7 +172,7 @@ impl Inner {
     /// Runs `work` while the log cannot be deleted, truncated or moved. Returns `None` if it has just been deleted or moved.
     fn while_hosted<T>(&self, partition: &Partition, work: impl FnOnce() -> T) -> Option<T> {
         let dir = partition.dir();
-        let _locks = (lock(&dir.changes), lock(&dir.truncations));
+        let _locks = (dir.changes.lock(), dir.truncations.lock());
         let is_hosted = self.hosted.load().has_in(&dir, partition);
         is_hosted.then(work)
     }

@@ -18,12 +18,13 @@
 //!   any replica, so the controller's unclean shutdown handling then chooses the leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{NodeId, TopicId};
 use milena_storage::{PartitionKey, StorageError};
+use milena_sync::MutexGuard;
 
 use super::checkpoints::File;
 use super::hosting::{LogToOpen, Recovery};
@@ -71,7 +72,7 @@ impl OfflineReplica {
 
 impl Inner {
     pub(super) fn offline(&self) -> MutexGuard<'_, BTreeMap<Key, OfflineReplica>> {
-        self.offline.lock().unwrap_or_else(PoisonError::into_inner)
+        self.offline.lock()
     }
 
     /// Handles the result of opening or creating a log. Returns the partition if it can serve; otherwise records it as offline.

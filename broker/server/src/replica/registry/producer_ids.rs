@@ -4,10 +4,10 @@
 //! another, and the unused ids are shared. Ids left in a block at a crash are never used.
 
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 use milena_protocol::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 use milena_protocol::{ErrorCode, ProducerId};
+use milena_sync::Mutex;
 
 use super::Partitions;
 use crate::rpc::controller_channel::ControllerChannel;
@@ -21,7 +21,7 @@ pub(super) struct ProducerIds(Mutex<Vec<Range<i64>>>);
 
 impl ProducerIds {
     fn take(&self) -> Option<ProducerId> {
-        let mut blocks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut blocks = self.0.lock();
         while let Some(block) = blocks.last_mut() {
             match block.next() {
                 Some(id) => return Some(ProducerId(id)),
@@ -32,7 +32,7 @@ impl ProducerIds {
     }
 
     fn keep(&self, block: Range<i64>) {
-        let mut blocks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut blocks = self.0.lock();
         if blocks.len() < BLOCKS_KEPT_MAX {
             blocks.push(block);
         }

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -14,6 +14,7 @@ use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use milena_protocol::Uuid;
 use milena_storage::dir::{self, DELETED_SUFFIX};
 use milena_storage::{PartitionKey, StorageError, Wal};
+use milena_sync::Mutex;
 use rustix::io::Errno;
 
 use super::checkpoints::{Checkpoints, File};
@@ -56,7 +57,7 @@ impl<'a> Progress<'a> {
 
     fn opened(&self, scanned_bytes: u64) {
         self.metrics.recovered(scanned_bytes);
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.opened += 1;
         state.scanned_bytes += scanned_bytes;
         if state.last_logged.elapsed() >= PROGRESS_INTERVAL {
@@ -67,7 +68,7 @@ impl<'a> Progress<'a> {
     }
 
     fn ended(&self, started: Instant, clean: bool, unopened: usize) {
-        let scanned_bytes = self.state.lock().unwrap_or_else(PoisonError::into_inner).scanned_bytes;
+        let scanned_bytes = self.state.lock().scanned_bytes;
         let (logs, elapsed_ms) = (self.logs, started.elapsed().as_millis());
         tracing::info!(logs, clean, unopened, scanned_bytes, elapsed_ms, "logs opened");
     }

@@ -11,7 +11,7 @@ use milena_storage::PartitionKey;
 
 use super::hosting::LogToOpen;
 use super::offline::State;
-use super::{Inner, LogDir, Partitions, lock};
+use super::{Inner, LogDir, Partitions};
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
@@ -27,7 +27,7 @@ impl Partitions {
                 .for_each(|it| it.ticks_to_wait = 0);
         }
         if dir.has_closed_logs.swap(false, Ordering::Acquire) {
-            let _changes = lock(&dir.changes);
+            let _changes = dir.changes.lock();
             self.0.take_offline(dir, |partition| partition.close_cause().is_some());
         }
         if was_full || self.0.has_offline_in(dir) {
@@ -55,7 +55,7 @@ impl Partitions {
 
 impl Inner {
     fn reopen(&self, dir: &Arc<LogDir>, id: &Key) -> Option<()> {
-        let changes = (lock(&dir.changes), self.lock_changes());
+        let changes = (dir.changes.lock(), self.lock_changes());
         let image = self.hosted.load().image.clone();
         let (topic, assigned) = self.assignment(&image, id)?;
         let recovery = {
@@ -72,7 +72,7 @@ impl Inner {
         let config = self.topic_config(&image, &topic.name);
         let log = LogToOpen { topic, index: id.1, config, dir: dir.clone(), recovery };
         let opened = self.open_partition(&log);
-        let _changes = lock(&dir.changes);
+        let _changes = dir.changes.lock();
         self.return_to_service(dir, || Vec::from_iter(self.serve_or_take_offline(&log, opened)));
         Some(())
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_core::fetcher::{Position, StepError};
 use milena_protocol::LeaderEpoch;
 
-use super::{Inner, Partitions, lock};
+use super::{Inner, Partitions};
 use crate::replica::partition::{Partition, TruncationTarget};
 
 /// A truncation that the leader of `leader_epoch` requires.
@@ -24,7 +24,7 @@ impl Inner {
             return true;
         }
         let dir = partition.dir();
-        let _truncations = lock(&dir.truncations);
+        let _truncations = dir.truncations.lock();
         partition.truncate_to_mirror_end(|end| {
             dir.checkpoints().lower(&partition.key, end);
             partition.mark_changed();
@@ -39,7 +39,7 @@ impl Partitions {
     pub(crate) fn truncate(&self, truncations: &[Truncation]) -> Vec<Result<Position, StepError>> {
         let Some(dir) = truncations.first().map(|it| it.partition.dir()) else { return Vec::new() };
         // The lock prevents a checkpoint from storing the old offsets again before the logs are truncated.
-        let _truncations = lock(&dir.truncations);
+        let _truncations = dir.truncations.lock();
         let plan = |Truncation { partition, leader_epoch, target }: &Truncation| {
             let (target, end) = partition.plan_truncation(*leader_epoch, target.clone())?;
             let mut checkpoints = dir.checkpoints();

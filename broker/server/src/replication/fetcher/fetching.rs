@@ -8,7 +8,7 @@
 //! Partitions in a stalled directory leave the session until the stall ends, so that the leader sees them lag.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::ClientError;
@@ -16,6 +16,7 @@ use milena_core::clamp;
 use milena_core::fetcher::{Fetcher, FetcherSettings, Key, Logs, Position, StepError};
 use milena_protocol::messages::fetch::FetchRequest;
 use milena_protocol::{LeaderEpoch, NodeId, Offset};
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -271,7 +272,7 @@ impl FetcherTask {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 }
 
@@ -316,10 +317,6 @@ impl State {
 pub(super) fn follows_in(partition: &Partition, epoch: LeaderEpoch) -> bool {
     let progress = partition.progress();
     progress.is_follower && progress.leader_epoch == epoch
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

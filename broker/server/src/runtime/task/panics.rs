@@ -1,7 +1,8 @@
 //! Records the panics of background tasks. `/livez` reports them until the process restarts, because their work may have stopped.
 
 use std::any::Any;
-use std::sync::{Mutex, PoisonError};
+
+use milena_sync::Mutex;
 
 /// Maximum number of recorded panics. One is already enough to require a restart.
 const PANICS_MAX: usize = 16;
@@ -13,7 +14,7 @@ pub(super) fn record(name: &str, panic: &(dyn Any + Send)) {
     let reason = panic.downcast_ref::<String>().map(String::as_str);
     let reason = reason.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
     let line = format!("{name} panicked: {reason}");
-    let mut panics = PANICS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut panics = PANICS.lock();
     // Periodic work may panic on every run.
     if panics.len() < PANICS_MAX && !panics.contains(&line) {
         panics.push(line);
@@ -22,5 +23,5 @@ pub(super) fn record(name: &str, panic: &(dyn Any + Send)) {
 
 /// Returns one line per recorded panic, oldest first.
 pub(crate) fn all() -> Vec<String> {
-    PANICS.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    PANICS.lock().clone()
 }

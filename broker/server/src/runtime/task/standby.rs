@@ -8,9 +8,10 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use milena_sync::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// The tasks of a blocked thread wait for one to two ticks.
@@ -70,7 +71,7 @@ struct Deferred(Mutex<Option<Vec<Wake>>>);
 
 impl Deferred {
     fn lock(&self) -> MutexGuard<'_, Option<Vec<Wake>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn wake_all(&self) {
@@ -114,7 +115,7 @@ impl Standby {
         let threads = count + calls_max;
         let pool =
             Builder::new_current_thread().max_blocking_threads(threads).thread_name("broker").build()?;
-        let (state, activated) = (Mutex::default(), Condvar::new());
+        let (state, activated) = (Mutex::default(), Condvar::default());
         let standby = Arc::new(Self { workers, pool, threads, calls_max, state, activated });
         let watched = standby.clone();
         let watch = super::report_panic("standby", move || watched.watch());
@@ -201,7 +202,7 @@ impl Standby {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -8,10 +8,12 @@
 //! The first group is small, so creating, recovering or scanning many logs leaves few files open.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, Weak};
+use std::sync::Weak;
 
+use milena_sync::Mutex;
+
+use super::LazyFile;
 use super::location::Location;
-use super::{LazyFile, lock};
 
 pub(super) const RECENT_FILES_MAX: usize = 128;
 /// Recovery, a sync and a single append can each reopen a file of a log that is otherwise idle.
@@ -55,7 +57,7 @@ impl OpenFiles {
 
     /// Adds a file that was just opened, and closes others if necessary. `reopened` is its location if it was opened on demand.
     pub(super) fn add(&self, file: Weak<LazyFile>, reopened: Option<&Location>) {
-        let mut groups = lock(&self.groups);
+        let mut groups = self.groups.lock();
         if groups.active.len() < self.active_max
             && reopened.is_some_and(|location| groups.count_reopen(location) >= REOPENS_MIN)
         {
@@ -71,19 +73,19 @@ impl OpenFiles {
             let candidate = groups.recent.pop_front();
             drop(groups);
             let kept = candidate.filter(keep_or_close);
-            groups = lock(&self.groups);
+            groups = self.groups.lock();
             groups.recent.extend(kept);
         }
     }
 
     pub(super) fn sweep(&self) {
-        let reopens = std::mem::take(&mut lock(&self.groups).reopens);
+        let reopens = std::mem::take(&mut self.groups.lock().reopens);
         drop(reopens);
-        let count = lock(&self.groups).active.len();
+        let count = self.groups.lock().active.len();
         for _ in 0..count {
-            let candidate = lock(&self.groups).active.pop_front();
+            let candidate = self.groups.lock().active.pop_front();
             let kept = candidate.filter(keep_or_close);
-            lock(&self.groups).active.extend(kept);
+            self.groups.lock().active.extend(kept);
         }
     }
 }

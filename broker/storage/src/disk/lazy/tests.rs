@@ -60,7 +60,7 @@ fn listed_file_is_not_opened_before_it_is_used() {
     assert_eq!(contents(&file), "old");
     drop(file);
     assert_eq!(memory.open_files(), 0);
-    assert!(lock(&disk.0.files).is_empty());
+    assert!(disk.0.files.lock().is_empty());
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn file_in_a_blocked_rename_delays_neither_its_readers_nor_other_files() {
     let (_, disk) = mk_disks(1);
     let file = mk_file(&disk, "/log/renamed", "a");
     let handle = disk.file(Path::new("/log/renamed"));
-    let _renaming = lock(&handle.location);
+    let _renaming = handle.location.lock();
     assert_eq!(contents(&mk_file(&disk, "/log/other", "b")), "b");
     assert_eq!(nonblocking(|| contents(&file)), "a");
 }

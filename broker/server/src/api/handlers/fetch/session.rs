@@ -1,14 +1,13 @@
 //! Fetch session handling. Converts the request to the types of `milena_core` and calls the session cache. The cache lock is
 //! never held across an await.
 
-use std::sync::{MutexGuard, PoisonError};
-
 use bytestring::ByteString;
 use milena_core::fetch_session::{
     FetchTarget, Outcome, PartitionKey, SessionFetch, SessionRequest, SessionResponse, Sessions,
 };
 use milena_protocol::messages::fetch::{FetchRequest, FetchTopic};
 use milena_protocol::{ErrorCode, Offset, PartitionIndex, TopicId, Uuid};
+use milena_sync::MutexGuard;
 
 use super::{Fetch, Results};
 use crate::broker::Broker;
@@ -101,7 +100,7 @@ impl Fetch<'_> {
 }
 
 fn sessions(broker: &Broker) -> MutexGuard<'_, Sessions<Watcher>> {
-    broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    broker.fetch_sessions.lock()
 }
 
 /// Returns the follower's broker id, -1 for a consumer, or -2 for a debugging client.

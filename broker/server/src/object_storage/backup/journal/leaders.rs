@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -13,6 +13,7 @@ use milena_core::fetcher::Key;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
 use milena_core::remote::{Claim, Entry};
 use milena_protocol::{LeaderEpoch, NodeId, Timestamp};
+use milena_sync::Mutex;
 
 use super::blocking;
 use super::commits::Responded;
@@ -126,7 +127,7 @@ impl Leaders {
         work: impl FnOnce(&mut Table) -> T + Send + 'static,
     ) -> anyhow::Result<T> {
         let table = self.table.clone();
-        blocking(move || work(&mut table.lock().unwrap_or_else(PoisonError::into_inner))).await
+        blocking(move || work(&mut table.lock())).await
     }
 }
 

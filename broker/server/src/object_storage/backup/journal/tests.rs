@@ -1,7 +1,5 @@
 //! Runs ticks for one partition on an in-memory disk, and uploads to an in-memory bucket.
 
-use std::sync::Mutex;
-
 use futures::FutureExt as _;
 use milena_bucket::{Faults, MemoryBucket};
 use milena_core::config::Properties;
@@ -13,6 +11,7 @@ use milena_protocol::messages::metadata_records::PartitionChangeRecord;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use milena_storage::MemDisk;
+use milena_sync::Mutex;
 
 use super::*;
 use crate::coordinator::{TRANSACTIONS_TOPIC, end_batch};
@@ -31,11 +30,7 @@ struct Chunked(Mutex<Option<i64>>);
 
 impl cursor::Chunks for Chunked {
     fn covered(&self, _: &Arc<Partition>) -> Option<Coverage> {
-        self.0.lock().unwrap().map(|end| Coverage {
-            end: Offset(end),
-            compacted_copy: None,
-            since: Timestamp(0),
-        })
+        self.0.lock().map(|end| Coverage { end: Offset(end), compacted_copy: None, since: Timestamp(0) })
     }
 
     fn request(&self, _: &Arc<Partition>) {}
@@ -72,7 +67,7 @@ impl Node {
     }
 
     fn set_chunked(&self, end: Option<i64>) {
-        *self.chunked.0.lock().unwrap() = end;
+        *self.chunked.0.lock() = end;
     }
 
     /// Changes only the image.
@@ -263,7 +258,7 @@ async fn only_the_oldest_journal_is_sent_after_a_failure() {
     bucket.set_faults(Faults { error_percent: 100, ..Faults::default() });
     let (status, reported) = (watch::Sender::default(), results.clone());
     let report = Arc::new(move |result: Result<Option<Timestamp>, &BucketError>| {
-        reported.lock().unwrap().push(result.is_ok());
+        reported.lock().push(result.is_ok());
     });
     let (uploads, mut uploading) = Uploads::new(Store { bucket: Arc::new(bucket.clone()), status, report });
     for key in ["a", "b", "c"] {
@@ -274,7 +269,7 @@ async fn only_the_oldest_journal_is_sent_after_a_failure() {
     bucket.set_faults(Faults::default());
     drop(uploads);
     uploading.await;
-    assert_eq!(*results.lock().unwrap(), [false, true, true, true]);
+    assert_eq!(*results.lock(), [false, true, true, true]);
     assert_eq!(bucket.keys(), ["a", "b", "c"]);
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,6 +13,7 @@ use milena_backup::source::{LISTS_MAX, PARTITIONS_MAX, bucket_error, concurrentl
 use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_protocol::Offset;
+use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -43,7 +44,7 @@ struct State {
 
 impl Demands {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn fail(&self, key: Key, offsets: Range<Offset>) {

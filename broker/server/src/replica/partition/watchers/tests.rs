@@ -80,7 +80,7 @@ async fn changes_before_and_after_a_subscription_are_reported_once() {
 async fn subscriptions_of_ended_fetches_do_not_accumulate() {
     let partition = mk_partition(&MemDisk::new(), |_| {});
     (0..100).for_each(|_| become_idle(&partition, &mk_watcher(None)));
-    assert_eq!(lock(&partition.subscriptions).open.len(), 1);
+    assert_eq!(partition.subscriptions.lock().open.len(), 1);
 }
 
 #[tokio::test]

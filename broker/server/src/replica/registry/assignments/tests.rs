@@ -1,11 +1,11 @@
 //! Tests of sending and retrying directory assignments.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_protocol::messages::assign_replicas_to_dirs::{
     ResponseDirectoryData, ResponsePartitionData, ResponseTopicData,
 };
+use milena_sync::Mutex;
 
 use super::*;
 
@@ -45,7 +45,7 @@ async fn assignments_are_retried_until_accepted_and_the_last_directory_wins() {
             0 => ErrorCode::UnknownServerError,
             _ => ErrorCode::None,
         };
-        let mut assigned = assigned.lock().unwrap();
+        let mut assigned = assigned.lock();
         for directory in request.directories.iter().filter(|_| code == ErrorCode::None) {
             for partition in &directory.topics[0].partitions {
                 assigned.insert(partition.partition_index, directory.id);

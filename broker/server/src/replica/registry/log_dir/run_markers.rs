@@ -2,8 +2,8 @@
 //! registers with the previous broker epoch only if all directories name the same run. Registering with that epoch keeps the
 //! broker's replicas electable.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 
 use milena_storage::{BrokerRun, Disk, StorageError};
 
@@ -24,13 +24,9 @@ pub(super) struct Markers {
 }
 
 impl LogDirs {
-    fn markers(&self) -> MutexGuard<'_, Markers> {
-        self.markers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
     pub(in crate::replica::registry) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) {
-        let mut markers = self.markers();
+        let mut markers = self.markers.lock();
         if markers.run.is_none_or(|last| last.broker_epoch <= run.broker_epoch) {
             markers.run = Some(run);
             for error in self.write_markers(disk, &mut markers) {
@@ -41,7 +37,7 @@ impl LogDirs {
 
     /// Retries a failed write of the markers.
     pub(in crate::replica::registry) fn retry_mark(&self, disk: &dyn Disk) {
-        let mut markers = self.markers();
+        let mut markers = self.markers.lock();
         if !markers.is_written {
             self.write_markers(disk, &mut markers);
         }
@@ -50,7 +46,7 @@ impl LogDirs {
     /// Records that every log of `dir` was recovered from a power loss.
     pub(in crate::replica::registry) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
         dir.has_power_loss.store(false, Ordering::Relaxed);
-        self.write_markers(disk, &mut self.markers());
+        self.write_markers(disk, &mut self.markers.lock());
     }
 
     /// Writes the run marker to every online directory. If a write fails, the old marker is removed, because the next startup
@@ -76,7 +72,7 @@ impl LogDirs {
     /// lost.
     pub(in crate::replica::registry) fn unmark_failed(&self, disk: &dyn Disk) {
         // Without the lock, a concurrent write could recreate the marker.
-        let mut markers = self.markers();
+        let mut markers = self.markers.lock();
         for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
             if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
                 tracing::warn!(%error, "cannot remove the run marker from a failed directory; invalidating the other markers");
@@ -94,7 +90,7 @@ impl LogDirs {
         dir: &LogDir,
         broker_epoch: i64,
     ) -> Option<BrokerRun> {
-        let markers = self.markers();
+        let markers = self.markers.lock();
         match broker_epoch {
             _ if markers.has_unrevoked => Some(BrokerRun { broker_epoch: NO_EPOCH, registers_as: None }),
             NO_EPOCH => markers.run.or_else(|| dir.last_intact_run()),
@@ -109,7 +105,7 @@ impl LogDirs {
         dir: &LogDir,
         run: BrokerRun,
     ) -> Result<(), StorageError> {
-        let _markers = self.markers();
+        let _markers = self.markers.lock();
         run.write_stopped(disk, &dir.path, dir.has_power_loss())
     }
 

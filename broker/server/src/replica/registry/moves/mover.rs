@@ -3,12 +3,12 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, TryLockError};
 use std::time::Duration;
 
 use milena_core::config::broker::server;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::StorageError;
+use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -97,7 +97,7 @@ impl Partitions {
             return Ok(());
         }
         // Waiting for one directory while holding a lock of the other would spread a stall. The next step tries again.
-        let locks = [&source.changes, &target.changes, &source.truncations].map(try_lock);
+        let locks = [&source.changes, &target.changes, &source.truncations].map(Mutex::try_lock);
         if locks.iter().any(Option::is_none) || !self.may_promote(partition, &source, target) {
             return Ok(());
         }
@@ -192,12 +192,4 @@ impl Partitions {
 
 fn is_moving_to(partition: &Partition, target: &LogDir) -> bool {
     partition.future_dir().is_some_and(|dir| std::ptr::eq(&*dir, target))
-}
-
-fn try_lock(mutex: &Mutex<()>) -> Option<MutexGuard<'_, ()>> {
-    match mutex.try_lock() {
-        Ok(guard) => Some(guard),
-        Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
-        Err(TryLockError::WouldBlock) => None,
-    }
 }

@@ -38,7 +38,7 @@ async fn other_directories_work_during_a_stall_and_an_outdated_leader_rejects_wr
     let grown = mk_image(&[IDS[0], IDS[1], UNASSIGNED, IDS[0]]);
     let image = with_leader(&with_leader(&grown, 0, 2, IDS[0]), 1, 2, IDS[1]);
     std::thread::scope(|scope| {
-        let _hung = lock(&dir.changes);
+        let _hung = dir.changes.lock();
         scope.spawn(|| {
             while partition_at(&partitions, 1).unwrap().progress().is_leader {
                 std::thread::yield_now();
@@ -69,7 +69,7 @@ async fn topic_that_is_recreated_during_a_stall_starts_empty() {
     produce(&only_partition(&partitions), now());
     let dir = &partitions.dirs()[0];
     {
-        let _hung = lock(&dir.changes);
+        let _hung = dir.changes.lock();
         dir.io.set_status(STALLED);
         (2..5).for_each(|topic_id| partitions.apply(&super::mk_image(topic_id)));
         dir.io.set_status(UNSTABLE);
@@ -144,14 +144,14 @@ async fn move_waits_for_a_hung_disk_without_locking_the_other_directory() {
         let partitions = open_with_copy(&MemDisk::new()).await;
         let (hung, other) = (&partitions.dirs()[hung], &partitions.dirs()[other]);
         std::thread::scope(|scope| {
-            let _hung = lock(&hung.checkpoint_writes);
+            let _hung = hung.checkpoint_writes.lock();
             scope.spawn(|| partitions.advance_moves());
             let started = std::time::Instant::now();
             while !hung.checkpoints().is_stale(checkpoints::File::CleanerOffsets) {
                 assert!(started.elapsed() < DEADLINE);
                 std::thread::yield_now();
             }
-            assert!(other.changes.try_lock().is_ok());
+            assert!(other.changes.try_lock().is_some());
             hung.io.set_status(STALLED);
         });
         assert_eq!(only_partition(&partitions).dir().id, IDS[0]);

@@ -8,7 +8,7 @@
 
 use milena_core::fetcher::{Action, Step, StepError};
 
-use super::{FetcherTask, follows_in, lock};
+use super::{FetcherTask, follows_in};
 use crate::replica::partition::TruncationTarget;
 use crate::replica::registry::{LogDir, Partitions, Truncation};
 use crate::runtime::task;
@@ -71,7 +71,7 @@ impl FetcherTask {
                         partition.close_for("cannot truncate records without a leader epoch");
                         position = Err(StepError::Failed);
                     }
-                    lock(&state).on_position(partition, *leader_epoch, position);
+                    state.lock().on_position(partition, *leader_epoch, position);
                 }
             };
             // The thread reports the results itself, because it can outlast this wait.

@@ -67,7 +67,7 @@ impl Disk for SlowDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         if path.parent() == Some(Path::new(DATA)) {
-            let gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
+            let gate = self.gate.lock();
             if gate.recv_timeout(Duration::from_secs(10)) == Err(mpsc::RecvTimeoutError::Timeout) {
                 return Err(io::ErrorKind::TimedOut.into());
             }
