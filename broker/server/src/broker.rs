@@ -30,6 +30,7 @@ use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
+use crate::mirror::sync::SyncContext;
 use crate::object_storage::restore::seed;
 use crate::object_storage::{RemoteStorage, check_logs_are_local};
 use crate::quorum::{self, QuorumHandle};
@@ -71,7 +72,7 @@ pub(crate) struct Broker {
     pub(crate) throttles: Throttles,
     pub(crate) quotas: Quotas,
     pub(crate) coordinators: Coordinators<Coordinator>,
-    pub(crate) transactions: Coordinators<Transactions>,
+    pub(crate) transactions: Arc<Coordinators<Transactions>>,
     pub(crate) share_states: Coordinators<ShareStates>,
     pub(crate) shares: Arc<Shares>,
     pub(crate) topic_creations: TopicCreations,
@@ -81,7 +82,7 @@ pub(crate) struct Broker {
     /// Channel to the active controller for forwarded client requests.
     pub(crate) forwarding: ControllerChannel,
     /// Channel to other brokers.
-    pub(crate) channel: BrokerChannel,
+    pub(crate) channel: Arc<BrokerChannel>,
     /// Separate connections for transaction markers. A WriteTxnMarkers response waits for replication. On a shared connection, it
     /// would delay all later responses.
     pub(crate) marker_channel: BrokerChannel,
@@ -147,12 +148,12 @@ impl Broker {
                     config.clone(),
                     remote.clone(),
                 ),
-                transactions: Coordinators::for_transactions(
+                transactions: Arc::new(Coordinators::for_transactions(
                     context,
                     &config.properties,
                     effect_executor(broker.clone()),
-                ),
-                channel: BrokerChannel::new(local_broker(), quorum.clone(), &config),
+                )),
+                channel: Arc::new(BrokerChannel::new(local_broker(), quorum.clone(), &config)),
                 marker_channel: BrokerChannel::new(local_broker(), quorum.clone(), &config),
                 lifecycle: Arc::new(Lifecycle::new(config.node_id)),
                 failure_detector: FailureDetector::new(),
@@ -346,6 +347,18 @@ impl Broker {
             failure = self.lifecycle.failed() => failure,
             failure = self.partitions.watch_dirs(|id| self.lifecycle.dir_failed(id), &self.quorum) => failure,
             () = self.follower_panicked.cancelled() => anyhow!("the task that applies metadata changes panicked"),
+        }
+    }
+
+    /// Returns the parts that the sync of mirrors uses.
+    pub(crate) fn mirror_context(self: &Arc<Self>) -> SyncContext {
+        SyncContext {
+            config: self.config.clone(),
+            quorum: self.quorum.clone(),
+            mirrors: self.mirrors.clone(),
+            controller: self.controller.clone(),
+            channel: self.channel.clone(),
+            local: LocalChannel::broker(Arc::downgrade(self), &self.config),
         }
     }
 

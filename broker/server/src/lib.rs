@@ -59,7 +59,7 @@ use crate::membership::cluster_id;
 use crate::metrics::Metrics;
 use crate::network::listener;
 use crate::network::listener::BoundListener;
-use crate::object_storage::backup::journal::Journals;
+use crate::object_storage::backup::journal::{JournalSources, Journals};
 use crate::runtime::task;
 
 pub use crate::command::{command, command_line};
@@ -108,7 +108,13 @@ pub async fn run(
         bound.into_iter().partition(BoundListener::is_controller);
     let (controllers, clients) = (ListenerTasks::default(), ListenerTasks::default());
     listener::accept(&broker, controller_listeners, &controllers.tasks, &controllers.stop);
-    let journals = Journals::new(&broker);
+    let sources = JournalSources {
+        node_id: broker.node_id,
+        quorum: broker.quorum.clone(),
+        partitions: broker.partitions.clone(),
+        transactions: broker.transactions.clone(),
+    };
+    let journals = Journals::new(&broker.config, broker.remote.clone(), sources);
     let failure = tokio::select! {
         () = stop() => None,
         failure = serve(&broker, client_listeners, &clients, &journals, started_at) => Some(failure),
@@ -153,7 +159,7 @@ async fn serve(
     tracing::info!(node_id = broker.node_id.0, cluster_id = %broker.cluster_id, "broker started");
     listener::accept(broker, bound, &clients.tasks, &clients.stop);
     journals.start(&clients.stop);
-    mirror::sync::start(broker, &clients.stop);
+    mirror::sync::start(broker.mirror_context(), &clients.stop);
     console::start(broker, &clients.stop);
     logging::announce();
     if !broker.config.create_topics.is_empty() {

@@ -17,7 +17,12 @@ use milena_sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::broker::Broker;
+use super::Mirrors;
+use crate::config::Config;
+use crate::quorum::QuorumHandle;
+use crate::request::LocalChannel;
+use crate::rpc::broker_channel::BrokerChannel;
+use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task;
 
 mod changes;
@@ -33,23 +38,33 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(50);
 
 type Settings = Result<MirrorSettings, ConfigError>;
 
+/// The parts of the broker that the sync uses.
+pub(crate) struct SyncContext {
+    pub(crate) config: Arc<Config>,
+    pub(crate) quorum: QuorumHandle,
+    pub(crate) mirrors: Arc<Mirrors>,
+    pub(crate) controller: ControllerChannel,
+    pub(crate) channel: Arc<BrokerChannel>,
+    pub(crate) local: LocalChannel,
+}
+
 /// Starts and stops the tasks of mirrors as the metadata changes, until `stop` is cancelled.
-pub(crate) fn start(broker: &Arc<Broker>, stop: &CancellationToken) {
-    if broker.config.roles.is_broker {
-        let (broker, stop) = (broker.clone(), stop.clone());
+pub(crate) fn start(context: SyncContext, stop: &CancellationToken) {
+    if context.config.roles.is_broker {
+        let (context, stop) = (Arc::new(context), stop.clone());
         task::spawn_essential("mirror sync", async move {
-            stop.run_until_cancelled(supervise(broker)).await;
+            stop.run_until_cancelled(supervise(context)).await;
         });
     }
 }
 
-async fn supervise(broker: Arc<Broker>) {
-    let (mut applied, mut known) = (broker.quorum.applied_ends(), Values::new());
+async fn supervise(context: Arc<SyncContext>) {
+    let (mut applied, mut known) = (context.quorum.applied_ends(), Values::new());
     let mut tasks: BTreeMap<ByteString, (Settings, DropGuard)> = BTreeMap::new();
     applied.mark_changed();
     while applied.changed().await.is_ok() {
-        let image = broker.image();
-        let is_chosen = sync::sync_broker(&image) == Some(broker.node_id);
+        let image = context.quorum.image();
+        let is_chosen = sync::sync_broker(&image) == Some(context.config.node_id);
         let values = if is_chosen { sync::cluster_values(&image) } else { Values::new() };
         if values == known {
             continue;
@@ -57,16 +72,16 @@ async fn supervise(broker: Arc<Broker>) {
         let wanted = mirrors(&values);
         tasks.retain(|name, (settings, _)| wanted.get(name) == Some(&*settings));
         for (name, settings) in wanted.into_iter().take(MIRRORS_MAX) {
-            tasks.entry(name.clone()).or_insert_with(|| (settings.clone(), spawn(&broker, name, settings)));
+            tasks.entry(name.clone()).or_insert_with(|| (settings.clone(), spawn(&context, name, settings)));
         }
         known = values;
     }
 }
 
 /// Starts the task of one mirror. A failover works even with invalid settings.
-fn spawn(broker: &Arc<Broker>, name: ByteString, settings: Settings) -> DropGuard {
-    let state = broker.mirrors.sync.register(name.clone());
-    let mirror = Mirror { broker: broker.clone(), name, state, started_at: Instant::now() };
+fn spawn(context: &Arc<SyncContext>, name: ByteString, settings: Settings) -> DropGuard {
+    let state = context.mirrors.sync.register(name.clone());
+    let mirror = Mirror { context: context.clone(), name, state, started_at: Instant::now() };
     let stop = CancellationToken::new();
     let guard = stop.clone().drop_guard();
     task::spawn_essential("mirror sync", async move {
@@ -83,7 +98,7 @@ fn spawn(broker: &Arc<Broker>, name: ByteString, settings: Settings) -> DropGuar
 
 /// The data that both loops of a mirror share.
 struct Mirror {
-    broker: Arc<Broker>,
+    context: Arc<SyncContext>,
     name: ByteString,
     state: Arc<Mutex<SyncState>>,
     started_at: Instant,
@@ -105,16 +120,16 @@ impl Mirror {
 
     /// Returns the current topics, and records the time of each change of state.
     fn copies(&self) -> Copies {
-        let copies = sync::copies(&self.broker.image(), &self.name);
+        let copies = sync::copies(&self.context.quorum.image(), &self.name);
         self.state().promotion.track(self.now(), &copies);
         copies
     }
 
     /// Waits for at most `limit` until the topics or their states differ from `known`.
     async fn pause(&self, limit: Duration, known: &Copies) {
-        let mut applied = self.broker.quorum.applied_ends();
+        let mut applied = self.context.quorum.applied_ends();
         let changed = async {
-            while !sync::states_differ(&self.broker.image(), &self.name, known) {
+            while !sync::states_differ(&self.context.quorum.image(), &self.name, known) {
                 sleep(SEARCH_PAUSE).await;
                 // The wait cannot fail, because the broker keeps the sender.
                 applied.changed().await.ok();

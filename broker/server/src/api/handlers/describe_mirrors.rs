@@ -29,12 +29,12 @@ pub(crate) async fn handle(
     let mut names: Vec<ByteString> =
         mirror_names(&cluster_values(&broker.image())).into_iter().map(Into::into).collect();
     names.retain(|name| request.names.as_ref().is_none_or(|wanted| wanted.contains(name)));
+    let context = broker.mirror_context();
     if request.local_only || names.is_empty() {
-        return DescribeMirrorsResponse { mirrors: reports::local(broker, &names), ..Default::default() };
+        return DescribeMirrorsResponse { mirrors: reports::local(&context, &names), ..Default::default() };
     }
     // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
-    let broker = broker.clone();
-    match task::spawn(async move { reports::merged(&broker, &names).await }).await {
+    match task::spawn(async move { reports::merged(&context, &names).await }).await {
         Ok(mirrors) => DescribeMirrorsResponse { mirrors, ..Default::default() },
         Err(_) => {
             DescribeMirrorsResponse { error_code: ErrorCode::UnknownServerError.code(), ..Default::default() }

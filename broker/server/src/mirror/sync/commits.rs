@@ -1,7 +1,7 @@
 //! Sends copied group offsets to the coordinators of this cluster. OffsetCommit has one group, so the requests are pipelined.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
@@ -11,9 +11,8 @@ use milena_protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest, Off
 use milena_protocol::{ErrorCode, NodeId};
 use tokio::time::timeout;
 
-use crate::broker::Broker;
+use super::SyncContext;
 use crate::coordinator::{Coordinators, OFFSETS_TOPIC};
-use crate::request::LocalChannel;
 use crate::rpc::broker_channel::BrokerChannel;
 
 /// Maximum number of concurrent requests to one broker.
@@ -23,17 +22,15 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Commits offsets on connections of its own, because each response waits for replication.
 pub(super) struct Committer {
-    broker: Arc<Broker>,
+    context: Arc<SyncContext>,
     channel: BrokerChannel,
 }
 
 impl Committer {
-    pub(super) fn new(broker: &Arc<Broker>) -> Self {
-        let handler: Weak<Broker> = Arc::downgrade(broker);
-        let local = LocalChannel::broker(handler, &broker.config);
+    pub(super) fn new(context: &Arc<SyncContext>) -> Self {
         Self {
-            broker: broker.clone(),
-            channel: BrokerChannel::new(local, broker.quorum.clone(), &broker.config),
+            context: context.clone(),
+            channel: BrokerChannel::new(context.local.clone(), context.quorum.clone(), &context.config),
         }
     }
 
@@ -43,10 +40,10 @@ impl Committer {
         // The first lookup in a cluster creates the offsets topic.
         let lookup =
             FindCoordinatorRequest { coordinator_keys: vec![first.group_id.clone()], ..Default::default() };
-        if let Err(error) = self.channel.send(self.broker.node_id, &lookup).await {
+        if let Err(error) = self.channel.send(self.context.config.node_id, &lookup).await {
             findings.fail(format!("cannot find a group coordinator in this cluster: {error}"));
         }
-        let image = self.broker.image();
+        let image = self.context.quorum.image();
         let mut by_node: BTreeMap<NodeId, Vec<OffsetCommitRequest>> = BTreeMap::new();
         for request in requests {
             let partition = Coordinators::<Coordinator>::partition_of(&image, &request.group_id);

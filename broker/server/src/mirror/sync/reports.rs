@@ -14,23 +14,23 @@ use milena_protocol::messages::describe_mirrors::{
 use milena_protocol::{NodeId, Offset};
 use tokio::time::timeout;
 
-use crate::broker::Broker;
+use super::SyncContext;
 use crate::mirror::PartitionStatus;
 
 /// The time limit for the report of another broker.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reports the partitions that this broker leads, and its sync status.
-pub(crate) fn local(broker: &Broker, names: &[ByteString]) -> Vec<DescribedMirror> {
-    let image = broker.image();
+pub(crate) fn local(context: &SyncContext, names: &[ByteString]) -> Vec<DescribedMirror> {
+    let image = context.quorum.image();
     let mut led: BTreeMap<ByteString, Progress> = BTreeMap::new();
-    for status in broker.mirrors.partitions().into_iter().filter(|it| names.contains(&it.mirror)) {
+    for status in context.mirrors.partitions().into_iter().filter(|it| names.contains(&it.mirror)) {
         let topics = led.entry(status.mirror.clone()).or_default();
         topics.entry(status.partition.topic.clone()).or_default().extend(partition(status));
     }
     let report = |name: &ByteString| {
         let (copies, led) = (copies(&image, name), led.remove(name).unwrap_or_default());
-        broker.mirrors.sync.read(name, |state| describe::report(name, &copies, led, state))
+        context.mirrors.sync.read(name, |state| describe::report(name, &copies, led, state))
     };
     names.iter().map(report).collect()
 }
@@ -54,32 +54,32 @@ fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
 }
 
 /// Describes mirrors with the reports of all unfenced brokers.
-pub(crate) async fn merged(broker: &Broker, names: &[ByteString]) -> Vec<DescribedMirror> {
-    let image = broker.image();
+pub(crate) async fn merged(context: &SyncContext, names: &[ByteString]) -> Vec<DescribedMirror> {
+    let image = context.quorum.image();
     let nodes: Vec<NodeId> = image.brokers().filter(|it| !it.fenced).map(|it| it.id).collect();
-    let requests: Vec<_> = nodes.iter().map(|node| report_of(broker, *node, names)).collect();
+    let requests: Vec<_> = nodes.iter().map(|node| report_of(context, *node, names)).collect();
     let responses = join_all(requests).await;
     let reports: Reports = nodes.into_iter().zip(responses).collect();
     names.iter().map(|name| describe::merge(&image, name, &reports)).collect()
 }
 
 /// Returns the progress of all partitions of one mirror.
-pub(super) async fn progress(broker: &Broker, name: &ByteString) -> Progress {
-    let mirrors = merged(broker, std::slice::from_ref(name)).await;
+pub(super) async fn progress(context: &SyncContext, name: &ByteString) -> Progress {
+    let mirrors = merged(context, std::slice::from_ref(name)).await;
     mirrors.into_iter().flat_map(|it| it.topics).map(|it| (it.name, it.partitions)).collect()
 }
 
 async fn report_of(
-    broker: &Broker,
+    context: &SyncContext,
     node: NodeId,
     names: &[ByteString],
 ) -> Result<Vec<DescribedMirror>, String> {
-    if node == broker.node_id {
-        return Ok(local(broker, names));
+    if node == context.config.node_id {
+        return Ok(local(context, names));
     }
     let request =
         DescribeMirrorsRequest { names: Some(names.to_vec()), local_only: true, topic_to_detach: None };
-    let response = timeout(REPORT_TIMEOUT, broker.channel.send(node, &request)).await;
+    let response = timeout(REPORT_TIMEOUT, context.channel.send(node, &request)).await;
     let response = response.map_err(|_| "the request timed out")?.map_err(|error| error.to_string())?;
     Refused::check(response.error_code, response.error_message.as_ref())
         .map_err(|error| error.to_string())?;

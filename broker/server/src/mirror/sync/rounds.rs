@@ -64,8 +64,8 @@ pub(super) async fn run(mirror: &Mirror, settings: &MirrorSettings) {
     let mut rounds = Rounds {
         mirror,
         settings,
-        controller: mirror.broker.controller.with_separate_connection(),
-        committer: Committer::new(&mirror.broker),
+        controller: mirror.context.controller.with_separate_connection(),
+        committer: Committer::new(&mirror.context),
         source: None,
         advertised: Vec::new(),
         failures: 0,
@@ -99,14 +99,14 @@ impl Rounds<'_> {
         if let Err(error) = &applied {
             self.findings.fail(format!("cannot reach the controller of this cluster: {error}"));
         }
-        let progress = reports::progress(&mirror.broker, &mirror.name).await;
+        let progress = reports::progress(&mirror.context, &mirror.name).await;
         let commits = mirror.state().offsets.commits(copies, &progress);
         self.committer.commit(commits, &mut self.findings).await;
         let topics =
             if is_promoting(copies) { source_topics(&source.metadata().await?) } else { snapshot.topics };
         self.check_ends(&source, &topics, copies, &progress).await?;
         self.source = self.findings.error.is_none().then_some(source);
-        let is_outdated = states_differ(&mirror.broker.quorum.committed(), &mirror.name, copies);
+        let is_outdated = states_differ(&mirror.context.quorum.committed(), &mirror.name, copies);
         Ok(!is_outdated && applied.is_ok_and(|has_created| !has_created))
     }
 
@@ -125,8 +125,12 @@ impl Rounds<'_> {
         copies: &Copies,
     ) -> Result<Snapshot, String> {
         let mut snapshot = Snapshot { topics: source_topics(metadata), ..Snapshot::default() };
-        let names =
-            topics::select(self.settings, &self.mirror.broker.image(), &snapshot.topics, &mut self.findings);
+        let names = topics::select(
+            self.settings,
+            &self.mirror.context.quorum.image(),
+            &snapshot.topics,
+            &mut self.findings,
+        );
         match source.configs(&names).await {
             Ok(configs) => snapshot.configs = configs,
             Err(error) => {
@@ -192,22 +196,27 @@ impl Rounds<'_> {
 
     /// Copies ACLs and topics. Returns true if there are new topics.
     async fn apply(&mut self, snapshot: &Snapshot) -> Result<bool, ClientError> {
-        let (broker, findings) = (&self.mirror.broker, &mut self.findings);
-        let plan =
-            acls::plan(self.settings, &broker.quorum.committed(), &snapshot.topics, &snapshot.acls, findings);
+        let (context, findings) = (&self.mirror.context, &mut self.findings);
+        let plan = acls::plan(
+            self.settings,
+            &context.quorum.committed(),
+            &snapshot.topics,
+            &snapshot.acls,
+            findings,
+        );
         let (missing_deny, missing_allow) = changes::apply_acls(&self.controller, plan, findings).await?;
         let mut plan = topics::plan(
             self.settings,
-            &broker.quorum.committed(),
+            &context.quorum.committed(),
             &snapshot.topics,
             &snapshot.configs,
             findings,
         );
         acls::skip_unprotected(&mut plan.create, &missing_deny, findings);
-        acls::skip_without_acls(&mut plan.create, &missing_allow, &broker.quorum.committed(), findings);
+        acls::skip_without_acls(&mut plan.create, &missing_allow, &context.quorum.committed(), findings);
         let has_created = changes::apply_topics(&self.controller, plan, findings).await?;
         if !has_created {
-            let skipped = topics::skipped(self.settings, &broker.quorum.committed(), &snapshot.topics);
+            let skipped = topics::skipped(self.settings, &context.quorum.committed(), &snapshot.topics);
             self.mirror.state().skipped_topics = skipped;
         }
         Ok(has_created)

@@ -17,8 +17,8 @@ const SHORT_PAUSE: Duration = Duration::from_millis(200);
 const LONG_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(mirror: &Mirror) {
-    let controller = mirror.broker.controller.with_separate_connection();
-    let committer = Committer::new(&mirror.broker);
+    let controller = mirror.context.controller.with_separate_connection();
+    let committer = Committer::new(&mirror.context);
     loop {
         let copies = mirror.copies();
         if has_ended(&copies) {
@@ -55,7 +55,7 @@ async fn advance(
     if copies.values().all(|copy| copy.is(TopicState::Promoted)) {
         return Ok(());
     }
-    let progress = reports::progress(&mirror.broker, &mirror.name).await;
+    let progress = reports::progress(&mirror.context, &mirror.name).await;
     let stored = store_states(controller, new_failures(copies, &progress)).await;
     let read_at = mirror.state().offsets.read_at;
     let finished = mirror.state().promotion.finished(mirror.now(), copies, &progress, read_at);

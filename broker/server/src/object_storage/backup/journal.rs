@@ -20,14 +20,18 @@ use milena_core::clamp;
 use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Journal, JournalName, Timeline, encode_metadata, has_durable_change};
-use milena_protocol::Timestamp;
+use milena_core::transaction::Transactions;
+use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack::{self, Kind, PackError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::Broker;
+use crate::config::Config;
+use crate::coordinator::Coordinators;
 use crate::object_storage::RemoteStorage;
+use crate::quorum::QuorumHandle;
+use crate::replica::registry::Partitions;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
@@ -57,27 +61,37 @@ const CLOSE_DELAY_MS: i64 = 250;
 const CLOSE_INTERVAL_MS_MAX: i64 = 500;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The parts of the broker whose state the journals store.
+pub(crate) struct JournalSources {
+    pub(crate) node_id: NodeId,
+    pub(crate) quorum: QuorumHandle,
+    pub(crate) partitions: Partitions,
+    pub(crate) transactions: Arc<Coordinators<Transactions>>,
+}
+
 /// Starts the journals of a broker, and waits for them at shutdown. Does nothing without backups.
 #[derive(Clone)]
 pub(crate) struct Journals {
-    broker: Arc<Broker>,
+    /// `None` without backups.
+    remote: Option<Arc<RemoteStorage>>,
+    sources: Arc<JournalSources>,
     status: watch::Sender<Status>,
     interval_ms: watch::Sender<i64>,
 }
 
 impl Journals {
-    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
-        let interval_ms = broker.config.properties.long(&BACKUP_INTERVAL_MS).max(1);
+    pub(crate) fn new(config: &Config, remote: Option<Arc<RemoteStorage>>, sources: JournalSources) -> Self {
+        let interval_ms = config.properties.long(&BACKUP_INTERVAL_MS).max(1);
         Self {
-            broker: broker.clone(),
+            remote: remote.filter(|_| config.roles.is_broker && config.backs_up()),
+            sources: Arc::new(sources),
             status: watch::Sender::default(),
             interval_ms: watch::Sender::new(interval_ms),
         }
     }
 
     pub(crate) fn start(&self, stop: &CancellationToken) {
-        let is_on = self.broker.config.roles.is_broker && self.broker.config.backs_up();
-        let Some(remote) = self.broker.remote.clone().filter(|_| is_on) else { return };
+        let Some(remote) = self.remote.clone() else { return };
         let (journals, stop) = (self.clone(), stop.clone());
         task::spawn_essential("backup journals", async move {
             stop.run_until_cancelled(journals.keep_running(remote)).await;
@@ -112,14 +126,14 @@ impl Journals {
         loop {
             let (uploads, uploading) = Uploads::new(store.clone());
             let run = Run {
-                broker: self.broker.clone(),
+                sources: self.sources.clone(),
                 timeline: timeline.clone(),
                 store: store.clone(),
                 uploads,
-                leaders: Leaders::new(self.broker.node_id, self.broker.partitions.clone(), remote.clone()),
+                leaders: Leaders::new(self.sources.node_id, self.sources.partitions.clone(), remote.clone()),
                 responded: commits::Responded::new(),
                 name: JournalName {
-                    node: self.broker.node_id,
+                    node: self.sources.node_id,
                     time: now(),
                     run: rand::random(),
                     sequence: 0,
@@ -137,7 +151,7 @@ impl Journals {
 
 /// A sequence of journals without gaps. Each journal depends on the earlier ones, so any error ends the run.
 struct Run {
-    broker: Arc<Broker>,
+    sources: Arc<JournalSources>,
     timeline: Timeline,
     store: Store,
     uploads: Uploads,
@@ -165,11 +179,11 @@ impl Run {
     }
 
     async fn tick(&mut self, tick: Tick) -> anyhow::Result<()> {
-        let mut decided = commits::ask(&self.broker, &mut self.responded).await;
+        let mut decided = commits::ask(&self.sources, &mut self.responded).await;
         // Partitions lead before the applied image shows it, so this needs the committed image.
-        let quorum = self.broker.quorum.clone();
+        let quorum = self.sources.quorum.clone();
         let image = self.leaders.begin(tick, self.responded.clone(), move || quorum.committed()).await?;
-        let (taken, clock) = (now().max(tick.time), self.broker.quorum.clock_offset());
+        let (taken, clock) = (now().max(tick.time), self.sources.quorum.clock_offset());
         let metadata = self.store_metadata(image.clone()).await?;
         loop {
             let room = self.uploads.reserve().await?;

@@ -11,7 +11,7 @@ use milena_core::transaction::{DecidedCommit, ReportCommits};
 use milena_protocol::{LeaderEpoch, PartitionIndex, Timestamp};
 use tokio::time::timeout;
 
-use crate::broker::Broker;
+use super::JournalSources;
 use crate::coordinator::TRANSACTIONS_TOPIC;
 use crate::runtime::clock::now;
 
@@ -21,13 +21,13 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) type Responded = BTreeMap<Key, (LeaderEpoch, Timestamp)>;
 
 /// Returns the pending and the newly completed commits, and updates `responded`.
-pub(super) async fn ask(broker: &Broker, responded: &mut Responded) -> Vec<DecidedCommit> {
+pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> Vec<DecidedCommit> {
     let mut calls = Vec::new();
     // No coordinator of an earlier leadership runs once the applied image shows an epoch.
-    if let Some(topic) = broker.image().topic(TRANSACTIONS_TOPIC) {
-        for (partition, state) in topic.partitions().filter(|(_, state)| state.leader == broker.node_id) {
+    if let Some(topic) = sources.quorum.image().topic(TRANSACTIONS_TOPIC) {
+        for (partition, state) in topic.partitions().filter(|(_, state)| state.leader == sources.node_id) {
             let (key, epoch) = (Key { topic_id: topic.id, partition }, state.leader_epoch);
-            let call = timeout(RESPONSE_TIMEOUT, broker.transactions.call_at(partition, ReportCommits));
+            let call = timeout(RESPONSE_TIMEOUT, sources.transactions.call_at(partition, ReportCommits));
             calls.push(async move { (key, epoch, call.await) });
         }
     }
