@@ -30,7 +30,7 @@ mod clock;
 mod journals;
 mod topics;
 
-pub(super) use chunks::Collector;
+pub(super) use chunks::ChunkDeleter;
 pub(super) use clock::SteadyClock;
 
 /// Limit for the concurrent DELETE requests of one job or pass.
@@ -56,101 +56,27 @@ pub(super) enum Protected {
     Nothing,
 }
 
+/// The deletions that one node runs for the whole timeline. [`ChunkDeleter`] runs those of a partition.
+pub(super) struct GarbageCollector<'a> {
+    pub(super) remote: &'a RemoteStorage,
+}
+
 impl RemoteStorage {
     /// Collects garbage and updates the status until the future is dropped. The timeline must be open.
     pub(super) async fn watch_bucket(&self, quorum: &QuorumHandle) {
         let Ok(timeline) = self.timeline() else { return };
         let backup = Backup { bucket: self.bucket.clone(), timeline };
+        let collector = GarbageCollector { remote: self };
         join3(
-            self.watch_protection(&backup, quorum),
-            self.run_passes(&backup, quorum),
+            collector.watch_protection(&backup, quorum),
+            collector.run_passes(&backup, quorum),
             self.watch_points(&backup, quorum),
         )
         .await;
     }
 
-    async fn watch_protection(&self, backup: &Backup, quorum: &QuorumHandle) {
-        let idle_max =
-            clamp::millis(self.live.current().int(&METADATA_MAX_IDLE_INTERVAL_MS)) * MISSED_NO_OPS_MAX;
-        let (mut offset, mut current_at) = (quorum.committed().next_offset(), Instant::now());
-        loop {
-            let previous = std::mem::replace(&mut offset, quorum.committed().next_offset());
-            if offset > previous || quorum.leader().borrow().is_local {
-                current_at = Instant::now();
-            }
-            // An isolated node would miss that a topic has become tiered, and needs the chunks below its compacted copy.
-            let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
-            let may_delete = is_current && !is_importing(&quorum.committed());
-            let result = self.update_protection(backup, may_delete).await;
-            if let Err(error) = &result {
-                tracing::warn!(%error, "cannot read the horizon or the pins in object storage; retrying");
-            }
-            self.report_access(result.as_ref().err());
-            sleep(self.interval).await;
-        }
-    }
-
-    /// A failure protects all objects until the next call.
-    async fn update_protection(&self, backup: &Backup, may_delete: bool) -> Result<(), BucketError> {
-        let read = self.read_protection(backup).await.map_err(|error| self.count_backup_error(error));
-        // A directory that has been unmounted has no pins and no journals.
-        let verified = self.verify_start(&backup.timeline).await.and(read);
-        let protected = verified.clone().ok().filter(|_| may_delete);
-        self.protected.store(Arc::new(protected.unwrap_or_default()));
-        verified.map(drop)
-    }
-
-    async fn read_protection(&self, backup: &Backup) -> Result<Protected, BackupError> {
-        let protected = if self.backs_up {
-            self.read_horizon(backup).await?
-        } else if has_journals(backup, now()).await? {
-            Protected::AllObjects
-        } else {
-            Protected::Nothing
-        };
-        Ok(if backup.is_pinned(self.steady_time()).await? { Protected::AllObjects } else { protected })
-    }
-
-    async fn read_horizon(&self, backup: &Backup) -> Result<Protected, BackupError> {
-        let Some(horizon) = backup.horizon().await? else { return Ok(Protected::AllPoints) };
-        if horizon.ms_since(now()) > MARGIN_MS_MAX {
-            let horizon = format_time(horizon);
-            tracing::warn!(%horizon, "the backup's horizon is in the future; check the clocks");
-            return Ok(Protected::AllPoints);
-        }
-        let known = self.protection();
-        if matches!(&known, Protected::PointsFrom(point) if point.time == horizon) {
-            return Ok(known);
-        }
-        match backup.point_at(horizon).await {
-            Ok(point) => Ok(Protected::PointsFrom(Arc::new(point))),
-            // The horizon of a discarded backup is no point. The next horizon is one.
-            Err(BackupError::Rejected(_)) => Ok(Protected::AllPoints),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn steady_time(&self) -> Timestamp {
-        let retention = clamp::millis(self.live.current().long(&BACKUP_RETENTION_MS));
-        self.clock.lock().correct(now(), Instant::now(), retention)
-    }
-
     fn protection(&self) -> Protected {
         Protected::clone(&self.protected.load_full())
-    }
-
-    async fn run_passes(&self, backup: &Backup, quorum: &QuorumHandle) {
-        loop {
-            if let Err(error) = self.collect_topics(&backup.timeline, quorum).await {
-                tracing::warn!(%error, "cannot list or delete topics in object storage; retrying");
-            }
-            let may_collect = quorum.leader().borrow().is_local && !is_importing(&quorum.committed());
-            if may_collect && let Err(error) = self.collect_backup(backup).await {
-                let error = self.count_backup_error(error);
-                tracing::warn!(%error, "cannot delete the expired part of the backup; retrying");
-            }
-            sleep(self.intervals(PASS_INTERVALS)).await;
-        }
     }
 
     async fn delete_objects(&self, keys: &[String]) -> Result<(), BucketError> {
@@ -168,6 +94,88 @@ impl RemoteStorage {
                 self.failed_check(reason)
             }
             BackupError::Bucket(error) => error,
+        }
+    }
+}
+
+impl GarbageCollector<'_> {
+    async fn watch_protection(&self, backup: &Backup, quorum: &QuorumHandle) {
+        let idle_max =
+            clamp::millis(self.remote.live.current().int(&METADATA_MAX_IDLE_INTERVAL_MS)) * MISSED_NO_OPS_MAX;
+        let (mut offset, mut current_at) = (quorum.committed().next_offset(), Instant::now());
+        loop {
+            let previous = std::mem::replace(&mut offset, quorum.committed().next_offset());
+            if offset > previous || quorum.leader().borrow().is_local {
+                current_at = Instant::now();
+            }
+            // An isolated node would miss that a topic has become tiered, and needs the chunks below its compacted copy.
+            let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
+            let may_delete = is_current && !is_importing(&quorum.committed());
+            let result = self.update_protection(backup, may_delete).await;
+            if let Err(error) = &result {
+                tracing::warn!(%error, "cannot read the horizon or the pins in object storage; retrying");
+            }
+            self.remote.report_access(result.as_ref().err());
+            sleep(self.remote.interval).await;
+        }
+    }
+
+    /// A failure protects all objects until the next call.
+    async fn update_protection(&self, backup: &Backup, may_delete: bool) -> Result<(), BucketError> {
+        let read = self.read_protection(backup).await.map_err(|error| self.remote.count_backup_error(error));
+        // A directory that has been unmounted has no pins and no journals.
+        let verified = self.remote.verify_start(&backup.timeline).await.and(read);
+        let protected = verified.clone().ok().filter(|_| may_delete);
+        self.remote.protected.store(Arc::new(protected.unwrap_or_default()));
+        verified.map(drop)
+    }
+
+    async fn read_protection(&self, backup: &Backup) -> Result<Protected, BackupError> {
+        let protected = if self.remote.backs_up {
+            self.read_horizon(backup).await?
+        } else if has_journals(backup, now()).await? {
+            Protected::AllObjects
+        } else {
+            Protected::Nothing
+        };
+        Ok(if backup.is_pinned(self.steady_time()).await? { Protected::AllObjects } else { protected })
+    }
+
+    async fn read_horizon(&self, backup: &Backup) -> Result<Protected, BackupError> {
+        let Some(horizon) = backup.horizon().await? else { return Ok(Protected::AllPoints) };
+        if horizon.ms_since(now()) > MARGIN_MS_MAX {
+            let horizon = format_time(horizon);
+            tracing::warn!(%horizon, "the backup's horizon is in the future; check the clocks");
+            return Ok(Protected::AllPoints);
+        }
+        let known = self.remote.protection();
+        if matches!(&known, Protected::PointsFrom(point) if point.time == horizon) {
+            return Ok(known);
+        }
+        match backup.point_at(horizon).await {
+            Ok(point) => Ok(Protected::PointsFrom(Arc::new(point))),
+            // The horizon of a discarded backup is no point. The next horizon is one.
+            Err(BackupError::Rejected(_)) => Ok(Protected::AllPoints),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn steady_time(&self) -> Timestamp {
+        let retention = clamp::millis(self.remote.live.current().long(&BACKUP_RETENTION_MS));
+        self.remote.clock.lock().correct(now(), Instant::now(), retention)
+    }
+
+    async fn run_passes(&self, backup: &Backup, quorum: &QuorumHandle) {
+        loop {
+            if let Err(error) = self.collect_topics(&backup.timeline, quorum).await {
+                tracing::warn!(%error, "cannot list or delete topics in object storage; retrying");
+            }
+            let may_collect = quorum.leader().borrow().is_local && !is_importing(&quorum.committed());
+            if may_collect && let Err(error) = self.collect_backup(backup).await {
+                let error = self.remote.count_backup_error(error);
+                tracing::warn!(%error, "cannot delete the expired part of the backup; retrying");
+            }
+            sleep(self.remote.intervals(PASS_INTERVALS)).await;
         }
     }
 }

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use super::catalogs::Entry;
 use super::{Backoff, RemoteStorage, TaskError};
-use crate::object_storage::deletion::Collector;
+use crate::object_storage::deletion::ChunkDeleter;
 use crate::replica::partition::{CleanerGuard, Partition};
 use crate::replica::throttle::Throttle;
 use crate::runtime::clock::now;
@@ -102,7 +102,7 @@ pub(super) struct Job {
     must_list: bool,
     /// The producers at the end of the last uploaded chunk.
     seed: Option<Arc<ProducersAt>>,
-    collector: Collector,
+    chunk_deleter: ChunkDeleter,
     /// This job's part of the metric.
     pending_bytes: u64,
 }
@@ -132,7 +132,7 @@ impl Job {
             cleaner_guard: None,
             must_list: false,
             seed: None,
-            collector: Collector::default(),
+            chunk_deleter: ChunkDeleter::default(),
             pending_bytes: 0,
             remote,
             resources,
@@ -200,7 +200,7 @@ impl Job {
             Step::Expire if self.remote.running_import().is_some() => {}
             Step::Expire => self.expire(partition).await?,
             Step::Offload => return self.offload(partition).await,
-            Step::Collect => return self.collector.run(&self.remote, &self.entry, partition).await,
+            Step::Collect => return self.chunk_deleter.run(&self.remote, &self.entry, partition).await,
             Step::Measure => self.measure(partition).await?,
             Step::Upload => return self.upload(partition).await,
             Step::CopyCompacted => return self.copy_compacted(partition).await,

@@ -260,7 +260,8 @@ async fn deletion_of_a_topic_keeps_objects_that_are_not_chunks() {
     let (timeline, topic) = (leader.remote.timeline().unwrap(), leader.partition.topic_id);
     let other = format!("{}0/notes", timeline.topic_prefix(topic));
     leader.bucket.put(&other, vec![Bytes::from_static(b"x")]).await.unwrap();
-    leader.remote.delete_topic(&timeline, topic, leader.chunk_keys()[..1].to_vec()).await.unwrap();
+    let collector = deletion::GarbageCollector { remote: &leader.remote };
+    collector.delete_topic(&timeline, topic, leader.chunk_keys()[..1].to_vec()).await.unwrap();
     assert_eq!(leader.chunk_keys(), [other]);
 }
 

@@ -23,7 +23,7 @@ const COMPACTED_COPY_OBJECTS_MAX: usize = 256;
 
 /// The collection of one partition in one leader epoch.
 #[derive(Default)]
-pub(crate) struct Collector {
+pub(crate) struct ChunkDeleter {
     garbage_since: BTreeMap<Chunk, Instant>,
     /// The compacted copies have no garbage by these limits, so they need no listing.
     collected: Option<CompactedCopyLimits>,
@@ -70,7 +70,7 @@ pub(super) struct CopyObject {
     is_last: bool,
 }
 
-impl Collector {
+impl ChunkDeleter {
     /// Deletes some garbage, if the replica still leads in the epoch of `entry`.
     pub(in crate::object_storage) async fn run(
         &mut self,

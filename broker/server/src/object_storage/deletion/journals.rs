@@ -11,16 +11,15 @@ use milena_core::config::broker::tier::{BACKUP_INTERVAL_MS, BACKUP_RETENTION_MS}
 use milena_core::remote::{MARGIN_MS_MAX, Point};
 use milena_protocol::{NodeId, Timestamp};
 
-use super::{OBJECTS_MAX, PASS_INTERVALS, Protected, has_journals};
-use crate::object_storage::RemoteStorage;
+use super::{GarbageCollector, OBJECTS_MAX, PASS_INTERVALS, Protected, has_journals};
 use crate::runtime::clock::now;
 
 /// Limit for the metadata objects of one node in a listing.
 const METADATA_OBJECTS_MAX: usize = 1 << 20;
 
-impl RemoteStorage {
+impl GarbageCollector<'_> {
     pub(super) async fn collect_backup(&self, backup: &Backup) -> Result<(), BackupError> {
-        if !self.backs_up {
+        if !self.remote.backs_up {
             return self.discard_backup(backup).await;
         }
         let time = self.steady_time();
@@ -30,7 +29,7 @@ impl RemoteStorage {
         // Later points come from clocks that were ahead. If the horizon is later too, there is no point and nothing is deleted.
         let until = Some(time.plus_ms(MARGIN_MS_MAX));
         let Some(newest) = backup.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
-        let deleted = match self.protection() {
+        let deleted = match self.remote.protection() {
             Protected::PointsFrom(horizon) => self.delete_before(backup, &horizon, newest).await,
             _ => Ok(()),
         };
@@ -39,7 +38,7 @@ impl RemoteStorage {
     }
 
     async fn advance_horizon(&self, backup: &Backup, newest: Timestamp) -> Result<(), BackupError> {
-        let retention_ms = self.live.current().long(&BACKUP_RETENTION_MS);
+        let retention_ms = self.remote.live.current().long(&BACKUP_RETENTION_MS);
         let limit = newest.plus_ms(-retention_ms.saturating_add(self.pass_ms()));
         let current = backup.horizon().await?.unwrap_or(Timestamp(0));
         if limit <= current {
@@ -56,7 +55,7 @@ impl RemoteStorage {
 
     /// A restore learns only from this object that earlier points are being deleted, so a full bucket keeps them.
     async fn put_horizon(&self, backup: &Backup, time: Timestamp) -> Result<(), BucketError> {
-        let stored = self.bucket.put(&backup.timeline.horizon_key(time), vec![Bytes::new()]).await;
+        let stored = self.remote.bucket.put(&backup.timeline.horizon_key(time), vec![Bytes::new()]).await;
         stored.map_err(|error| match error {
             BucketError::Full(cause) => BucketError::Full(format!(
                 "{cause}; add space, or remove an earlier timeline with `milena backup delete`"
@@ -104,7 +103,7 @@ impl RemoteStorage {
             let mut names = backup.oldest_journals(node, before, OBJECTS_MAX).await?;
             while !names.is_empty() {
                 let keys: Vec<_> = names.iter().map(|name| backup.timeline.journal_key(*name)).collect();
-                self.delete_objects(&keys).await?;
+                self.remote.delete_objects(&keys).await?;
                 let remaining = backup.oldest_journals(node, before, OBJECTS_MAX).await?;
                 if remaining == names {
                     return Err(BackupError::Rejected(format!(
@@ -125,9 +124,10 @@ impl RemoteStorage {
         points: &[Timestamp],
     ) -> Result<(), BackupError> {
         let prefix = backup.timeline.metadata_prefix();
-        for name in self.bucket.list_prefixes(&prefix).await? {
+        for name in self.remote.bucket.list_prefixes(&prefix).await? {
             let Ok(node) = name.parse().map(NodeId) else { continue };
-            let objects = self.bucket.list(&format!("{prefix}{node}/"), None, METADATA_OBJECTS_MAX).await?;
+            let objects =
+                self.remote.bucket.list(&format!("{prefix}{node}/"), None, METADATA_OBJECTS_MAX).await?;
             let mut times: Vec<_> =
                 objects.iter().filter_map(|object| object.name.parse().ok().map(Timestamp)).collect();
             times.retain(|time| *time < before);
@@ -143,7 +143,7 @@ impl RemoteStorage {
                 times.retain(|time| Some(*time) != used);
             }
             let keys: Vec<_> = times.iter().map(|time| backup.timeline.metadata_key(node, *time)).collect();
-            self.delete_objects(&keys).await?;
+            self.remote.delete_objects(&keys).await?;
         }
         Ok(())
     }
@@ -162,21 +162,21 @@ impl RemoteStorage {
     }
 
     async fn delete_horizons(&self, backup: &Backup, before: Timestamp) -> Result<(), BucketError> {
-        let objects = self.bucket.list(&backup.timeline.horizon_prefix(), None, OBJECTS_MAX).await?;
+        let objects = self.remote.bucket.list(&backup.timeline.horizon_prefix(), None, OBJECTS_MAX).await?;
         let keys: Vec<_> = objects
             .iter()
             .filter_map(|object| object.name.parse().ok().map(Timestamp))
             .filter(|time| *time < before)
             .map(|time| backup.timeline.horizon_key(time))
             .collect();
-        self.delete_objects(&keys).await
+        self.remote.delete_objects(&keys).await
     }
 
     fn pass_ms(&self) -> i64 {
-        i64::try_from(self.intervals(PASS_INTERVALS).as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(self.remote.intervals(PASS_INTERVALS).as_millis()).unwrap_or(i64::MAX)
     }
 
     fn journal_interval_ms(&self) -> i64 {
-        self.live.current().long(&BACKUP_INTERVAL_MS)
+        self.remote.live.current().long(&BACKUP_INTERVAL_MS)
     }
 }

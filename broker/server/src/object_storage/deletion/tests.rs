@@ -105,6 +105,10 @@ impl Fixture {
         }
     }
 
+    fn collector(&self) -> GarbageCollector<'_> {
+        GarbageCollector { remote: &self.remote }
+    }
+
     async fn put(&self, key: String) {
         self.bucket.put(&key, vec![Bytes::new()]).await.unwrap();
     }
@@ -112,8 +116,8 @@ impl Fixture {
     /// Runs one pass that advances the horizon, and one that deletes by it.
     async fn collect(&self) -> Protected {
         for _ in 0..2 {
-            self.remote.update_protection(&self.backup, true).await.unwrap();
-            self.remote.collect_backup(&self.backup).await.unwrap();
+            self.collector().update_protection(&self.backup, true).await.unwrap();
+            self.collector().collect_backup(&self.backup).await.unwrap();
         }
         self.remote.protection()
     }
@@ -212,7 +216,7 @@ async fn import_error_and_wrong_bucket_protect_all_objects() {
             fixture.bucket.delete(&fixture.backup.timeline.start_key()).await.unwrap();
         }
         fixture.bucket.set_faults(Faults { error_percent, ..Faults::default() });
-        let result = fixture.remote.update_protection(&fixture.backup, may_delete).await;
+        let result = fixture.collector().update_protection(&fixture.backup, may_delete).await;
         assert_eq!((result.is_err(), fixture.remote.protection()), (may_delete, Protected::AllObjects));
         fixture.bucket.set_faults(Faults::default());
     }
@@ -247,7 +251,7 @@ async fn deleted_topic_stays_while_a_protected_point_may_have_it() {
     ] {
         fixture.remote.protected.store(Arc::new(protected.clone()));
         assert_eq!(
-            fixture.remote.list_unprotected(timeline, KEY.topic_id).await.unwrap().len(),
+            fixture.collector().list_unprotected(timeline, KEY.topic_id).await.unwrap().len(),
             count,
             "{protected:?}"
         );
@@ -282,7 +286,7 @@ fn chunks_are_garbage_only_for_both_the_leader_and_the_horizon() {
 
 #[tokio::test]
 async fn abandoned_replaced_and_expired_compacted_copies_are_deleted() {
-    let (fixture, mut collector) = (Fixture::new(true).await, Collector::default());
+    let (fixture, mut chunk_deleter) = (Fixture::new(true).await, ChunkDeleter::default());
     fixture.remote.topics_with_compacted_copies.store(Arc::new(BTreeSet::from([KEY.topic_id])));
     let prefix = |id| fixture.backup.timeline.compacted_copy_prefix(KEY, Timestamp(id));
     fixture.put(prefix(1) + "notes").await;
@@ -299,7 +303,7 @@ async fn abandoned_replaced_and_expired_compacted_copies_are_deleted() {
         (None, horizon(6, cut(Some(9), None)), vec![1, 7]),
     ] {
         let limits = LeaderState { compacted_copy: current, ..LEADER }.limits(&protected).unwrap();
-        collector.collect_compacted_copies(&fixture.remote, KEY, limits.compacted_copies).await.unwrap();
+        chunk_deleter.collect_compacted_copies(&fixture.remote, KEY, limits.compacted_copies).await.unwrap();
         assert_eq!(fixture.numbers("/0/"), ids);
     }
 }
@@ -322,8 +326,10 @@ async fn full_bucket_is_collected_up_to_its_stored_horizon_and_permits_the_delet
     let full = Backup { bucket: Arc::new(FullBucket(fixture.bucket.clone())), ..fixture.backup.clone() };
     Arc::get_mut(&mut backup.remote).unwrap().bucket = full.bucket.clone();
     for _ in 0..2 {
-        fixture.remote.update_protection(&full, true).await.unwrap();
-        assert!(fixture.remote.collect_backup(&full).await.unwrap_err().to_string().contains("add space"));
+        fixture.collector().update_protection(&full, true).await.unwrap();
+        assert!(
+            fixture.collector().collect_backup(&full).await.unwrap_err().to_string().contains("add space")
+        );
     }
     assert!(!has_journals(&full, Timestamp(2_000)).await.unwrap());
     full.point_at(Timestamp(5_000)).await.unwrap();

@@ -18,11 +18,11 @@ use milena_protocol::ids::from_base64;
 use milena_protocol::{ErrorCode, PartitionIndex, Timestamp, TopicId};
 
 use super::chunks::CopyObject;
-use super::{OBJECTS_MAX, Protected};
-use crate::object_storage::{RemoteStorage, TaskError};
+use super::{GarbageCollector, OBJECTS_MAX, Protected};
+use crate::object_storage::TaskError;
 use crate::quorum::QuorumHandle;
 
-impl RemoteStorage {
+impl GarbageCollector<'_> {
     pub(super) async fn collect_topics(
         &self,
         timeline: &Timeline,
@@ -30,10 +30,10 @@ impl RemoteStorage {
     ) -> Result<(), TaskError> {
         let with_chunks = self.list_topic_ids(&timeline.chunks_prefix()).await?;
         let with_compacted_copies = self.list_topic_ids(&timeline.compacted_copies_prefix()).await?;
-        self.verify_start(timeline).await?;
+        self.remote.verify_start(timeline).await?;
         let topics: Vec<_> = with_chunks.union(&with_compacted_copies).copied().collect();
-        self.stored_topics.store(Arc::new(with_chunks));
-        self.topics_with_compacted_copies.store(Arc::new(with_compacted_copies));
+        self.remote.stored_topics.store(Arc::new(with_chunks));
+        self.remote.topics_with_compacted_copies.store(Arc::new(with_compacted_copies));
         if !quorum.leader().borrow().is_local {
             return Ok(());
         }
@@ -50,7 +50,7 @@ impl RemoteStorage {
     }
 
     async fn list_topic_ids(&self, prefix: &str) -> Result<BTreeSet<TopicId>, BucketError> {
-        let names = self.bucket.list_prefixes(prefix).await?;
+        let names = self.remote.bucket.list_prefixes(prefix).await?;
         Ok(names.iter().filter_map(|name| from_base64(name)).map(TopicId).collect())
     }
 
@@ -62,10 +62,12 @@ impl RemoteStorage {
         mut keys: Vec<String>,
     ) -> Result<(), BucketError> {
         while !keys.is_empty() {
-            self.delete_objects(&keys).await?;
+            self.remote.delete_objects(&keys).await?;
             let remaining = self.list_unprotected(timeline, topic).await?;
             if remaining == keys {
-                return Err(self.failed_check(format!("deleted chunks of topic {topic} are still listed")));
+                return Err(self
+                    .remote
+                    .failed_check(format!("deleted chunks of topic {topic} are still listed")));
             }
             keys = remaining;
         }
@@ -80,7 +82,7 @@ impl RemoteStorage {
         topic_id: TopicId,
     ) -> Result<Vec<String>, BucketError> {
         let first = Key { topic_id, partition: PartitionIndex(0) };
-        let written_max = match self.protection() {
+        let written_max = match self.remote.protection() {
             Protected::Nothing => Timestamp(i64::MAX),
             Protected::PointsFrom(point) if !point.partitions.contains_key(&first) => {
                 point.time.plus_ms(-point.margin_ms)
@@ -104,7 +106,7 @@ impl RemoteStorage {
         prefix: &str,
         written: fn(&str) -> Option<Timestamp>,
     ) -> Result<Vec<(String, Timestamp)>, BucketError> {
-        let objects = self.bucket.list(prefix, None, OBJECTS_MAX).await?;
+        let objects = self.remote.bucket.list(prefix, None, OBJECTS_MAX).await?;
         let parse = |object: &Object| {
             let (partition, name) = object.name.split_once('/')?;
             let is_index = partition.parse::<u32>().is_ok_and(|index| index.to_string() == partition);

@@ -54,6 +54,12 @@ pub(crate) struct Import {
     demands: demand::Demands,
 }
 
+/// The background work of an import on this node.
+struct ImportTask<'a> {
+    remote: &'a RemoteStorage,
+    import: &'a Import,
+}
+
 /// The new timeline and its source.
 struct Importer {
     own: Backup,
@@ -127,10 +133,11 @@ impl RemoteStorage {
 
     async fn run_import(&self) {
         let Some(import) = self.import.get() else { return };
+        let task = ImportTask { remote: self, import };
         tokio::select! {
             biased;
             _ = import.quorum.committed_where(|image| !is_importing(image)) => {}
-            _ = join(self.serve_demands(import), self.import_while_active(import)) => {}
+            _ = join(task.serve_demands(), task.import_while_active()) => {}
         }
         import.importer.store(None);
     }

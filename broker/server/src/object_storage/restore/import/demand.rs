@@ -17,7 +17,7 @@ use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Import;
+use super::ImportTask;
 use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::Loading;
 use crate::object_storage::tiering::cache::RETRY_PAUSE;
@@ -78,16 +78,18 @@ impl RemoteStorage {
         let gap = self.catalog(partition)?.covered_end(offset);
         partition.tier_state().remote.contains(&gap).then_some(gap)
     }
+}
 
+impl ImportTask<'_> {
     /// Runs until the future is dropped.
-    pub(super) async fn serve_demands(&self, import: &Import) {
-        let mut backoff = self.retry_backoff();
+    pub(super) async fn serve_demands(&self) {
+        let mut backoff = self.remote.retry_backoff();
         loop {
-            import.demands.requested.notified().await;
-            match self.rebuild_wanted(import).await {
+            self.import.demands.requested.notified().await;
+            match self.rebuild_wanted().await {
                 Ok(()) => {
                     backoff.reset(Duration::ZERO);
-                    import.demands.rebuilt.send_replace(());
+                    self.import.demands.rebuilt.send_replace(());
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot import the restored records for a reader; retrying");
@@ -97,9 +99,9 @@ impl RemoteStorage {
         }
     }
 
-    async fn rebuild_wanted(&self, import: &Import) -> Result<(), BucketError> {
-        let importer = import.importer().await.map_err(bucket_error)?;
-        let mut wanted = self.take_wanted(&import.demands);
+    async fn rebuild_wanted(&self) -> Result<(), BucketError> {
+        let importer = self.import.importer().await.map_err(bucket_error)?;
+        let mut wanted = self.take_wanted(&self.import.demands);
         wanted.sort_by_cached_key(|(partition, _)| importer.journal_order(partition.remote_key()));
         let mut statuses = concurrently(
             LISTS_MAX,
@@ -108,22 +110,22 @@ impl RemoteStorage {
         let (mut gaps, mut partitions) = (Vec::new(), Vec::new());
         for (partition, offset) in &wanted {
             let Some(status) = statuses.next().await.transpose()? else { break };
-            self.catalogs.entry(partition).add(partition, &status.chunks);
+            self.remote.catalogs.entry(partition).add(partition, &status.chunks);
             if let Some(gap) = status.gaps.into_iter().find(|gap| gap.offsets.contains(offset)) {
                 gaps.push(gap);
                 partitions.push(partition.clone());
-            } else if self.gap_from(partition, *offset) == Some(*offset) {
+            } else if self.remote.gap_from(partition, *offset) == Some(*offset) {
                 // The plan does not have this offset.
-                import.demands.fail(partition.remote_key(), *offset..Offset(i64::MAX));
+                self.import.demands.fail(partition.remote_key(), *offset..Offset(i64::MAX));
             }
         }
         let rebuilt = importer.rebuild(&gaps, |index, result| {
             let (partition, gap) = (&partitions[index], &gaps[index]);
             match result {
-                Ok(chunk) => self.catalogs.entry(partition).add(partition, &[chunk]),
+                Ok(chunk) => self.remote.catalogs.entry(partition).add(partition, &[chunk]),
                 Err(error) => {
-                    self.report_unreadable(partition, gap.offsets.start, &error);
-                    import.demands.fail(gap.key, gap.offsets.clone());
+                    self.remote.report_unreadable(partition, gap.offsets.start, &error);
+                    self.import.demands.fail(gap.key, gap.offsets.clone());
                 }
             }
         });
@@ -135,6 +137,6 @@ impl RemoteStorage {
         let wanted = std::mem::take(&mut demands.state().wanted);
         let open =
             wanted.into_values().filter_map(|(partition, offset)| Some((partition.upgrade()?, offset)));
-        open.filter(|(partition, offset)| self.gap_from(partition, *offset) == Some(*offset)).collect()
+        open.filter(|(partition, offset)| self.remote.gap_from(partition, *offset) == Some(*offset)).collect()
     }
 }

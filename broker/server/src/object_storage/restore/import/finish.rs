@@ -20,8 +20,7 @@ use milena_protocol::Offset;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{Import, Importer};
-use crate::object_storage::RemoteStorage;
+use super::{Import, ImportTask, Importer};
 use crate::quorum::QuorumLeader;
 use crate::runtime::clock::now;
 
@@ -29,47 +28,47 @@ const PIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// After this number of failures, a pin stays until it expires.
 const UNPIN_ATTEMPTS_MAX: usize = 8;
 
-impl RemoteStorage {
+impl ImportTask<'_> {
     /// Returns when this node has finished the import, or the quorum has stopped.
-    pub(super) async fn import_while_active(&self, import: &Import) {
-        sleep(self.start_delay()).await;
-        run_while_active(import.quorum.leader(), || self.import_with_retries(import)).await;
+    pub(super) async fn import_while_active(&self) {
+        sleep(self.remote.start_delay()).await;
+        run_while_active(self.import.quorum.leader(), || self.import_with_retries()).await;
     }
 
-    async fn import_with_retries(&self, import: &Import) {
-        let mut backoff = self.retry_backoff();
-        while let Err(error) = self.finish_import(import).await {
+    async fn import_with_retries(&self) {
+        let mut backoff = self.remote.retry_backoff();
+        while let Err(error) = self.finish_import().await {
             tracing::warn!(%error, "cannot finish the import of the restored records; retrying");
             sleep(backoff.advance()).await;
         }
         tracing::info!("imported all restored records");
     }
 
-    async fn finish_import(&self, import: &Import) -> Result<(), BackupError> {
-        let own = Backup { bucket: self.bucket.clone(), timeline: self.timeline()? };
+    async fn finish_import(&self) -> Result<(), BackupError> {
+        let own = Backup { bucket: self.remote.bucket.clone(), timeline: self.remote.timeline()? };
         if !own.is_imported().await? {
-            let importer = import.importer().await?;
+            let importer = self.import.importer().await?;
             tokio::select! {
                 biased;
                 () = self.renew_pins(&importer) => {}
-                () = self.store_with_retries(import, &importer) => {}
+                () = self.store_with_retries(&importer) => {}
             }
-            self.verify_start(&own.timeline).await?;
+            self.remote.verify_start(&own.timeline).await?;
             own.bucket.put(&own.timeline.imported_key(), vec![Bytes::new()]).await?;
         }
-        let mut backoff = self.retry_backoff();
+        let mut backoff = self.remote.retry_backoff();
         for _ in 0..UNPIN_ATTEMPTS_MAX {
-            let Err(error) = import.unpin().await else { break };
+            let Err(error) = self.import.unpin().await else { break };
             tracing::warn!(%error, "cannot remove the pin of the restore's source; it expires after a week");
             sleep(backoff.advance()).await;
         }
-        let finished = import.quorum.submit(FinishImport).await;
+        let finished = self.import.quorum.submit(FinishImport).await;
         finished.map_err(|rejection| BackupError::Rejected(rejection.code.to_string()))
     }
 
     /// Runs until the future is dropped.
     async fn renew_pins(&self, importer: &Importer) {
-        let mut backoff = self.retry_backoff();
+        let mut backoff = self.remote.retry_backoff();
         loop {
             let mut delay = PIN_RENEWAL_INTERVAL;
             for backup in importer.source.backups() {
@@ -82,10 +81,10 @@ impl RemoteStorage {
         }
     }
 
-    async fn store_with_retries(&self, import: &Import, importer: &Importer) {
-        let mut backoff = self.retry_backoff();
+    async fn store_with_retries(&self, importer: &Importer) {
+        let mut backoff = self.remote.retry_backoff();
         loop {
-            match self.store_records(import, importer).await {
+            match self.store_records(importer).await {
                 Ok(true) => break,
                 Ok(false) => {}
                 Err(error) => tracing::warn!(%error, "cannot import the restored records; retrying"),
@@ -93,8 +92,8 @@ impl RemoteStorage {
             sleep(backoff.advance()).await;
         }
         // A broker seeds its logs from the source, and only during the import.
-        import.quorum.committed_where(is_seeded).await;
-        if !import.backs_up {
+        self.import.quorum.committed_where(is_seeded).await;
+        if !self.import.backs_up {
             return;
         }
         backoff.reset(Duration::ZERO);
@@ -111,15 +110,16 @@ impl RemoteStorage {
     }
 
     /// Returns true if the new timeline already had all records that it needs.
-    async fn store_records(&self, import: &Import, importer: &Importer) -> Result<bool, BackupError> {
+    async fn store_records(&self, importer: &Importer) -> Result<bool, BackupError> {
         let damage = match importer.store_missing(importer.all_starts()).await {
             Err(error) if is_damage(&error) => error,
             result => return Ok(result?),
         };
-        self.metrics.check_failed();
+        self.remote.metrics.check_failed();
         let own = &importer.own;
-        let point = if import.backs_up { Some(own.last_point(None).await?.ok_or(damage)?) } else { None };
-        let starts = importer.retained_starts(&import.quorum.committed(), point.as_ref());
+        let point =
+            if self.import.backs_up { Some(own.last_point(None).await?.ok_or(damage)?) } else { None };
+        let starts = importer.retained_starts(&self.import.quorum.committed(), point.as_ref());
         let is_complete = importer.store_missing(starts).await?;
         if let Some(point) = point.filter(|_| is_complete) {
             own.bucket.put(&own.timeline.horizon_key(point.time), vec![Bytes::new()]).await?;
