@@ -9,7 +9,7 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 28] = [
+const ORDER: [&str; 26] = [
     "runtime",
     "logging",
     "metrics",
@@ -20,23 +20,21 @@ const ORDER: [&str; 28] = [
     "quorum",
     "rpc",
     "replica",
-    "remote",
+    "coordinator",
+    "object_storage",
     "membership",
     "replication",
     "mirror",
-    "coordinator",
     "share",
-    "restore",
     "broker",
     "transactions",
-    "journal",
-    "mirror_sync",
     "api",
     "network",
     "http",
     "initial_topics",
     "storage_tool",
     "inspect",
+    "startup",
     "command",
 ];
 
