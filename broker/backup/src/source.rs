@@ -59,7 +59,9 @@ struct Level {
 /// A range of offsets of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Extent {
+    /// The partition.
     pub key: Key,
+    /// The range.
     pub offsets: Range<Offset>,
 }
 
@@ -229,6 +231,7 @@ pub fn is_damage(error: &BucketError) -> bool {
     matches!(error, BucketError::NotFound | BucketError::Damaged(_))
 }
 
+/// Converts a rejection to [`BucketError::Damaged`].
 pub fn bucket_error(error: BackupError) -> BucketError {
     match error {
         BackupError::Bucket(error) => error,
@@ -236,6 +239,7 @@ pub fn bucket_error(error: BackupError) -> BucketError {
     }
 }
 
+/// Returns the error for an offset that no object has.
 pub fn missing(key: Key, offset: Offset) -> BucketError {
     let Key { topic_id, partition } = key;
     BucketError::Damaged(format!(

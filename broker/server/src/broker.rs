@@ -92,7 +92,7 @@ impl Broker {
             mirrors: self.mirrors.clone(),
             controller: self.controller.clone(),
             channel: self.channel.clone(),
-            local: LocalChannel::broker(Arc::downgrade(self), &self.config),
+            local: LocalChannel::broker(Arc::<Self>::downgrade(self), &self.config),
         }
     }
 

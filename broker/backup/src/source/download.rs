@@ -35,6 +35,7 @@ const GET_BYTES_MAX: u64 = 1 << 30;
 
 /// The restored batches of one part.
 pub struct Piece {
+    /// The batches, in offset order.
     pub batches: Vec<RecordBatch>,
     /// The end of the part. It is above the last batch if records were compacted.
     pub end: Offset,

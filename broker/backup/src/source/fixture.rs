@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 use milena_core::remote::{
-    Claim, CompactedCopy, EndedTransaction, Entry, Journal, JournalName, OpenTransaction, Point, Timeline,
+    Claim, EndedTransaction, Entry, Journal, JournalName, OpenTransaction, Point, Timeline,
 };
 use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, control_record_type};
 use milena_protocol::{LeaderEpoch, NodeId, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId};

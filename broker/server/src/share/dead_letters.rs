@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Shares;
 use super::leader::LeaderSharePartition;
 use crate::object_storage::tiering::{Loading, RemoteRead};
-use crate::replica::partition::{self, Isolation, ReadRequest};
+use crate::replica::partition::{Isolation, ReadRequest};
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task::spawn_blocking;

@@ -19,7 +19,7 @@ use super::Shares;
 use super::dead_letters::Writer;
 use crate::object_storage::tiering::{Goal, Lookup, Lookups};
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::{self, Isolation, Partition, Progress};
+use crate::replica::partition::{Isolation, Partition, Progress};
 
 /// The pause before a failed load is reported. It limits the retry rate, because clients fetch again immediately after an error.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);

@@ -1,6 +1,5 @@
 //! The producer snapshots of a log: one at the base offset of each segment, and one from the last checkpoint or shutdown.
 
-use std::collections::BTreeSet;
 use std::ops::RangeBounds;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
