@@ -15,6 +15,7 @@ use milena_storage::{MemDisk, pack};
 use super::*;
 use crate::config::Config;
 use crate::object_storage::job::{Job, Outcome, Resources, Step};
+use crate::object_storage::tiering::LeaderTier;
 use crate::replica::partition::tests::{UNCHECKED, lead, mk_partition};
 use crate::replica::partition::{Partition, ProduceOptions};
 use crate::runtime::clock::now;

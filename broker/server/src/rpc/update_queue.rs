@@ -148,7 +148,7 @@ mod tests {
         };
         let limits = BatchLimits { partitions_max: 2, pause: Duration::from_millis(1) };
         queue.run(limits, send_batch, &stop).await;
-        let sent = sent.into_inner().unwrap();
+        let sent = sent.into_inner();
         let expected =
             [vec![(0, "old"), (1, "old")], vec![(2, "old")], vec![(0, "new"), (1, "old")], vec![(9, "last")]];
         assert_eq!(sent, expected);
@@ -183,7 +183,7 @@ mod tests {
         };
         let limits = BatchLimits { partitions_max: 2, pause: Duration::from_millis(5) };
         queue.run(limits, send_batch, &stop).await;
-        let sent = sent.into_inner().unwrap();
+        let sent = sent.into_inner();
         for (pair, pause_ms) in sent.windows(2).zip([5, 10, 20, 40]) {
             assert!(pair[1] - pair[0] >= Duration::from_millis(pause_ms), "{sent:?}");
         }

@@ -231,7 +231,7 @@ async fn disabled_backup_loses_its_points_before_its_chunks_and_only_if_no_broke
     fixture.bucket.delete(&fixture.backup.timeline.journal_key(journal_name(recent))).await.unwrap();
     assert_eq!((fixture.collect().await, fixture.numbers("/journal/").len()), (Protected::Nothing, 0));
     assert!(fixture.backup.horizon().await.unwrap() > Some(Timestamp(10_000)));
-    assert_eq!(fixture.remote.read_horizon(&fixture.backup).await, Ok(Protected::AllPoints));
+    assert_eq!(fixture.collector().read_horizon(&fixture.backup).await, Ok(Protected::AllPoints));
 }
 
 #[tokio::test]
@@ -324,7 +324,7 @@ async fn full_bucket_is_collected_up_to_its_stored_horizon_and_permits_the_delet
     fixture.write(1..11, 1_000).await;
     fixture.put(fixture.backup.timeline.horizon_key(Timestamp(5_000))).await;
     let full = Backup { bucket: Arc::new(FullBucket(fixture.bucket.clone())), ..fixture.backup.clone() };
-    Arc::get_mut(&mut backup.remote).unwrap().bucket = full.bucket.clone();
+    Arc::get_mut(&mut fixture.remote).unwrap().bucket = full.bucket.clone();
     for _ in 0..2 {
         fixture.collector().update_protection(&full, true).await.unwrap();
         assert!(
@@ -333,7 +333,7 @@ async fn full_bucket_is_collected_up_to_its_stored_horizon_and_permits_the_delet
     }
     assert!(!has_journals(&full, Timestamp(2_000)).await.unwrap());
     full.point_at(Timestamp(5_000)).await.unwrap();
-    Arc::get_mut(&mut backup.remote).unwrap().bucket = fixture.backup.bucket.clone();
+    Arc::get_mut(&mut fixture.remote).unwrap().bucket = fixture.backup.bucket.clone();
     fixture.collect().await;
     assert_eq!(fixture.numbers("/horizon/"), [7_000]);
     full.delete(now()).await.unwrap();

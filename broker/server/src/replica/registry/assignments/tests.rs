@@ -57,7 +57,7 @@ async fn assignments_are_retried_until_accepted_and_the_last_directory_wins() {
         std::future::ready(Ok(mk_response(&request, code)))
     };
     assignments.clone().run(send, || (NodeId(1), 7), stop.clone()).await;
-    let assigned = assigned.into_inner().unwrap();
+    let assigned = assigned.into_inner();
     assert_eq!((assigned[&0], assigned[&1]), (Uuid::from_u128(200), Uuid::from_u128(100)));
     assert!(
         request_count.into_inner() >= 3,
