@@ -37,6 +37,7 @@ const ORDER: [&str; 26] = [
     "startup",
     "command",
 ];
+const REPLICA_ORDER: [&str; 4] = ["throttle", "log_dir", "partition", "registry"];
 
 /// The code of each file below `directory`, without comments and tests, with the name of its top-level module.
 fn product_code(directory: &str) -> Vec<(String, String, String)> {
@@ -50,9 +51,16 @@ fn product_code(directory: &str) -> Vec<(String, String, String)> {
     tracked(&["rs"]).iter().filter_map(|path| describe(path)).collect()
 }
 
-/// The top-level modules that `code` names as `crate::name` or in `crate::{..}`.
-fn imports(code: &str) -> BTreeSet<&str> {
-    let paths = code.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
+/// Replaces each `super::` in a file of the server with the path from `crate::`.
+fn with_absolute_paths(path: &str, code: &str) -> String {
+    let names: Vec<_> = path.replace(SERVER, "crate").split('/').map(|name| format!("{name}::")).collect();
+    let replace = |code: String, up| code.replace(&"super::".repeat(up), &names[..names.len() - up].concat());
+    (1..names.len()).rev().fold(code.to_owned(), replace)
+}
+
+/// The modules that `code` names as `parent::name` or in `parent::{..}`.
+fn imports<'a>(code: &'a str, parent: &str) -> BTreeSet<&'a str> {
+    let paths = code.split(parent).skip(1).flat_map(|rest| match rest.strip_prefix('{') {
         Some(list) => list.split(';').take(1).flat_map(|list| list.split(',')).collect(),
         None => vec![rest],
     });
@@ -60,18 +68,26 @@ fn imports(code: &str) -> BTreeSet<&str> {
     paths.filter_map(|path| path.trim_start().split(|letter| !is_in_name(letter)).next()).collect()
 }
 
-#[test]
-fn modules_of_the_server_import_only_earlier_ones() {
-    let mut files = product_code(SERVER);
+/// Checks that the children of the module in `directory` import only earlier ones.
+fn check_order(directory: &str, order: &[&str]) {
+    let parent = format!("{}::", directory.replace(SERVER, "crate").replace('/', "::"));
+    let mut files = product_code(directory);
     files.retain(|(module, ..)| module != "lib" && module != "main");
     let modules: BTreeSet<_> = files.iter().map(|(module, ..)| module.as_str()).collect();
-    assert_eq!(modules, BTreeSet::from(ORDER), "every module needs a position in ORDER");
+    assert_eq!(modules, order.iter().copied().collect(), "every module needs a position in the order");
     let mut broken = Vec::new();
     for (module, path, code) in &files {
-        let (imports, later) = (imports(code), ORDER.iter().skip_while(|it| *it != module).skip(1));
+        let code = with_absolute_paths(path, code);
+        let (imports, later) = (imports(&code, &parent), order.iter().skip_while(|it| *it != module).skip(1));
         broken.extend(later.filter(|it| imports.contains(**it)).map(|it| format!("{path} imports {it}")));
     }
     assert_none(&broken);
+}
+
+#[test]
+fn modules_of_the_server_import_only_earlier_ones() {
+    check_order(SERVER, &ORDER);
+    check_order(&format!("{SERVER}/replica"), &REPLICA_ORDER);
 }
 
 #[test]

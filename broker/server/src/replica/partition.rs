@@ -2,7 +2,7 @@
 //!
 //! An append has three steps: plan it, write it to the log, and apply it to the replica state. Reads take no lock. After each
 //! change, the high watermark and the leadership are published in a watch channel. Called by `api/`, the coordinators and
-//! [`crate::replica::registry`]. If `flush.messages` requires it, `flush` syncs records before they are acknowledged.
+//! the registry. If `flush.messages` requires it, `flush` syncs records before they are acknowledged.
 //!
 //! | lock, in order | held during disk calls | taken by |
 //! |---|---|---|
@@ -25,7 +25,7 @@ use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::metrics::Traffic;
-use crate::replica::registry::LogDir;
+use crate::replica::log_dir::{Failure, LogDir};
 use crate::runtime::clock::now;
 
 mod activity;
@@ -34,7 +34,6 @@ mod chunk;
 mod compact;
 mod failure;
 mod flush;
-mod flusher;
 mod follow;
 mod hold;
 #[cfg(feature = "simulation")]
@@ -52,12 +51,9 @@ mod staged;
 mod tier;
 mod watchers;
 
-pub(crate) use activity::Work;
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
 pub(crate) use chunk::{BuiltChunk, ChunkKind};
 pub(crate) use compact::{CleanerGuard, CompactionStats, TableLimits};
-pub(crate) use failure::Failure;
-pub(crate) use flusher::Flusher;
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
@@ -69,7 +65,7 @@ use producers::{DeferredProducers, ReplicaProducers};
 pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, FollowerPosition, InSync};
 pub(crate) use staged::StagedLog;
-pub(crate) use watchers::{FetchScope, Permissions, Watcher, wake_fetches_on_stalls};
+pub(crate) use watchers::{FetchScope, Permissions, Watcher};
 
 /// The published offsets and leadership state of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -35,23 +35,20 @@ use crate::config::{Config, LiveProperties};
 use crate::disk_io::DiskIo;
 use crate::metrics::{StorageMetrics, TrafficByTopic};
 use crate::quorum::Directory;
+use crate::replica::log_dir::{LogDir, LogDirs};
 use crate::replica::partition::Partition;
 use crate::replica::throttle::Throttle;
 use crate::rpc::update_queue::Key;
 use crate::runtime::turn::with_yields;
 
-mod activity;
 mod apply;
 mod assignments;
 mod checkpoints;
 mod compact;
-mod created_logs;
 mod deletion;
 mod dir_failure;
 mod dir_job;
-mod health;
 mod hosting;
-mod log_dir;
 mod lost;
 mod maintain;
 mod moves;
@@ -68,13 +65,13 @@ mod unavailable;
 pub(crate) use assignments::Assignments;
 pub(crate) use deletion::NewStart;
 use deletion::PendingDeletes;
-use log_dir::LogDirs;
-pub(crate) use log_dir::{LogDir, absolute, volume_bytes};
+use dir_job::DirJob;
 use lost::LostLogs;
 use moves::Moves;
 use offline::OfflineReplica;
 use producer_ids::ProducerIds;
 pub(crate) use seed::{Seed, SeededLog};
+pub(crate) use stalls::wake_fetches_on_stalls;
 pub(crate) use truncation::Truncation;
 
 /// The partitions on this broker. Clones share them.
@@ -85,6 +82,8 @@ struct Inner {
     node_id: NodeId,
     disk: Arc<dyn Disk>,
     dirs: LogDirs,
+    /// One for each of `dirs`.
+    jobs: Vec<DirJob>,
     properties: Properties,
     live: LiveProperties,
     /// True once startup has opened the logs. Only then does a shutdown close the logs and store their state for the next run.
@@ -136,6 +135,7 @@ impl Partitions {
         Ok(Self(Arc::new(Inner {
             node_id: config.node_id,
             disk,
+            jobs: dirs.all().iter().map(|_| DirJob::default()).collect(),
             dirs,
             properties: config.properties.clone(),
             live,
@@ -325,7 +325,7 @@ impl Inner {
             dirs.iter().flat_map(|dir| [dir.changes.lock(), dir.truncations.lock()]).collect();
         guards.push(self.lock_changes());
         for dir in dirs {
-            self.delete(dir, dir.job.with_updates(|updates| std::mem::take(updates).deleted));
+            self.delete(dir, self.job(dir).with_updates(|updates| std::mem::take(updates).deleted));
         }
         guards
     }

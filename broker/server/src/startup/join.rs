@@ -15,7 +15,8 @@ use crate::broker::Broker;
 use crate::membership::controller_registration;
 use crate::object_storage::check_logs_are_local;
 use crate::object_storage::restore::seed;
-use crate::replica::partition::{Watcher, wake_fetches_on_stalls};
+use crate::replica::partition::Watcher;
+use crate::replica::registry::wake_fetches_on_stalls;
 use crate::replication::fetcher::{FetcherContext, Followers};
 use crate::runtime::task;
 

@@ -21,7 +21,7 @@ use milena_protocol::messages::describe_log_dirs::{
 };
 
 use crate::broker::Broker;
-use crate::replica::registry::{LogDir, absolute, volume_bytes};
+use crate::replica::log_dir::{LogDir, absolute, volume_bytes};
 use crate::request::HandlerResult;
 use crate::request::RequestContext;
 

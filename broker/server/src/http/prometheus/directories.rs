@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, family};
-use crate::replica::registry::absolute;
+use crate::replica::log_dir::absolute;
 
 const FREE: Family = family("milena_log_directory_free_bytes", "Free space on the volume of a log directory");
 const TOTAL: Family = family("milena_log_directory_total_bytes", "Size of the volume of a log directory");
@@ -27,7 +27,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     let volume = |path: &std::path::Path| {
         let owned = path.to_owned();
         super::disk_call::run(&broker?.disk_io.dir(path), move || {
-            crate::replica::registry::volume_bytes(&owned)
+            crate::replica::log_dir::volume_bytes(&owned)
         })?
         .ok()
     };

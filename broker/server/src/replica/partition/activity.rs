@@ -4,27 +4,13 @@ use std::sync::atomic::Ordering;
 
 use super::Partition;
 use super::open::CHECKPOINT_BYTES;
-
-/// The kinds of periodic work that only a change of the partition can make necessary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Work {
-    FlushAndSweep,
-    AdvanceRecoveryPoint,
-    Compact,
-    /// Copies the offsets to the checkpoint lines, once after each change.
-    StoreOffsets,
-}
-
-impl Work {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::FlushAndSweep, Self::AdvanceRecoveryPoint, Self::Compact, Self::StoreOffsets];
-}
+use crate::replica::log_dir::Work;
 
 impl Partition {
     /// Must follow each change of a checkpointed offset, or of a value that [`Partition::needs`] reads.
     pub(crate) fn mark_changed(&self) {
         if self.is_unchanged.swap(false, Ordering::AcqRel) {
-            self.dir.load().activity.add(self);
+            self.dir.load().activity.add((self.topic_id, self.index));
         }
     }
 

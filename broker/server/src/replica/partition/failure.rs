@@ -15,7 +15,7 @@ use milena_core::partition::Replica;
 use milena_protocol::{ErrorCode, Timestamp};
 use milena_storage::{Log, StorageError};
 
-use super::Partition;
+use super::{Failure, Partition};
 use crate::runtime::clock::now;
 
 /// How long appends may keep failing before the replica is closed so that other replicas take over.
@@ -24,21 +24,6 @@ const UNDONE_MS_MAX: i64 = 2_000;
 /// A replica that stays open for this long has recovered. If it is closed sooner, the next attempt to reopen it is delayed
 /// longer.
 const RECOVERED_AFTER_MS: i64 = 60_000;
-
-/// A failed change of a log. The failure has already been handled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failure {
-    #[error("the change was undone")]
-    Undone,
-    #[error("the log is closed")]
-    Closed,
-}
-
-impl From<Failure> for ErrorCode {
-    fn from(_: Failure) -> Self {
-        Self::KafkaStorageError
-    }
-}
 
 /// The reason why a replica was closed.
 #[derive(Debug, Clone)]

@@ -12,8 +12,8 @@ use milena_core::partition::Replica;
 use milena_protocol::{ErrorCode, Timestamp};
 use milena_storage::Log;
 
-use super::flusher::Waiter;
 use super::{Appended, Failure, Partition, Progress};
+use crate::replica::log_dir::{SyncTarget, Waiter};
 use crate::runtime::clock::now;
 
 impl Partition {
@@ -77,16 +77,7 @@ impl Partition {
     /// hold the state lock.
     pub(super) fn begin_flush(self: &Arc<Self>, _state: &Replica) {
         if !self.is_flushing.swap(true, Ordering::Relaxed) {
-            self.request_sync(Waiter::Appends);
-        }
-    }
-
-    /// Ends a background flush, and starts the next one if appends still wait. [`Partition::flush_if_old`] retries a failed one.
-    pub(super) fn end_flush(self: &Arc<Self>, synced: Result<(), Failure>) {
-        let state = self.lock();
-        self.is_flushing.store(false, Ordering::Relaxed);
-        if synced.is_ok() && state.unsynced_from().is_some() {
-            self.begin_flush(&state);
+            self.dir().request_sync(self.clone(), Waiter::Appends);
         }
     }
 
@@ -110,7 +101,7 @@ impl Partition {
 
     /// Lets the high watermark advance over the held records that are now durable. On a full disk, a sync can fail after it has
     /// made them durable.
-    pub(super) fn release_synced(&self, synced: Result<(), Failure>) {
+    fn release_synced(&self, synced: Result<(), Failure>) {
         let mut state = self.lock();
         if state.unsynced_from().is_some() && synced != Err(Failure::Closed) {
             state.on_synced(self.log().durable_end(), now());
@@ -118,6 +109,32 @@ impl Partition {
         }
         if synced.is_ok() {
             self.flushed_at.store(now().0, Ordering::Relaxed);
+        }
+    }
+}
+
+impl SyncTarget for Partition {
+    fn current_log(&self) -> Arc<Log> {
+        self.log.load_full()
+    }
+
+    fn sync_directly(&self) -> Result<(), Failure> {
+        self.change_log(Log::flush_and_join_wal)
+    }
+
+    /// Starts the next background flush if appends still wait. [`Partition::flush_if_old`] retries a failed one.
+    fn end_sync(self: Arc<Self>, waiter: Waiter, synced: Result<(), Failure>) {
+        self.release_synced(synced);
+        match waiter {
+            Waiter::Appends => {
+                let state = self.lock();
+                self.is_flushing.store(false, Ordering::Relaxed);
+                if synced.is_ok() && state.unsynced_from().is_some() {
+                    self.begin_flush(&state);
+                }
+            }
+            // The fetcher stops waiting when the directory stalls.
+            Waiter::Fetcher(sender) => _ = sender.send(synced),
         }
     }
 }

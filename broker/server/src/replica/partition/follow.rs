@@ -15,9 +15,9 @@ use milena_storage::{AssignedBatch, Log, StorageError};
 use tokio::sync::oneshot;
 
 use super::append::WriteOptions;
-use super::flusher::Waiter;
 use super::tier::remote_part;
 use super::{Failure, Partition, producers};
+use crate::replica::log_dir::Waiter;
 use crate::runtime::clock::now;
 
 /// Maximum number of offsets in a group of batches. One segment can span such a group and a gap of the same size before it.
@@ -91,7 +91,7 @@ impl Partition {
                 // Sync even if the append was rejected. An earlier append may have ended after the fetcher stopped waiting.
                 let sync = partition.is_sync_due().then(|| {
                     let (sender, receiver) = oneshot::channel();
-                    partition.request_sync(Waiter::Fetcher(sender));
+                    partition.dir().request_sync(partition.clone(), Waiter::Fetcher(sender));
                     receiver
                 });
                 (appended, sync)

@@ -14,9 +14,9 @@ use milena_sync::MutexGuard;
 #[cfg(test)]
 use super::tests::host::volume_bytes;
 use super::{Failure, Partition};
-use crate::replica::registry::LogDir;
+use crate::replica::log_dir::LogDir;
 #[cfg(not(test))]
-use crate::replica::registry::volume_bytes;
+use crate::replica::log_dir::volume_bytes;
 
 /// Above this use of a disk, retention and the cleaner do not wait for uploads.
 const DISK_PERCENT_MAX: i64 = 90;

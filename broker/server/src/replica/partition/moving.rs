@@ -30,7 +30,7 @@ use milena_sync::{Mutex, MutexGuard};
 
 use super::follow::{groups, placed};
 use super::{DeferredProducers, Partition, ReplicaProducers, log_config, producers, replica_rules};
-use crate::replica::registry::LogDir;
+use crate::replica::log_dir::LogDir;
 use crate::runtime::clock::now;
 
 mod restart;

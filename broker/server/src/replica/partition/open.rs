@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::compact::Compaction;
 use super::{DeferredProducers, Failure, Partition, Progress, log_config, producers, replica_rules};
 use crate::metrics::Traffic;
-use crate::replica::registry::LogDir;
+use crate::replica::log_dir::LogDir;
 use crate::runtime::clock::now;
 
 /// The parameters for opening a partition.

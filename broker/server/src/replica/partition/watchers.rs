@@ -19,7 +19,6 @@ use milena_sync::Mutex;
 use tokio::sync::Notify;
 
 use super::{FollowerId, Isolation, Partition, Progress, Read, ReadRequest};
-use crate::replica::registry::{LogDir, Partitions};
 use crate::runtime::task;
 
 /// The inputs of a fetch that affect the results of all its partitions.
@@ -228,7 +227,7 @@ impl Partition {
     }
 
     /// Reports to all watchers that reads have started to fail.
-    pub(super) fn report_unreadable(&self) {
+    pub(crate) fn report_unreadable(&self) {
         self.report_to_journal();
         self.subscriptions.lock().report_if(|_| true);
     }
@@ -239,20 +238,6 @@ impl Partition {
         let ended = std::mem::take(&mut subscriptions.idle_fetches);
         for (node, at) in subscriptions.open.iter().filter_map(Subscription::idle_fetch).chain(ended) {
             state.on_idle_fetch(node, at);
-        }
-    }
-}
-
-/// Reports each stall of `dir` to the watchers of its partitions. Runs until the future is dropped.
-pub(crate) async fn wake_fetches_on_stalls(partitions: Partitions, dir: Arc<LogDir>) {
-    let mut status = dir.io.watch();
-    while status.changed().await.is_ok() {
-        if dir.io.is_stalled() {
-            let (partitions, dir) = (partitions.clone(), dir.clone());
-            let report = move || {
-                partitions.all().iter().filter(|it| it.is_in(&dir)).for_each(|it| it.report_unreadable())
-            };
-            task::spawn_blocking(task::report_panic("stalled fetches", report)).await.ok();
         }
     }
 }

@@ -49,7 +49,7 @@ impl Partitions {
     pub(crate) fn apply(&self, image: &MetadataImage) {
         self.0.change_hosted(|hosted| self.0.queue_image(hosted, image));
         self.dirs().iter().for_each(|dir| self.start_job(dir));
-        self.dirs().iter().for_each(|dir| dir.wait_for_job());
+        self.dirs().iter().for_each(|dir| self.0.wait_for_job(dir));
         self.0.publish(|hosted| hosted.previous = None);
     }
 }
@@ -60,7 +60,7 @@ impl Inner {
         hosted.previous = Some(std::mem::replace(&mut hosted.image, image.clone()));
         for topic in &delta.deleted_topics {
             for partition in hosted.remove(topic) {
-                queue_for(&partition, |updates| updates.deleted.push(partition.clone()));
+                self.queue_for(&partition, |updates| updates.deleted.push(partition.clone()));
             }
             self.traffic.remove(topic.id);
         }
@@ -76,7 +76,7 @@ impl Inner {
         };
         let has_changed_brokers = !delta.changed_brokers.is_empty();
         for dir in self.dirs.all() {
-            dir.job.with_updates(|updates| {
+            self.job(dir).with_updates(|updates| {
                 updates.has_changed_brokers |= has_changed_brokers;
                 updates.configured.extend(&configured);
                 delta.deleted_topics.iter().for_each(|topic| _ = updates.configured.remove(&topic.id));
@@ -97,18 +97,18 @@ impl Inner {
         let id = (topic.id, index);
         match (hosted.get(&id).cloned(), assigned.replicas.contains(&self.node_id)) {
             (Some(partition), true) => {
-                queue_for(&partition, |updates| _ = updates.changed.insert(id));
+                self.queue_for(&partition, |updates| _ = updates.changed.insert(id));
                 self.report_assigned(&hosted.image, &partition, assigned);
             }
             (Some(partition), false) => {
                 hosted.remove_partition(&partition);
-                queue_for(&partition, |updates| updates.deleted.push(partition.clone()));
+                self.queue_for(&partition, |updates| updates.deleted.push(partition.clone()));
             }
             (None, true) => {
                 if let Some(dir) =
                     self.creating_dir(&id).cloned().or_else(|| self.place(topic, index, assigned))
                 {
-                    dir.job.with_updates(|updates| updates.created.insert(id));
+                    self.job(&dir).with_updates(|updates| updates.created.insert(id));
                     self.report_uncreated(&dir, &hosted.image, id, assigned);
                 }
             }
@@ -116,9 +116,20 @@ impl Inner {
         }
     }
 
+    /// Queues an update of an open partition. A move can complete at any time, so its target gets the update too. Only the directory
+    /// that has the log applies it.
+    fn queue_for(&self, partition: &Partition, queue: impl Fn(&mut Updates)) {
+        // A completing move changes the directory before it removes the copy.
+        let (target, dir) = (partition.future_dir(), partition.dir());
+        if let Some(target) = target.filter(|target| !Arc::ptr_eq(target, &dir)) {
+            self.job(&target).with_updates(&queue);
+        }
+        self.job(&dir).with_updates(queue);
+    }
+
     /// Returns the directory in which the log of a replica is about to be created.
     pub(super) fn creating_dir(&self, id: &Key) -> Option<&Arc<LogDir>> {
-        self.dirs.all().iter().find(|dir| dir.job.with_updates(|updates| updates.created.contains(id)))
+        self.dirs.all().iter().find(|dir| self.job(dir).with_updates(|updates| updates.created.contains(id)))
     }
 
     /// Runs one round of a directory's job. Blocks.
@@ -139,7 +150,7 @@ impl Inner {
     fn take_updates(&self, dir: &LogDir) -> (Arc<HostedPartitions>, Updates) {
         let _changes = self.lock_changes();
         let hosted = self.hosted.load_full();
-        let updates = dir.job.with_updates(|updates| {
+        let updates = self.job(dir).with_updates(|updates| {
             let unassigned =
                 updates.created.extract_if(.., |id| self.assignment(&hosted.image, id).is_none());
             unassigned.for_each(|_| dir.decrement_log_count());
@@ -197,19 +208,8 @@ impl Inner {
             logs.push((log, opened));
         }
         self.start_serving(dir, |_| {
-            dir.job.with_updates(|updates| ids.iter().for_each(|id| _ = updates.created.remove(id)));
+            self.job(dir).with_updates(|updates| ids.iter().for_each(|id| _ = updates.created.remove(id)));
             logs.into_iter().filter_map(|(log, opened)| self.serve_or_take_offline(&log, opened)).collect()
         });
     }
-}
-
-/// Queues an update of an open partition. A move can complete at any time, so its target gets the update too. Only the directory
-/// that has the log applies it.
-fn queue_for(partition: &Partition, queue: impl Fn(&mut Updates)) {
-    // A completing move changes the directory before it removes the copy.
-    let (target, dir) = (partition.future_dir(), partition.dir());
-    if let Some(target) = target.filter(|target| !Arc::ptr_eq(target, &dir)) {
-        target.job.with_updates(&queue);
-    }
-    dir.job.with_updates(queue);
 }

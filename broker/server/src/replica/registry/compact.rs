@@ -11,10 +11,10 @@ use milena_core::partition::{CleaningPlan, dirtiest};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::checkpoints::File;
 use super::stalls::run_unless_stalled;
 use super::{LogDir, Partitions, maintain::millis};
-use crate::replica::partition::{CompactionStats, Failure, Partition, TableLimits, Work};
+use crate::replica::log_dir::{Failure, File, Work};
+use crate::replica::partition::{CompactionStats, Partition, TableLimits};
 use crate::runtime::clock::now;
 use crate::runtime::task;
 

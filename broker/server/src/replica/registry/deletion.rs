@@ -10,8 +10,8 @@ use milena_protocol::{ErrorCode, Offset, Timestamp, TopicId, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
 use milena_sync::Mutex;
 
-use super::checkpoints::File;
 use super::{Inner, LogDir, Partitions};
+use crate::replica::log_dir::File;
 use crate::replica::partition::Partition;
 use crate::runtime::clock::now;
 
@@ -110,7 +110,7 @@ impl Inner {
         }
         for partition in &removed {
             self.cancel_move(partition);
-            dir.activity.add(partition);
+            dir.activity.add((partition.topic_id, partition.index));
             dir.decrement_log_count();
             let renamed = dir.path.join(partition.key.deleted_dir_name(Uuid::new_v4()));
             match partition.retire(|path| self.disk.rename(path, &renamed)) {

@@ -3,14 +3,14 @@
 //! If the directory stalls, [`Partitions::apply`] stops waiting for the job. The replica roles may then be outdated, so the
 //! directory rejects reads and writes until the job has ended.
 
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::{fmt, mem};
 
 use milena_sync::{Condvar, Mutex};
 
 use super::apply::Updates;
-use super::{LogDir, Partitions};
+use super::{Inner, LogDir, Partitions};
 use crate::runtime::task;
 
 #[derive(Default)]
@@ -38,19 +38,18 @@ impl DirJob {
     }
 }
 
-impl fmt::Debug for DirJob {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("DirJob").finish_non_exhaustive()
+impl Inner {
+    pub(super) fn job(&self, dir: &LogDir) -> &DirJob {
+        let position = self.dirs.all().iter().position(|it| std::ptr::eq(&**it, dir));
+        &self.jobs[position.expect("the registry has all directories")]
     }
-}
 
-impl LogDir {
-    /// Blocks until the job has ended or the directory is stalled.
-    pub(super) fn wait_for_job(&self) {
-        let must_wait = |state: &mut State| state.is_running && !self.io.is_stalled();
-        let state = self.job.changed.wait_while(self.job.state.lock(), must_wait);
+    /// Blocks until the job of `dir` has ended or the directory is stalled.
+    pub(super) fn wait_for_job(&self, dir: &LogDir) {
+        let (job, must_wait) = (self.job(dir), |state: &mut State| state.is_running && !dir.io.is_stalled());
+        let state = job.changed.wait_while(job.state.lock(), must_wait);
         if state.is_running {
-            self.health.set_outdated(true);
+            dir.health.set_outdated(true);
         }
     }
 }
@@ -61,7 +60,7 @@ impl Partitions {
     pub(super) fn start_job(&self, dir: &Arc<LogDir>) {
         let has_other_work =
             dir.has_power_loss() || self.0.has_offline_in(dir) || self.0.pending_deletes.has_renames_in(dir);
-        let mut state = dir.job.state.lock();
+        let mut state = self.0.job(dir).state.lock();
         state.needs_round |= has_other_work || !state.updates.is_empty();
         if !state.needs_round || mem::replace(&mut state.is_running, true) {
             return;
@@ -93,7 +92,8 @@ impl RunningJob {
 
     /// Ends the job unless another round is needed.
     fn next_round(&mut self) -> bool {
-        let mut state = self.dir.job.state.lock();
+        let job = self.partitions.0.job(&self.dir);
+        let mut state = job.state.lock();
         if mem::take(&mut state.needs_round) {
             return true;
         }
@@ -101,7 +101,7 @@ impl RunningJob {
         if self.dir.health.set_outdated(false) {
             self.partitions.0.reopened.notify_one();
         }
-        self.dir.job.changed.notify_all();
+        job.changed.notify_all();
         false
     }
 }
@@ -116,7 +116,8 @@ impl Drop for RunningJob {
             self.dir.health.fail("the job that applies metadata changes panicked");
         }
         self.dir.health.set_outdated(true);
-        self.dir.job.state.lock().is_running = false;
-        self.dir.job.changed.notify_all();
+        let job = self.partitions.0.job(&self.dir);
+        job.state.lock().is_running = false;
+        job.changed.notify_all();
     }
 }

@@ -9,9 +9,10 @@ use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{NodeId, Offset, PartitionIndex};
 use milena_storage::{LogOpenOptions, PartitionKey, StorageError, dir};
 
-use super::checkpoints::File;
+use super::checkpoints::store_offsets;
 use super::lost::is_electable;
 use super::{Inner, LogDir, key, live_replica};
+use crate::replica::log_dir::File;
 use crate::replica::partition::{Partition, PartitionParams};
 
 /// A log to open or to create.
@@ -216,7 +217,7 @@ impl Inner {
             let mut checkpoints = dir.checkpoints();
             checkpoints.lower(key, partition.log_end_offset());
             if checkpoints.offset(File::RecoveryPoints, key) > Some(partition.recovery_point()) {
-                checkpoints.update(&[File::RecoveryPoints], partition);
+                store_offsets(&mut checkpoints, &[File::RecoveryPoints], partition);
             }
         }
         dir.write_lowered(&*self.disk, key)

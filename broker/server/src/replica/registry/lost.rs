@@ -27,9 +27,9 @@ use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::PartitionKey;
 use milena_sync::{Mutex, MutexGuard};
 
-use super::checkpoints::File;
 use super::{Inner, Partitions, key};
 use crate::quorum::QuorumHandle;
+use crate::replica::log_dir::File;
 use crate::rpc::update_queue::Key;
 
 /// A stored high watermark of at least this value proves that the log existed, even after a power loss.

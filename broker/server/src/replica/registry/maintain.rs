@@ -10,10 +10,11 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::checkpoints::File;
-use super::{LogDir, Partitions};
-use crate::replica::partition::Work;
+use super::{Inner, LogDir, Partitions};
+use crate::replica::log_dir::{File, Work};
+use crate::replica::partition::Partition;
 use crate::runtime::task;
+use crate::runtime::turn::with_yields;
 
 /// Interval at which segments are flushed and deleted files are removed. It is the resolution of `flush.ms` and
 /// `file.delete.delay.ms`.
@@ -113,4 +114,31 @@ impl Partitions {
 
 pub(super) fn millis(value: i64) -> Duration {
     Duration::from_millis(u64::try_from(value).unwrap_or(1).max(1))
+}
+
+impl Inner {
+    /// Returns the partitions of `dir` that need `work`. Can block while `dir` is stalled.
+    pub(super) fn due(&self, dir: &LogDir, work: Work) -> Vec<Arc<Partition>> {
+        let mut due = dir.activity.due.lock();
+        let changed = std::mem::take(&mut *dir.activity.changed.lock());
+        // Loaded after the list was taken, so that it has every new partition of the list.
+        let hosted = self.hosted.load_full();
+        for id in with_yields(changed.into_iter()) {
+            let Some(partition) = hosted.get_in(dir, &id) else {
+                due.iter_mut().for_each(|set| _ = set.remove(&id));
+                continue;
+            };
+            partition.mark_unchanged();
+            for work in Work::ALL.into_iter().filter(|work| partition.needs(*work)) {
+                due[work as usize].insert(id);
+            }
+        }
+        let mut partitions = Vec::new();
+        due[work as usize].retain(|id| {
+            let partition = hosted.get_in(dir, id).filter(|partition| partition.needs(work));
+            partitions.extend(partition.cloned());
+            partition.is_some() && work != Work::StoreOffsets
+        });
+        partitions
+    }
 }

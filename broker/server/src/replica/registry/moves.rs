@@ -19,7 +19,8 @@ use milena_storage::{PartitionKey, StorageError, dir};
 use milena_sync::{Mutex, MutexGuard};
 
 use super::stalls::run_unless_stalled;
-use super::{HostedPartitions, Inner, LogDir, Partitions, absolute};
+use super::{HostedPartitions, Inner, LogDir, Partitions};
+use crate::replica::log_dir::absolute;
 use crate::replica::partition::{LogCopy, Partition, future_dir_name};
 use crate::replica::throttle::Throttle;
 

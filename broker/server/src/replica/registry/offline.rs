@@ -26,9 +26,10 @@ use milena_protocol::{NodeId, TopicId};
 use milena_storage::{PartitionKey, StorageError};
 use milena_sync::MutexGuard;
 
-use super::checkpoints::File;
+use super::checkpoints::store_offsets;
 use super::hosting::{LogToOpen, Recovery};
 use super::{Inner, LogDir, lost};
+use crate::replica::log_dir::File;
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
 
@@ -156,7 +157,7 @@ impl Inner {
     /// Records an abandoned partition as offline.
     pub(super) fn add_closed(&self, partition: &Partition) {
         let dir = partition.dir();
-        dir.checkpoints().update(&File::ALL, partition);
+        store_offsets(&mut dir.checkpoints(), &File::ALL, partition);
         let is_damaged = partition.close_cause().is_some_and(|cause| cause.is_damage);
         let recovery = Some(Recovery {
             rebuilds_aborted_index: is_damaged,

@@ -17,11 +17,11 @@ use milena_storage::{PartitionKey, StorageError, Wal};
 use milena_sync::Mutex;
 use rustix::io::Errno;
 
-use super::checkpoints::{Checkpoints, File};
 use super::hosting::{BEYOND_ANY_END, LogToOpen, Recovery};
 use super::lost::{has_other_electable, is_electable};
 use super::{HostedPartitions, Inner, LogDir, Partitions, key};
 use crate::metrics::StorageMetrics;
+use crate::replica::log_dir::{Checkpoints, File};
 use crate::replica::partition::log_of_future;
 use crate::runtime::task::{self, in_parallel};
 
@@ -126,7 +126,10 @@ impl Inner {
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
         self.hosted.store(Arc::new(hosted));
-        self.hosted.load().partitions().for_each(|partition| partition.dir().activity.add(partition));
+        self.hosted
+            .load()
+            .partitions()
+            .for_each(|partition| partition.dir().activity.add((partition.topic_id, partition.index)));
         self.is_recovered.store(true, Ordering::Release);
         self.clear_power_losses();
         let clean = self.dirs.all().iter().all(|dir| dir.clean_shutdown.is_some());

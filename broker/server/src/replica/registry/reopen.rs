@@ -168,7 +168,7 @@ impl Inner {
             {
                 self.take_role(&hosted.image, partition, assigned);
             }
-            dir.activity.add(partition);
+            dir.activity.add((partition.topic_id, partition.index));
         }
         self.delete(dir, unassigned);
         !serving.is_empty()

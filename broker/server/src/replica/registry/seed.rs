@@ -24,10 +24,10 @@ use milena_core::remote::{PartitionCut, Timeline, awaits_first_leader, is_import
 use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::{PartitionKey, StorageError};
 
-use super::checkpoints::{Checkpoints, File};
 use super::lost::{HAD_RECORDS, has_other_electable, is_electable};
 use super::recover::{METADATA_TOPIC, is_out_of_files};
 use super::{Inner, LogDir, Partitions, key};
+use crate::replica::log_dir::{Checkpoints, File};
 use crate::replica::partition::StagedLog;
 
 const TIMELINE_FILE: &str = ".milena_timeline";

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 use anyhow::Context as _;
 use milena_storage::{BrokerRun, CleanShutdown, StorageError, dir};
 
-use super::checkpoints::File;
 use super::{Inner, LogDir, Partitions};
+use crate::replica::log_dir::File;
 use crate::replica::partition::Partition;
 use crate::runtime::task::{self, in_parallel};
 

@@ -49,7 +49,7 @@ impl Partitions {
                 continue;
             }
             if status.is_stalled {
-                dir.job.on_stall();
+                self.0.job(&dir).on_stall();
             }
             for leads in [true, false] {
                 let (inner, dir, committed) = (self.0.clone(), dir.clone(), committed.clone());
@@ -84,7 +84,7 @@ impl Inner {
                 self.report_assigned(image, partition, assigned);
             }
         }
-        for id in dir.job.with_updates(|updates| updates.created.clone()) {
+        for id in self.job(dir).with_updates(|updates| updates.created.clone()) {
             if let Some(assigned) = selected(id) {
                 self.report_uncreated(dir, image, id, assigned);
             }
@@ -137,4 +137,18 @@ pub(super) async fn run_unless_stalled<T: Send + 'static>(
     }
     let done = task::spawn_blocking(task::report_panic(name, work));
     dirs[0].io.unless_stalled(dirs[1].io.unless_stalled(done)).await.ok()?.ok()?.ok()
+}
+
+/// Reports each stall of `dir` to the watchers of its partitions. Runs until the future is dropped.
+pub(crate) async fn wake_fetches_on_stalls(partitions: Partitions, dir: Arc<LogDir>) {
+    let mut status = dir.io.watch();
+    while status.changed().await.is_ok() {
+        if dir.io.is_stalled() {
+            let (partitions, dir) = (partitions.clone(), dir.clone());
+            let report = move || {
+                partitions.all().iter().filter(|it| it.is_in(&dir)).for_each(|it| it.report_unreadable())
+            };
+            task::spawn_blocking(task::report_panic("stalled fetches", report)).await.ok();
+        }
+    }
 }

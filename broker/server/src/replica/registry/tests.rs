@@ -13,6 +13,7 @@ use milena_storage::{Call, MemDisk, Survival};
 use rustix::io::Errno;
 
 use super::*;
+use crate::replica::log_dir::File;
 use crate::replica::partition::tests::UNCHECKED;
 use crate::replica::partition::{Isolation, ProduceOptions, ReadRequest, TableLimits};
 
@@ -112,7 +113,7 @@ async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
         produce(&old, crate::runtime::clock::now());
     });
     assert!(old.clean().unwrap() > 0);
-    partitions.0.write_current(&old.dir(), &checkpoints::File::ALL).unwrap();
+    partitions.0.write_current(&old.dir(), &File::ALL).unwrap();
     partitions.apply(&second);
     for offset in 0..3 {
         assert_eq!(produce(&only_partition(&partitions), crate::runtime::clock::now()), Offset(offset));

@@ -19,8 +19,9 @@ use super::blocking;
 use super::commits::Responded;
 use super::cursor::{Chunks, Copied, Cursor, Target, Tick, claim_only};
 use crate::coordinator::TRANSACTIONS_TOPIC;
+use crate::replica::log_dir::LogDir;
 use crate::replica::partition::ChangedPartitions;
-use crate::replica::registry::{LogDir, Partitions};
+use crate::replica::registry::Partitions;
 use crate::runtime::turn::with_yields;
 
 /// A partition that stays pending is logged at this interval.

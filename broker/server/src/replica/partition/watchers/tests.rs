@@ -10,6 +10,7 @@ use crate::disk_io::DirStatus;
 use crate::replica::partition::ProduceOptions;
 use crate::replica::partition::tests::{UNCHECKED, lead, mk_partition};
 use crate::replica::registry::tests::{mk_image_of, open};
+use crate::replica::registry::wake_fetches_on_stalls;
 use crate::runtime::clock::now;
 
 const POSITION: u64 = 7;

@@ -12,10 +12,11 @@ use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::replica::log_dir::{File, LogDir};
 use crate::replica::partition::{Partition, Step};
-use crate::replica::registry::checkpoints::File;
+use crate::replica::registry::Partitions;
+use crate::replica::registry::checkpoints::store_offsets;
 use crate::replica::registry::stalls::run_unless_stalled;
-use crate::replica::registry::{LogDir, Partitions};
 use crate::runtime::task;
 
 /// How long an idle mover task sleeps.
@@ -140,7 +141,7 @@ impl Partitions {
         partition.is_in(source)
             && is_moving_to(partition, target)
             && self.is_assigned_to(partition, target)
-            && [source, target].iter().all(|dir| dir.job.with_updates(|updates| updates.is_empty()))
+            && [source, target].iter().all(|dir| self.0.job(dir).with_updates(|updates| updates.is_empty()))
     }
 
     /// Returns true if the copy has replaced the log.
@@ -148,7 +149,7 @@ impl Partitions {
         let renamed = partition.key.deleted_dir_name(Uuid::new_v4());
         // After a crash, the checkpoint lines must describe the copy and not an earlier log with the same name.
         let mut checkpoints = target.checkpoints();
-        checkpoints.update(&File::ALL, partition);
+        store_offsets(&mut checkpoints, &File::ALL, partition);
         checkpoints.set(File::RecoveryPoints, &partition.key, Offset::ZERO);
         drop(checkpoints);
         let written = target.write_checkpoints(&*self.0.disk, &File::ALL);
@@ -160,8 +161,8 @@ impl Partitions {
             }
         };
         former.checkpoints().remove(&partition.key);
-        former.activity.add(partition);
-        target.activity.add(partition);
+        former.activity.add((partition.topic_id, partition.index));
+        target.activity.add((partition.topic_id, partition.index));
         self.0.moves.moving().remove(&(partition.topic_id, partition.index));
         former.decrement_log_count();
         self.0.pending_deletes.add(former.path.join(renamed), partition.file_delete_delay_ms());

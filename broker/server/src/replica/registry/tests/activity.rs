@@ -4,7 +4,8 @@ use milena_storage::dir;
 
 use super::dirs::{DIR_PATHS, IDS, mk_image, open, partition_at};
 use super::*;
-use crate::replica::partition::{TruncationTarget, Work};
+use crate::replica::log_dir::Work;
+use crate::replica::partition::TruncationTarget;
 use crate::runtime::clock::now;
 
 fn due(partitions: &Partitions, work: Work) -> Vec<i32> {

@@ -4,8 +4,8 @@ use milena_core::partition::dirtiest;
 use milena_storage::StorageError;
 use tokio_util::sync::CancellationToken;
 
+use crate::replica::log_dir::File;
 use crate::replica::registry::Partitions;
-use crate::replica::registry::checkpoints::File;
 
 impl Partitions {
     pub(crate) fn report_failures(&self) {

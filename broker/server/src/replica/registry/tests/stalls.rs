@@ -147,7 +147,7 @@ async fn move_waits_for_a_hung_disk_without_locking_the_other_directory() {
             let _hung = hung.checkpoint_writes.lock();
             scope.spawn(|| partitions.advance_moves());
             let started = std::time::Instant::now();
-            while !hung.checkpoints().is_stale(checkpoints::File::CleanerOffsets) {
+            while !hung.checkpoints().is_stale(File::CleanerOffsets) {
                 assert!(started.elapsed() < DEADLINE);
                 std::thread::yield_now();
             }

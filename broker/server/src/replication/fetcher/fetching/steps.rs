@@ -9,8 +9,9 @@
 use milena_core::fetcher::{Action, Step, StepError};
 
 use super::{FetcherTask, follows_in};
+use crate::replica::log_dir::LogDir;
 use crate::replica::partition::TruncationTarget;
-use crate::replica::registry::{LogDir, Partitions, Truncation};
+use crate::replica::registry::{Partitions, Truncation};
 use crate::runtime::task;
 use crate::runtime::turn::Turn;
 

@@ -9,7 +9,7 @@
 //!
 //! A write that fails for lack of space leaves the log unchanged, so no recovery is needed once space is free. After a failed
 //! sync, the contents of the disk are unknown. A second, successful sync proves nothing, because the kernel reports a failed
-//! write only once. The logs of a failed directory are taken offline ([`super::dir_failure`]).
+//! write only once. The logs of a failed directory are taken offline by the registry.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,6 +41,21 @@ const DISK_ERRORS: [Errno; 9] = [
     Errno::REMOTEIO,
     Errno::NOMEDIUM,
 ];
+
+/// A failed change of a log. The failure has already been handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("the change was undone")]
+    Undone,
+    #[error("the log is closed")]
+    Closed,
+}
+
+impl From<Failure> for ErrorCode {
+    fn from(_: Failure) -> Self {
+        Self::KafkaStorageError
+    }
+}
 
 /// Tracks whether a log directory is online, full, stalled or failed.
 #[derive(Debug)]
@@ -95,7 +110,7 @@ impl DirHealth {
     }
 
     /// Returns the previous value.
-    pub(super) fn set_outdated(&self, is_outdated: bool) -> bool {
+    pub(crate) fn set_outdated(&self, is_outdated: bool) -> bool {
         self.is_outdated.swap(is_outdated, Ordering::AcqRel)
     }
 

@@ -25,7 +25,7 @@ pub(super) struct Markers {
 
 impl LogDirs {
     /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
-    pub(in crate::replica::registry) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) {
+    pub(crate) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) {
         let mut markers = self.markers.lock();
         if markers.run.is_none_or(|last| last.broker_epoch <= run.broker_epoch) {
             markers.run = Some(run);
@@ -36,7 +36,7 @@ impl LogDirs {
     }
 
     /// Retries a failed write of the markers.
-    pub(in crate::replica::registry) fn retry_mark(&self, disk: &dyn Disk) {
+    pub(crate) fn retry_mark(&self, disk: &dyn Disk) {
         let mut markers = self.markers.lock();
         if !markers.is_written {
             self.write_markers(disk, &mut markers);
@@ -44,7 +44,7 @@ impl LogDirs {
     }
 
     /// Records that every log of `dir` was recovered from a power loss.
-    pub(in crate::replica::registry) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
+    pub(crate) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
         dir.has_power_loss.store(false, Ordering::Relaxed);
         self.write_markers(disk, &mut self.markers.lock());
     }
@@ -70,7 +70,7 @@ impl LogDirs {
 
     /// Makes the next start assume that this run ended with a power loss, because writes to the failed directories may have been
     /// lost.
-    pub(in crate::replica::registry) fn unmark_failed(&self, disk: &dyn Disk) {
+    pub(crate) fn unmark_failed(&self, disk: &dyn Disk) {
         // Without the lock, a concurrent write could recreate the marker.
         let mut markers = self.markers.lock();
         for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
@@ -85,11 +85,7 @@ impl LogDirs {
     }
 
     /// Returns the run to record in `dir` at a shutdown. `broker_epoch` is [`NO_EPOCH`] if this process is not registered.
-    pub(in crate::replica::registry) fn ending_run(
-        &self,
-        dir: &LogDir,
-        broker_epoch: i64,
-    ) -> Option<BrokerRun> {
+    pub(crate) fn ending_run(&self, dir: &LogDir, broker_epoch: i64) -> Option<BrokerRun> {
         let markers = self.markers.lock();
         match broker_epoch {
             _ if markers.has_unrevoked => Some(BrokerRun { broker_epoch: NO_EPOCH, registers_as: None }),
@@ -99,7 +95,7 @@ impl LogDirs {
     }
 
     /// Records in the run marker of `dir` that `run` has ended. The caller must have synced the data in `dir`.
-    pub(in crate::replica::registry) fn mark_stopped(
+    pub(crate) fn mark_stopped(
         &self,
         disk: &dyn Disk,
         dir: &LogDir,
@@ -114,7 +110,7 @@ impl LogDirs {
     ///
     /// The markers can differ if the process was killed while it was registering. The controller may or may not have completed
     /// that registration, and the process may have updated the marker in only some directories.
-    pub(in crate::replica::registry) fn last_run(&self) -> Option<BrokerRun> {
+    pub(crate) fn last_run(&self) -> Option<BrokerRun> {
         let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
         let newest = *runs.iter().max_by_key(|run| (run.broker_epoch, run.registers_as.is_some()))?;
         let precedes_newest = |run: &BrokerRun| match run.registers_as {

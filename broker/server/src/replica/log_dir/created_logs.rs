@@ -19,7 +19,7 @@ use crate::rpc::update_queue::Key;
 const NAME: &str = ".milena_made";
 
 #[derive(Debug, Default)]
-pub(super) struct CreatedLogs {
+pub(crate) struct CreatedLogs {
     /// The open file and its length, once a line has been written.
     file: Mutex<Option<(Arc<dyn DiskFile>, u64)>>,
     added: AtomicU64,
@@ -41,7 +41,7 @@ pub(super) fn read(disk: &dyn Disk, dir_path: &Path) -> Result<BTreeSet<Key>, St
 
 impl CreatedLogs {
     /// Adds a log that is not yet listed in `.milena_made` or `replication-offset-checkpoint`.
-    pub(super) fn add(&self, disk: &dyn Disk, dir_path: &Path, log: Key) -> Result<(), StorageError> {
+    pub(crate) fn add(&self, disk: &dyn Disk, dir_path: &Path, log: Key) -> Result<(), StorageError> {
         let path = dir_path.join(NAME);
         let written = self.write(disk, &path, log);
         written.map_err(|source| StorageError::Io { action: "write", path, source })
@@ -67,12 +67,12 @@ impl CreatedLogs {
     }
 
     /// Returns the number of logs that this process has added.
-    pub(super) fn added(&self) -> u64 {
+    pub(crate) fn added(&self) -> u64 {
         self.added.load(Ordering::Acquire)
     }
 
     /// Removes the file if `replication-offset-checkpoint` lists every log. It lists the first `listed` logs that were added.
-    pub(super) fn clear(&self, disk: &dyn Disk, dir_path: &Path, listed: u64) {
+    pub(crate) fn clear(&self, disk: &dyn Disk, dir_path: &Path, listed: u64) {
         let mut opened = self.file.lock();
         if self.added() != listed {
             return;

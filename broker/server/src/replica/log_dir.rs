@@ -29,19 +29,27 @@ use milena_storage::{
 };
 use milena_sync::Mutex;
 
-use super::activity::Activity;
-use super::checkpoints::Checkpoints;
-use super::created_logs::{self, CreatedLogs};
-use super::dir_job::DirJob;
-use super::health::DirHealth;
 use crate::config::{Config, LiveProperties};
 use crate::disk_io::{DirIo, DiskIo};
 use crate::metrics::StorageMetrics;
 use crate::quorum::Directory;
-use crate::replica::partition::Flusher;
 use crate::rpc::update_queue::Key;
 
+mod activity;
+mod checkpoints;
+mod created_logs;
+mod flusher;
+mod health;
 mod run_markers;
+
+use activity::Activity;
+pub(super) use activity::Work;
+pub(super) use checkpoints::{Checkpoints, File};
+use created_logs::CreatedLogs;
+use flusher::Flusher;
+pub(super) use flusher::{SyncTarget, Waiter};
+use health::DirHealth;
+pub(crate) use health::Failure;
 
 /// One log directory.
 #[derive(Debug)]
@@ -51,7 +59,7 @@ pub(crate) struct LogDir {
     pub(crate) id: Uuid,
     pub(crate) health: DirHealth,
     pub(crate) io: Arc<DirIo>,
-    pub(crate) flusher: Flusher,
+    pub(super) flusher: Flusher,
     /// True if the directory was usable at startup and is therefore part of the broker's registration.
     pub(super) was_online: bool,
     /// The clean shutdown marker of the last run, if it shut down cleanly.
@@ -65,17 +73,16 @@ pub(crate) struct LogDir {
     has_power_loss: AtomicBool,
     /// True if the last run ended with a clean shutdown that closed every log.
     pub(super) closed_all_logs: bool,
-    /// See the table of locks in [`super`].
+    /// See the table of locks in [`super::registry`].
     pub(super) changes: Mutex<()>,
     pub(super) truncations: Mutex<()>,
-    pub(super) job: DirJob,
-    pub(crate) activity: Activity,
+    pub(super) activity: Activity,
     /// Held while a checkpoint file is written.
     pub(super) checkpoint_writes: Mutex<()>,
     /// Never held during a disk call.
-    pub(super) checkpoints: Mutex<Checkpoints>,
+    checkpoints: Mutex<Checkpoints>,
     /// True if a log was closed after a failure and has not been taken offline yet.
-    pub(crate) has_closed_logs: AtomicBool,
+    pub(super) has_closed_logs: AtomicBool,
     /// Number of logs in this directory, including those being created.
     logs: AtomicUsize,
     /// Directories of future logs (copies for a move) that were found at startup.
@@ -108,7 +115,6 @@ impl LogDir {
             closed_all_logs: false,
             changes: Mutex::default(),
             truncations: Mutex::default(),
-            job: DirJob::default(),
             activity: Activity::default(),
             checkpoint_writes: Mutex::default(),
             checkpoints: Mutex::default(),

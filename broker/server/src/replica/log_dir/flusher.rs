@@ -14,9 +14,8 @@ use milena_storage::{Log, StorageError, Wal};
 use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use super::{Failure, Partition};
+use super::{Failure, LogDir};
 use crate::disk_io::Pool;
-use crate::replica::registry::LogDir;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
@@ -44,13 +43,21 @@ pub(crate) struct Flusher {
     maintains_at: AtomicI64,
 }
 
+/// A partition, as the flusher uses it.
+pub(crate) trait SyncTarget: Send + Sync {
+    fn current_log(&self) -> Arc<Log>;
+    /// Syncs the log's own files, if the WAL cannot make it durable. Blocks.
+    fn sync_directly(&self) -> Result<(), Failure>;
+    fn end_sync(self: Arc<Self>, waiter: Waiter, synced: Result<(), Failure>);
+}
+
 struct SyncRequest {
-    partition: Arc<Partition>,
+    partition: Arc<dyn SyncTarget>,
     waiter: Waiter,
 }
 
 /// The receiver of the result of a sync.
-pub(super) enum Waiter {
+pub(crate) enum Waiter {
     /// The leader's appends, which watch the published state.
     Appends,
     Fetcher(oneshot::Sender<Result<(), Failure>>),
@@ -85,42 +92,25 @@ impl fmt::Debug for Flusher {
     }
 }
 
-impl Partition {
-    /// Queues a sync of all earlier appends. Never blocks.
-    pub(super) fn request_sync(self: &Arc<Self>, waiter: Waiter) {
-        let dir = self.dir();
-        let mut waiting = dir.flusher.waiting();
+impl LogDir {
+    /// Queues a sync of all earlier appends to `partition`. Never blocks.
+    pub(crate) fn request_sync(self: Arc<Self>, partition: Arc<dyn SyncTarget>, waiter: Waiter) {
+        let mut waiting = self.flusher.waiting();
         let was_idle = waiting.is_none();
-        waiting.get_or_insert_default().push(SyncRequest { partition: self.clone(), waiter });
+        waiting.get_or_insert_default().push(SyncRequest { partition, waiter });
         drop(waiting);
         if was_idle {
             // The other appends of the same request or fetch then share the sync.
-            let commit = task::report_panic("group commit", move || commit_waiting(&dir));
+            let commit = task::report_panic("group commit", move || commit_waiting(&self));
             task::after_brief(move || drop(task::spawn_blocking(commit)));
         }
     }
 
     /// Runs the steps of a requested sync on the calling thread.
     #[cfg(test)]
-    pub(crate) fn commit_now(&self) -> Result<(), Failure> {
-        let dir = self.dir();
-        maintain(&dir);
-        if commit(&dir, &[self.log.load_full()])[0] { Ok(()) } else { self.sync_directly() }
-    }
-
-    fn sync_directly(&self) -> Result<(), Failure> {
-        self.change_log(Log::flush_and_join_wal)
-    }
-}
-
-impl SyncRequest {
-    fn finish(self, synced: Result<(), Failure>) {
-        self.partition.release_synced(synced);
-        match self.waiter {
-            Waiter::Appends => self.partition.end_flush(synced),
-            // The fetcher stops waiting when the directory stalls.
-            Waiter::Fetcher(sender) => _ = sender.send(synced),
-        }
+    pub(crate) fn commit_now(&self, partition: &dyn SyncTarget) -> Result<(), Failure> {
+        maintain(self);
+        if commit(self, &[partition.current_log()])[0] { Ok(()) } else { partition.sync_directly() }
     }
 }
 
@@ -128,17 +118,17 @@ fn commit_waiting(dir: &Arc<LogDir>) {
     let flusher = &dir.flusher;
     while let Some(group) = flusher.next_group() {
         let started_at = Instant::now();
-        let logs: Vec<_> = group.iter().map(|request| request.partition.log.load_full()).collect();
+        let logs: Vec<_> = group.iter().map(|request| request.partition.current_log()).collect();
         let are_durable = commit(dir, &logs);
         let delays_next = are_durable.contains(&true)
             && flusher.waiting().as_ref().is_some_and(|waiting| !waiting.is_empty());
-        for (request, is_durable) in group.into_iter().zip(are_durable) {
+        for (SyncRequest { partition, waiter }, is_durable) in group.into_iter().zip(are_durable) {
             if is_durable {
-                request.finish(Ok(()));
+                partition.end_sync(waiter, Ok(()));
             } else {
                 flusher.direct_syncs.submit(Box::new(move || {
-                    let synced = request.partition.sync_directly();
-                    request.finish(synced);
+                    let synced = partition.sync_directly();
+                    partition.end_sync(waiter, synced);
                 }));
             }
         }
