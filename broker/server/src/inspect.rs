@@ -97,9 +97,9 @@ impl BrokerProbe {
         let replica = |partition: Arc<crate::replica::partition::Partition>| {
             let progress = partition.progress();
             Replica {
-                topic: partition.topic.clone(),
-                topic_id: partition.topic_id,
-                index: partition.index,
+                topic: partition.topic().clone(),
+                topic_id: partition.key().topic_id,
+                index: partition.index(),
                 leader_epoch: progress.leader_epoch,
                 is_leader: progress.is_leader,
                 high_watermark: progress.high_watermark,

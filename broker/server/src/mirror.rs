@@ -169,7 +169,7 @@ impl Mirrors {
                 fetcher.add(
                     Assignment {
                         key,
-                        topic: leader.partition.topic.clone(),
+                        topic: leader.partition.topic().clone(),
                         source_id: topic.source_id,
                         dir,
                     },

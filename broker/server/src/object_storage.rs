@@ -171,8 +171,8 @@ pub(crate) fn check_logs_are_local(partitions: &Partitions) -> anyhow::Result<()
             bail!(
                 "the records of {}-{} below offset {} are in object storage; set object.storage.url and \
                  remote.log.storage.system.enable=true",
-                partition.topic,
-                partition.index,
+                partition.topic(),
+                partition.index(),
                 state.remote.end
             );
         }

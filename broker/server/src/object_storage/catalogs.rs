@@ -82,7 +82,7 @@ struct Refreshes {
 impl RemoteStorage {
     /// Returns the cached catalog, or `None` if there has been no full listing in this leader epoch.
     pub(crate) fn catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
-        let entry = self.catalogs.entries.lock().get(&partition.remote_key()).cloned();
+        let entry = self.catalogs.entries.lock().get(&partition.key()).cloned();
         entry.filter(|entry| entry.is_for(partition))?.catalog(partition)
     }
 
@@ -123,7 +123,7 @@ impl RemoteStorage {
         let listed = self.list_fully(entry, partition).await;
         entry.refreshes.lock().backoff.advance();
         listed.map(drop).inspect_err(|error| {
-            tracing::warn!(topic = %partition.topic, partition = partition.index.0, %error, "cannot list chunks");
+            tracing::warn!(topic = %partition.topic(), partition = partition.index().0, %error, "cannot list chunks");
         })
     }
 
@@ -134,7 +134,7 @@ impl RemoteStorage {
         partition: &Partition,
     ) -> Result<Vec<Chunk>, BucketError> {
         let id = entry.begin_listing();
-        let listed = self.list_chunks(partition.remote_key(), None).await;
+        let listed = self.list_chunks(partition.key(), None).await;
         entry.end_listing(partition, id, listed.as_deref().ok());
         listed
     }
@@ -160,7 +160,7 @@ impl RemoteStorage {
             && let Some(span) = cached.spans().iter().rfind(|span| span.base <= start).copied()
         {
             let after = format!("{:020}", span.chunk.base.0);
-            let chunks = self.list_chunks(partition.remote_key(), Some(&after)).await?;
+            let chunks = self.list_chunks(partition.key(), Some(&after)).await?;
             let tail = Catalog::new(chunks.clone(), &partition.history());
             let end = tail.covered_end(start);
             // A leader must not take a deleted chunk for the replacement of a new one.
@@ -204,7 +204,7 @@ impl Catalogs {
     /// Returns the entry for the replica's current leader epoch and role.
     pub(super) fn entry(&self, partition: &Arc<Partition>) -> Arc<Entry> {
         let mut entries = self.entries.lock();
-        let entry = entries.entry(partition.remote_key()).or_insert_with(|| Entry::new(partition));
+        let entry = entries.entry(partition.key()).or_insert_with(|| Entry::new(partition));
         if !entry.is_for(partition) {
             *entry = Entry::new(partition);
         }

@@ -216,7 +216,7 @@ impl Job {
         {
             self.remote.metrics.check_failed();
         }
-        let (topic, partition) = (&partition.topic, partition.index.0);
+        let (topic, partition) = (partition.topic(), partition.index().0);
         tracing::warn!(%topic, partition, ?step, %error, "tiered storage task failed; retrying");
     }
 
@@ -234,7 +234,7 @@ impl Job {
         if state.is_confirmed || !self.has_timeline() {
             return Ok(());
         }
-        let imported = self.remote.import_start(partition.remote_key()).await?;
+        let imported = self.remote.import_start(partition.key()).await?;
         let end = imported.map_or(state.remote.end, |it| it.clamp(state.remote.start, state.remote.end));
         let chunks = self.remote.list_fully(&self.entry, partition).await?;
         let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote.start..end);
@@ -287,7 +287,7 @@ impl Job {
             return Ok(Outcome::Done);
         }
         let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
-        let compacted_copies = Arc::new(self.remote.compacted_copies_if_any(partition.remote_key()).await?);
+        let compacted_copies = Arc::new(self.remote.compacted_copies_if_any(partition.key()).await?);
         let listed = compacted_copies.clone();
         // The history is read in the blocking call, because a follower may have truncated since the listing.
         let offload = move |partition: &Partition| {

@@ -87,13 +87,13 @@ async fn run_job(mut job: Job, partition: Arc<Partition>) -> (Key, Job, Outcome)
     // The job of an idle replica never waits, and a broker can have 100,000 of them.
     tokio::task::yield_now().await;
     let outcome = job.run(&partition).await;
-    (partition.remote_key(), job, outcome)
+    (partition.key(), job, outcome)
 }
 
 async fn run_search(mut job: Job, partition: Arc<Partition>) -> (Key, Job) {
     tokio::task::yield_now().await;
     job.find_baseline(&partition).await;
-    (partition.remote_key(), job)
+    (partition.key(), job)
 }
 
 impl Schedule {
@@ -118,9 +118,9 @@ impl Schedule {
             if partition.is_backed_up()
                 || state.is_tiered
                 || !state.remote.is_empty()
-                || stored.contains(&partition.topic_id)
+                || stored.contains(&partition.key().topic_id)
             {
-                needed.insert(partition.remote_key());
+                needed.insert(partition.key());
             }
         }
         self.jobs.retain(|key, _| needed.contains(key));

@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, Guard};
 use bytestring::ByteString;
 use milena_core::config::effective::TopicConfig;
+use milena_core::fetcher::Key;
 use milena_core::partition::{ProducerSnapshotEntry, Replica, ReplicaSettings, check_leader};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
 use milena_storage::{Log, LogConfig, PartitionKey};
@@ -93,13 +94,12 @@ pub(crate) struct Progress {
 
 /// A replica that this broker hosts.
 pub(crate) struct Partition {
-    pub(crate) topic: ByteString,
-    pub(crate) topic_id: TopicId,
-    pub(crate) index: PartitionIndex,
-    /// The topic and the index, as used in directory names and checkpoint files.
-    pub(crate) key: PartitionKey,
+    topic: ByteString,
+    topic_id: TopicId,
+    index: PartitionIndex,
+    name: PartitionKey,
     /// Traffic metrics, shared by all partitions of the topic.
-    pub(crate) traffic: Arc<Traffic>,
+    traffic: Arc<Traffic>,
     log: ArcSwap<Log>,
     dir: ArcSwap<LogDir>,
     future: Mutex<Option<moving::Future>>,
@@ -134,6 +134,32 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
+    pub(crate) fn topic(&self) -> &ByteString {
+        &self.topic
+    }
+
+    pub(crate) fn index(&self) -> PartitionIndex {
+        self.index
+    }
+
+    pub(crate) fn id(&self) -> (TopicId, PartitionIndex) {
+        (self.topic_id, self.index)
+    }
+
+    /// Like [`Partition::id`], for fetchers and the bucket.
+    pub(crate) fn key(&self) -> Key {
+        Key { topic_id: self.topic_id, partition: self.index }
+    }
+
+    /// Returns the topic and the index, as used in directory names and checkpoint files.
+    pub(crate) fn name(&self) -> &PartitionKey {
+        &self.name
+    }
+
+    pub(crate) fn traffic(&self) -> &Arc<Traffic> {
+        &self.traffic
+    }
+
     /// Returns the currently published state.
     pub(crate) fn progress(&self) -> Progress {
         *self.progress.borrow()

@@ -242,8 +242,7 @@ impl HostedPartitions {
 
     /// Returns true if this instance of the partition is hosted, and its log is in `dir`.
     fn has_in(&self, dir: &LogDir, partition: &Partition) -> bool {
-        self.get_in(dir, &(partition.topic_id, partition.index))
-            .is_some_and(|it| std::ptr::eq(&**it, partition))
+        self.get_in(dir, &partition.id()).is_some_and(|it| std::ptr::eq(&**it, partition))
     }
 
     /// Returns the error for a partition that is not hosted. A log that is being created keeps the error of the previous image.
@@ -264,19 +263,19 @@ impl HostedPartitions {
     }
 
     fn insert_partition(&mut self, partition: Arc<Partition>) {
-        self.change_topic(&partition.clone(), |topic| drop(topic.insert(partition.index, partition)));
+        self.change_topic(&partition.clone(), |topic| drop(topic.insert(partition.index(), partition)));
     }
 
     fn remove_partition(&mut self, partition: &Partition) {
-        self.change_topic(partition, |topic| drop(topic.remove(&partition.index)));
+        self.change_topic(partition, |topic| drop(topic.remove(&partition.index())));
     }
 
     /// Applies `change` to the topic of `partition`.
     fn change_topic(&mut self, partition: &Partition, change: impl FnOnce(&mut HostedTopic)) {
-        self.by_name.remove(&partition.topic);
-        let mut topic = self.by_id.remove(&partition.topic_id).unwrap_or_default();
+        self.by_name.remove(partition.topic());
+        let mut topic = self.by_id.remove(&partition.key().topic_id).unwrap_or_default();
         change(&mut topic);
-        self.put(partition.topic_id, &partition.topic, topic);
+        self.put(partition.key().topic_id, partition.topic(), topic);
     }
 
     fn remove(&mut self, topic: &TopicImage) -> Vec<Arc<Partition>> {
@@ -336,7 +335,7 @@ impl Inner {
         if partition.is_read_only() && partition.progress().leader_epoch != epoch {
             // The new role must not act on an older mirror state, and the old role must not act on the newer one.
             partition.resign(partition.progress().leader_epoch);
-            partition.configure(self.topic_config(image, &partition.topic));
+            partition.configure(self.topic_config(image, partition.topic()));
         }
         if assigned.leader == self.node_id {
             if !self.truncate_before_leading(partition) {

@@ -46,7 +46,7 @@ impl IsrChanges {
     /// Queues an ISR proposal for the controller.
     pub(crate) fn submit(&self, partition: Arc<Partition>, proposal: IsrProposal) {
         let before = partition.in_sync_replicas();
-        self.0.submit((partition.topic_id, partition.index), Change { partition, proposal, before });
+        self.0.submit(partition.id(), Change { partition, proposal, before });
     }
 
     /// Checks for lagging followers every `lag / 2` and proposes their removal, until `stop` is cancelled.
@@ -133,7 +133,7 @@ fn apply_response(
         // The outcome is unknown for a partition that is missing from the response.
         let result = results.get(key).cloned().unwrap_or(Err(ErrorCode::RequestTimedOut));
         if let Err(code) = &result {
-            let (topic, partition) = (&change.partition.topic, change.partition.index.0);
+            let (topic, partition) = (change.partition.topic(), change.partition.index().0);
             tracing::debug!(%topic, partition, %code, "ISR change failed");
         }
         change.partition.on_isr_response(&change.proposal, result)
@@ -146,7 +146,7 @@ fn log_accepted(changes: &BTreeMap<Key, Change>, results: &BTreeMap<Key, Result<
         changes.iter().filter_map(|(key, change)| Some((change, results.get(key)?.as_ref().ok()?)));
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",");
     for (change, response) in accepted.by_ref().take(LOGGED_CHANGES_MAX) {
-        let (topic, partition) = (&change.partition.topic, change.partition.index.0);
+        let (topic, partition) = (change.partition.topic(), change.partition.index().0);
         let (epoch, from, to) = (response.leader_epoch.0, ids(&change.before), ids(&response.isr));
         tracing::info!(%topic, partition, epoch, from, to, "in-sync replicas changed");
     }

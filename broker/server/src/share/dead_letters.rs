@@ -230,7 +230,7 @@ impl<'a> Writer<'a> {
         while next < letters.len() {
             let batch = dead_letter::encode(
                 key,
-                &log.topic,
+                log.topic(),
                 &letters[next..],
                 crate::runtime::clock::now(),
                 bytes_max,

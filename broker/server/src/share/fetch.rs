@@ -160,7 +160,7 @@ impl Fetch {
                 self.demand.records_max -=
                     acquired.iter().map(|it| it.last_offset - it.first_offset + 1).sum::<i64>();
                 self.bytes_max = self.bytes_max.saturating_sub(batches.len());
-                share_partition.log.traffic.fetched(Some(batches.len()));
+                share_partition.log.traffic().fetched(Some(batches.len()));
                 is_first = false;
             }
             results.extend(result.map(|result| (share_partition.key.partition, result)));

@@ -89,7 +89,7 @@ fn describe_one(broker: &Broker, dir: &LogDir, requested: &PartitionFilter) -> D
 fn logs(broker: &Broker, dir: &LogDir, requested: &PartitionFilter) -> Vec<DescribeLogDirsTopic> {
     let mut by_topic = BTreeMap::<ByteString, Vec<DescribeLogDirsPartition>>::new();
     for partition in broker.partitions.all() {
-        let key = (partition.topic.clone(), partition.index.0);
+        let key = (partition.topic().clone(), partition.index().0);
         if partition.is_in(dir) && requested.as_ref().is_none_or(|requested| requested.contains(&key)) {
             by_topic.entry(key.0).or_default().push(DescribeLogDirsPartition {
                 partition_index: key.1,

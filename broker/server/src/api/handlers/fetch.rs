@@ -237,7 +237,7 @@ impl<'a> Fetch<'a> {
                     self.broker.throttles.leader.record(result.as_ref().map_or(0, |read| read.records.len()));
                 }
             } else {
-                partition.traffic.fetched(result.as_ref().ok().map(|read| read.records.len()));
+                partition.traffic().fetched(result.as_ref().ok().map(|read| read.records.len()));
             }
         }
     }

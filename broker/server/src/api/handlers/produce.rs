@@ -237,7 +237,8 @@ impl<'a> Target<'a> {
             .map_or(Ok(None), |header| verification::guard(partition, &header, self.context.version))
             .map_err(reject)?;
         if guard.is_some() {
-            let verification_result = self.verifications.get(&(partition.topic.clone(), partition.index.0));
+            let verification_result =
+                self.verifications.get(&(partition.topic().clone(), partition.index().0));
             let unverified = || Err(reject(ErrorCode::InvalidTxnState));
             terms.transaction.guard = Some(verification_result.cloned().unwrap_or_else(unverified)?);
         }
@@ -251,7 +252,7 @@ impl<'a> Target<'a> {
         } else {
             partitions.by_name(&self.name, index)?
         };
-        if topic_name::is_internal(&partition.topic) && self.context.client_id != ADMIN_CLIENT_ID {
+        if topic_name::is_internal(partition.topic()) && self.context.client_id != ADMIN_CLIENT_ID {
             return Err(ErrorCode::InvalidTopicException);
         }
         Ok(partition)

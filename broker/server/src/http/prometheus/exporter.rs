@@ -7,7 +7,6 @@
 use std::fmt;
 
 use milena_core::metadata::{MetadataImage, PartitionImage};
-use milena_protocol::PartitionIndex;
 
 use super::groups::{Groups, labels};
 use super::partitions::sort_and_limit;
@@ -114,9 +113,9 @@ fn write_groups(groups: &Groups, page: &mut Page<'_>) -> fmt::Result {
 
 fn leader_partition(image: &MetadataImage, partition: &Partition) -> Option<LeaderPartition> {
     Some(LeaderPartition {
-        topic: partition.topic.to_string(),
-        index: partition.index.to_string(),
-        image: image.partition(&partition.topic, PartitionIndex(partition.index.0))?.clone(),
+        topic: partition.topic().to_string(),
+        index: partition.index().to_string(),
+        image: image.partition(partition.topic(), partition.index())?.clone(),
         start: partition.log_start_offset().0,
         end: partition.high_watermark().0,
     })

@@ -114,12 +114,12 @@ fn summarize(broker: &Broker, led: &[PartitionStatus]) -> BTreeMap<ByteString, S
 
 fn write_lags(mut led: Vec<PartitionStatus>, page: &mut Page<'_>) -> fmt::Result {
     // The sort is stable, so the partitions of a topic stay in index order.
-    led.sort_by_key(|it| it.partition.topic.clone());
+    led.sort_by_key(|it| it.partition.topic().clone());
     let rows: Vec<_> =
-        led.iter().take(PARTITIONS_MAX).map(|it| (it, it.partition.index.to_string())).collect();
+        led.iter().take(PARTITIONS_MAX).map(|it| (it, it.partition.index().to_string())).collect();
     let series = rows.iter().filter_map(|(it, index)| {
         Some((
-            [("mirror", &*it.mirror), ("topic", &*it.partition.topic), ("partition", index.as_str())],
+            [("mirror", &*it.mirror), ("topic", &**it.partition.topic()), ("partition", index.as_str())],
             lag(it)?,
         ))
     });

@@ -111,10 +111,10 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     write_unavailable(broker, page)?;
     sort_and_limit(&mut all);
     write_topics(&all, page)?;
-    let numbers: Vec<String> = all.iter().map(|partition| partition.index.to_string()).collect();
+    let numbers: Vec<String> = all.iter().map(|partition| partition.index().to_string()).collect();
     for (family, value_of) in PARTITIONS {
         let series = all.iter().zip(&numbers).map(|(partition, number)| {
-            ([("topic", &*partition.topic), ("partition", number.as_str())], value_of(partition))
+            ([("topic", &**partition.topic()), ("partition", number.as_str())], value_of(partition))
         });
         page.gauges(family, series)?;
     }
@@ -123,7 +123,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
 
 /// Keeps the first [`PARTITIONS_MAX`] partitions, ordered by topic and index.
 pub(super) fn sort_and_limit(all: &mut Vec<Arc<Partition>>) {
-    let order = |a: &Arc<Partition>, b: &Arc<Partition>| (&a.topic, a.index).cmp(&(&b.topic, b.index));
+    let order = |a: &Arc<Partition>, b: &Arc<Partition>| (a.topic(), a.index()).cmp(&(b.topic(), b.index()));
     if all.len() > PARTITIONS_MAX {
         all.select_nth_unstable_by(PARTITIONS_MAX, order);
         all.truncate(PARTITIONS_MAX);
@@ -145,8 +145,8 @@ fn write_unavailable(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Resul
 
 fn write_topics(all: &[Arc<Partition>], page: &mut Page<'_>) -> fmt::Result {
     for (family, value_of) in TOPICS {
-        let series = all.chunk_by(|a, b| a.topic == b.topic).map(|partitions| {
-            ([("topic", &*partitions[0].topic)], value_of(&partitions[0].traffic).load(Ordering::Relaxed))
+        let series = all.chunk_by(|a, b| a.topic() == b.topic()).map(|partitions| {
+            ([("topic", &**partitions[0].topic())], value_of(partitions[0].traffic()).load(Ordering::Relaxed))
         });
         page.counters(family, series)?;
     }

@@ -26,7 +26,7 @@ pub(crate) fn local(context: &SyncContext, names: &[ByteString]) -> Vec<Describe
     let mut led: BTreeMap<ByteString, Progress> = BTreeMap::new();
     for status in context.mirrors.partitions().into_iter().filter(|it| names.contains(&it.mirror)) {
         let topics = led.entry(status.mirror.clone()).or_default();
-        topics.entry(status.partition.topic.clone()).or_default().extend(partition(status));
+        topics.entry(status.partition.topic().clone()).or_default().extend(partition(status));
     }
     let report = |name: &ByteString| {
         let (copies, led) = (copies(&image, name), led.remove(name).unwrap_or_default());
@@ -42,7 +42,7 @@ fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
     // The error is older than a final end, and would exclude the partition from the last commit of group offsets.
     let error = error.filter(|_| final_end.is_none());
     Some(DescribedPartition {
-        index: partition.index,
+        index: partition.index(),
         state: ByteString::from_static(state),
         source_end: source_end.unwrap_or(Offset::NONE),
         // The end is read first, so that the count includes each transaction that is still open at that end.

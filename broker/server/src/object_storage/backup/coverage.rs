@@ -62,7 +62,7 @@ impl RemoteStorage {
         }
         let coverage = entry.journal_coverage(partition).filter(|_| entry.is_for(partition));
         if coverage.is_none() && entry.baseline().is_none() {
-            self.baseline_requests.add(partition.remote_key());
+            self.baseline_requests.add(partition.key());
         } else if coverage.is_none() {
             self.request_chunk(partition);
         }
@@ -72,7 +72,7 @@ impl RemoteStorage {
     /// Runs the partition's job before the next task interval, so that it uploads the chunks that are due.
     pub(crate) fn request_chunk(&self, partition: &Arc<Partition>) {
         if partition.is_backed_up() {
-            self.requests.add(partition.remote_key());
+            self.requests.add(partition.key());
         }
     }
 }

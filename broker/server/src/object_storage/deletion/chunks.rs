@@ -78,7 +78,7 @@ impl ChunkDeleter {
         entry: &Entry,
         partition: &Partition,
     ) -> Result<Outcome, TaskError> {
-        let (key, mut planned) = (partition.remote_key(), self.plan(remote, entry, partition));
+        let (key, mut planned) = (partition.key(), self.plan(remote, entry, partition));
         if !self.has_listed && planned.as_ref().is_some_and(|(due, _)| !due.is_empty()) {
             // During an import, the cache also gets chunks of the source. One without a copy replaces nothing.
             remote.replace_cache(entry, partition).await?;
@@ -109,7 +109,7 @@ impl ChunkDeleter {
             return None;
         }
         let leader = LeaderState {
-            key: partition.remote_key(),
+            key: partition.key(),
             epoch: entry.epoch,
             log_start: state.remote.start,
             floor: partition.collection_floor(),

@@ -41,7 +41,7 @@ impl Job {
             return Ok(());
         }
         let Some(catalog) = self.leader_catalog(partition) else { return Ok(()) };
-        let listed = self.remote.load_compacted_copies(partition.remote_key()).await?;
+        let listed = self.remote.load_compacted_copies(partition.key()).await?;
         let (start, stable) = (partition.local_start_offset(), partition.progress().last_stable_offset);
         let compacted_copy = listed.valid(start, &partition.history());
         let since = if compacted_copy.is_some() { now() } else { Timestamp(0) };
@@ -122,8 +122,7 @@ impl Job {
     }
 
     async fn begin_compacted_copy(&self, partition: &Partition, cleanings: u64) -> Result<Draft, TaskError> {
-        let id =
-            self.remote.load_compacted_copies(partition.remote_key()).await?.next_id(now(), self.entry.epoch);
+        let id = self.remote.load_compacted_copies(partition.key()).await?.next_id(now(), self.entry.epoch);
         let compacted_copy = CompactedCopy { id, end: partition.progress().last_stable_offset };
         Ok(Draft { stored: StoredCopy { compacted_copy, size_bytes: 0 }, next: Offset::ZERO, cleanings })
     }
@@ -141,7 +140,7 @@ impl Job {
             // The log has moved to another directory.
             None => return Err(ErrorCode::ReplicaNotAvailable.into()),
         };
-        let prefix = self.remote.timeline()?.compacted_copy_prefix(partition.remote_key(), compacted_copy.id);
+        let prefix = self.remote.timeline()?.compacted_copy_prefix(partition.key(), compacted_copy.id);
         let key = format!("{prefix}{}", built.chunk.name());
         self.put(&key, built.parts).await?;
         draft.next = built.chunk.end;
@@ -154,7 +153,7 @@ impl Job {
         partition.check_leader(self.entry.epoch)?;
         let timeline = self.remote.timeline()?;
         let CompactedCopy { id, end } = stored.compacted_copy;
-        let key = format!("{}end-{end}", timeline.compacted_copy_prefix(partition.remote_key(), id));
+        let key = format!("{}end-{end}", timeline.compacted_copy_prefix(partition.key(), id));
         self.put(&key, vec![Bytes::new()]).await?;
         self.remote.verify_start(&timeline).await?;
         let baseline = Baseline {
@@ -179,7 +178,7 @@ impl Job {
         let Some((compacted_copy, catalog)) = listed.newest.zip(self.leader_catalog(partition)) else {
             return Ok(outcome);
         };
-        let (timeline, key) = (self.remote.timeline()?, partition.remote_key());
+        let (timeline, key) = (self.remote.timeline()?, partition.key());
         for span in listed.superseded(&catalog, partition.local_start_offset()).into_iter().take(RENEWALS_MAX)
         {
             let renewed = Chunk { written: compacted_copy.id.plus_ms(1), ..span.chunk };
@@ -209,7 +208,7 @@ impl Job {
             return Ok(());
         }
         let chunks = self.remote.list_tail(&self.entry, partition).await?;
-        let listed = self.remote.load_compacted_copies(partition.remote_key()).await?;
+        let listed = self.remote.load_compacted_copies(partition.key()).await?;
         self.check_compacted_copy(partition, &listed);
         let release = move |partition: &Partition| -> Result<bool, ErrorCode> {
             let has_risen =

@@ -104,7 +104,7 @@ impl Job {
             Ok(None) => return Ok(Outcome::Done),
             Err(code) => return Err(code.into()),
         };
-        let key = self.remote.timeline()?.chunk_key(partition.remote_key(), &chunk);
+        let key = self.remote.timeline()?.chunk_key(partition.key(), &chunk);
         let result = self.put(&key, parts).await;
         self.must_list = result.is_err();
         result?;

@@ -101,7 +101,7 @@ impl RemoteStorage {
         let Some(importer) = self.import.get().and_then(|import| import.importer.load_full()) else {
             return false;
         };
-        importer.excludes_compacted_copies(partition.remote_key(), epoch, partition.tier_state().remote)
+        importer.excludes_compacted_copies(partition.key(), epoch, partition.tier_state().remote)
             && !partition.is_or_was_compacted()
     }
 

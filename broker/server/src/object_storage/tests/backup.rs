@@ -284,7 +284,7 @@ async fn chunk_that_fills_a_gap_replaces_no_stored_chunk() {
     let mut leader = Leader::backing_up(mk_log(|_| {})).await;
     let built =
         leader.partition.build_chunk(Offset(2), LeaderEpoch(0), ChunkKind::Short, None).unwrap().unwrap();
-    let key = leader.remote.timeline().unwrap().chunk_key(leader.partition.remote_key(), &built.chunk);
+    let key = leader.remote.timeline().unwrap().chunk_key(leader.partition.key(), &built.chunk);
     leader.bucket.put(&key, built.parts).await.unwrap();
     leader.run(&STEPS[..2]).await.unwrap();
     leader.job.upload_chunk(&leader.partition, ChunkKind::Short).await.unwrap();

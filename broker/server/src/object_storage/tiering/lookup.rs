@@ -238,7 +238,7 @@ impl Search {
         let Some(span) = self.best_span(&catalog, offsets.clone())? else {
             return Ok(Candidate { offsets, block: None });
         };
-        let reader = remote.open_chunk(partition.remote_key(), span.chunk)?;
+        let reader = remote.open_chunk(partition.key(), span.chunk)?;
         let footer = reader.footer()?;
         let (indexes, mut offset, mut best) = (blocks_of(&footer, span.base..span.end), span.base, None);
         for (index, block) in footer.blocks.iter().enumerate().take(indexes.end).skip(indexes.start) {

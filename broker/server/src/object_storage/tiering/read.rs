@@ -165,20 +165,20 @@ impl RemoteStorage {
     }
 
     pub(crate) fn report_unreadable(&self, partition: &Partition, offset: Offset, error: &BucketError) {
-        let Key { topic_id, partition } = partition.remote_key();
+        let Key { topic_id, partition } = partition.key();
         tracing::error!(%error, %topic_id, %partition, %offset, "tiered records are missing or damaged");
         self.metrics.check_failed();
     }
 
     fn listing_for(self: &Arc<Self>, partition: &Arc<Partition>, offset: Option<Offset>) -> Listing {
-        let cause = Cause { key: partition.remote_key(), epoch: partition.progress().leader_epoch, offset };
+        let cause = Cause { key: partition.key(), epoch: partition.progress().leader_epoch, offset };
         let mut listings = self.reader.listings.lock();
         listings.request(cause, Instant::now(), || self.refresh(partition))
     }
 
     fn open_throttled(&self, partition: &Partition, chunk: Chunk) -> Result<ChunkReader, BucketError> {
         let throttle = Some(self.reader.throttle.clone());
-        Ok(ChunkReader { throttle, ..self.open_chunk(partition.remote_key(), chunk)? })
+        Ok(ChunkReader { throttle, ..self.open_chunk(partition.key(), chunk)? })
     }
 
     fn read_span(

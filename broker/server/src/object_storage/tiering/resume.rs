@@ -43,12 +43,12 @@ impl RemoteStorage {
         let prefers_last = resumes >= RESUMES_AT_LOCAL_START_MAX
             || (is_empty && self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE));
         let takes_last = prefers_last && {
-            let listed = self.compacted_copies_if_any(partition.remote_key()).await?;
+            let listed = self.compacted_copies_if_any(partition.key()).await?;
             listed.superseded(&catalog, leader.local_start).is_empty()
         };
         let from = if takes_last { leader.last_tiered + 1 } else { leader.local_start.max(log_start) };
         let chunk = catalog.resume_point(from).ok_or(BucketError::NotFound)?;
-        let footer = self.footer(partition.remote_key(), chunk).await?;
+        let footer = self.footer(partition.key(), chunk).await?;
         let log_start = log_start.max(footer.info.log_start);
         if log_start > chunk.end {
             return Err(BucketError::NotFound);
@@ -79,7 +79,7 @@ impl RemoteStorage {
             })
             .max_by_key(|chunk| chunk.end)
             .ok_or(BucketError::NotFound)?;
-        let footer = self.footer(partition.remote_key(), last).await?;
+        let footer = self.footer(partition.key(), last).await?;
         let epochs = footer.info.epochs.iter().map(|start| (start.epoch, start.start_offset)).collect();
         let history = History { epochs, end: leader.last_tiered + 1 };
         Ok((Catalog::new(chunks, &history), leader.log_start.max(footer.info.log_start)))

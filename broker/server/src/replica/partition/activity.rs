@@ -10,7 +10,7 @@ impl Partition {
     /// Must follow each change of a checkpointed offset, or of a value that [`Partition::needs`] reads.
     pub(crate) fn mark_changed(&self) {
         if self.is_unchanged.swap(false, Ordering::AcqRel) {
-            self.dir.load().activity.add((self.topic_id, self.index));
+            self.dir.load().activity.add(self.id());
         }
     }
 

@@ -34,7 +34,7 @@ impl Partition {
 
     pub(super) fn report_to_journal(&self) {
         if let Some(changed) = self.journal.lock().take() {
-            changed.0.lock().insert(self.remote_key());
+            changed.0.lock().insert(self.key());
         }
     }
 

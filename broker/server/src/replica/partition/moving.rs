@@ -278,7 +278,7 @@ impl Partition {
         let failed = |action, path: &Path, source| StorageError::Io { action, path: path.to_owned(), source };
         let rename =
             |from: &Path, to: &Path| disk.rename(from, to).map_err(|source| failed("rename", from, source));
-        let (copy, target) = (future.log.dir(), future.dir.path.join(self.key.to_string()));
+        let (copy, target) = (future.log.dir(), future.dir.path.join(self.name.to_string()));
         let opening = LogOpenOptions {
             clean: true,
             recovery_point: Some(former.end_offset()),

@@ -98,7 +98,7 @@ impl Partition {
             has_failed: false,
         };
         Ok(Self {
-            key: PartitionKey { topic: params.topic.to_string(), index: params.index },
+            name: PartitionKey { topic: params.topic.to_string(), index: params.index },
             topic: params.topic,
             topic_id: params.topic_id,
             index: params.index,

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 
-use milena_core::fetcher::Key;
 use milena_core::remote::{History, Limits};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::Log;
@@ -38,11 +37,6 @@ impl TierState {
 }
 
 impl Partition {
-    /// Identifies the partition in the bucket.
-    pub(crate) fn remote_key(&self) -> Key {
-        Key { topic_id: self.topic_id, partition: self.index }
-    }
-
     /// Returns the first offset that can be read from the disk.
     pub(crate) fn local_start_offset(&self) -> Offset {
         self.log().local_start_offset()

@@ -172,7 +172,7 @@ impl Inner {
         }
         if updates.has_changed_brokers {
             for partition in hosted.partitions().filter(|it| it.is_in(dir) && it.progress().is_leader) {
-                let assignment = self.assignment(image, &(partition.topic_id, partition.index));
+                let assignment = self.assignment(image, &partition.id());
                 partition.update_live_brokers(&|node| live_replica(image, assignment?.1, node));
             }
         }
@@ -180,7 +180,7 @@ impl Inner {
             let mut config = None;
             for partition in topic.values().filter(|it| it.is_in(dir)) {
                 partition.configure(
-                    config.get_or_insert_with(|| self.topic_config(image, &partition.topic)).clone(),
+                    config.get_or_insert_with(|| self.topic_config(image, partition.topic())).clone(),
                 );
                 partition.mark_changed();
             }

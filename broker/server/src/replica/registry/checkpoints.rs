@@ -23,7 +23,7 @@ impl Partitions {
     pub(super) fn write_checkpoint_for(&self, partition: &Partition, file: File) -> Result<(), StorageError> {
         loop {
             let dir = partition.dir();
-            dir.activity.add((partition.topic_id, partition.index));
+            dir.activity.add(partition.id());
             self.0.write_current(&dir, &[file])?;
             // Repeat only if a move has completed in the meantime.
             if partition.is_in(&dir) {
@@ -65,7 +65,7 @@ impl Inner {
 
 /// Sets the lines of `files` to the current offsets of a partition.
 pub(super) fn store_offsets(checkpoints: &mut Checkpoints, files: &[File], partition: &Partition) {
-    checkpoints.update(files, &partition.key, |file| match file {
+    checkpoints.update(files, partition.name(), |file| match file {
         File::RecoveryPoints => partition.recovery_point(),
         File::StartOffsets => partition.log_start_offset(),
         File::HighWatermarks => partition.high_watermark(),

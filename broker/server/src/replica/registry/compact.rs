@@ -104,7 +104,7 @@ impl Partitions {
         done: Result<Option<CompactionStats>, Failure>,
         elapsed: Duration,
     ) -> bool {
-        let (topic, index, from) = (&partition.topic, partition.index.0, plan.dirty.start.0);
+        let (topic, index, from) = (partition.topic(), partition.index().0, plan.dirty.start.0);
         match done {
             Ok(Some(done)) if done.end > plan.dirty.start => {
                 let CompactionStats { end, keys, bytes_before, bytes_after } = done;

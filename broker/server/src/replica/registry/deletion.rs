@@ -101,7 +101,7 @@ impl Inner {
     /// Deletes the logs in `dir` of partitions that are no longer hosted. The caller must hold the directory's `changes` lock.
     pub(super) fn delete(&self, dir: &LogDir, mut removed: Vec<Arc<Partition>>) {
         removed.retain(|partition| partition.is_in(dir));
-        removed.iter().for_each(|partition| dir.checkpoints().remove(&partition.key));
+        removed.iter().for_each(|partition| dir.checkpoints().remove(partition.name()));
         if !removed.is_empty() {
             // Startup treats a missing log as lost if this file lists its name. The other files can be written later.
             // Continue after an error: on a full disk, this write succeeds only after the deletion has freed space. Continuing is
@@ -110,17 +110,17 @@ impl Inner {
         }
         for partition in &removed {
             self.cancel_move(partition);
-            dir.activity.add((partition.topic_id, partition.index));
+            dir.activity.add(partition.id());
             dir.decrement_log_count();
-            let renamed = dir.path.join(partition.key.deleted_dir_name(Uuid::new_v4()));
+            let renamed = dir.path.join(partition.name().deleted_dir_name(Uuid::new_v4()));
             match partition.retire(|path| self.disk.rename(path, &renamed)) {
                 Ok(()) => self.pending_deletes.add(renamed, partition.file_delete_delay_ms()),
                 Err(error) => {
                     tracing::error!(path = %renamed.display(), %error, "cannot rename deleted log; retrying");
                     self.pending_deletes.add_pending_rename(
                         &dir.path,
-                        partition.key.clone(),
-                        partition.topic_id,
+                        partition.name().clone(),
+                        partition.key().topic_id,
                     );
                 }
             }

@@ -59,7 +59,7 @@ impl LogToOpen<'_> {
     pub(super) fn has_lost_records(&self, partition: &Partition) -> bool {
         let checkpoints = self.dir.checkpoints();
         let committed =
-            [File::HighWatermarks, File::StartOffsets].map(|file| checkpoints.offset(file, &partition.key));
+            [File::HighWatermarks, File::StartOffsets].map(|file| checkpoints.offset(file, partition.name()));
         partition.has_lost_batches()
             || committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
     }
@@ -109,7 +109,7 @@ impl Inner {
     /// Reports a replica's directory to the controller unless the metadata already has it. If the directory is stalled or stays
     /// full and another replica can lead, reports [`CLOSED`] instead, so that this replica stops leading and leaves the ISR.
     pub(super) fn report_directory(&self, image: &MetadataImage, partition: &Partition) {
-        if let Some((_, assigned)) = self.assignment(image, &(partition.topic_id, partition.index)) {
+        if let Some((_, assigned)) = self.assignment(image, &partition.id()) {
             self.report_assigned(image, partition, assigned);
         }
     }
@@ -121,7 +121,7 @@ impl Inner {
         partition: &Partition,
         assigned: &PartitionImage,
     ) {
-        let (id, stored) = ((partition.topic_id, partition.index), assigned.directory(self.node_id));
+        let (id, stored) = (partition.id(), assigned.directory(self.node_id));
         let target = partition.future_dir().filter(|it| self.moves.has_reported(&id, stored == Some(it.id)));
         // Read after the target, so that a move that completes now cannot cause a report of the former directory.
         let dir = partition.dir();
@@ -212,7 +212,7 @@ impl Inner {
 
     /// Lowers the checkpoints to the offsets that recovery found. Must run before the log accepts appends.
     pub(super) fn lower_checkpoints(&self, partition: &Partition) -> Result<(), StorageError> {
-        let (dir, key) = (partition.dir(), &partition.key);
+        let (dir, key) = (partition.dir(), partition.name());
         {
             let mut checkpoints = dir.checkpoints();
             checkpoints.lower(key, partition.log_end_offset());

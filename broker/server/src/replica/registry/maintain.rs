@@ -106,7 +106,7 @@ impl Partitions {
                 && let Ok(segments @ 1..) = partition.clean()
             {
                 let start = partition.log_start_offset().0;
-                tracing::info!(topic = %partition.topic, partition = partition.index.0, segments, start, "deleted old segments");
+                tracing::info!(topic = %partition.topic(), partition = partition.index().0, segments, start, "deleted old segments");
             }
         });
     }

@@ -150,10 +150,10 @@ impl Inner {
         if self.dirs.all().iter().any(|dir| !dir.is_online()) {
             return Err(ErrorCode::KafkaStorageError);
         }
-        let path = dir.path.join(future_dir_name(&partition.key.to_string(), Uuid::new_v4()));
+        let path = dir.path.join(future_dir_name(&partition.name().to_string(), Uuid::new_v4()));
         let copy = self.open_copy(partition, dir, &path).map_err(|error| {
             if !dir.health.report(&error) {
-                tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot start the move to another log directory");
+                tracing::error!(topic = %partition.topic(), partition = partition.index().0, %error, "cannot start the move to another log directory");
             }
             ErrorCode::KafkaStorageError
         })?;
@@ -165,7 +165,7 @@ impl Inner {
             is_valid.then(|| self.begin_move(partition, dir, copy))
         });
         begun.flatten().ok_or_else(|| {
-            self.delete_copy(&partition.key, dir, &path, 0);
+            self.delete_copy(partition.name(), dir, &path, 0);
             ErrorCode::ReplicaNotAvailable
         })
     }
@@ -186,24 +186,24 @@ impl Inner {
     ) -> Result<LogCopy, StorageError> {
         partition
             .open_copy(&self.disk, dir, path)
-            .inspect_err(|_| self.delete_copy(&partition.key, dir, path, 0))
+            .inspect_err(|_| self.delete_copy(partition.name(), dir, path, 0))
     }
 
     fn begin_move(&self, partition: &Arc<Partition>, dir: &LogDir, copy: LogCopy) {
         partition.begin_move(copy);
         dir.increment_log_count();
         let moving = Move { partition: partition.clone(), is_reported: false };
-        self.moves.moving().insert((partition.topic_id, partition.index), moving);
+        self.moves.moving().insert(partition.id(), moving);
     }
 
     /// Cancels a move and deletes the copy. If the target was already reported, reports the log's current directory again.
     pub(super) fn cancel_move(&self, partition: &Partition) {
-        let key = (partition.topic_id, partition.index);
+        let key = partition.id();
         let moving = self.moves.moving().remove(&key);
         partition.end_move(|dir, path, is_usable| {
             dir.decrement_log_count();
             if is_usable {
-                self.delete_copy(&partition.key, dir, path, partition.file_delete_delay_ms());
+                self.delete_copy(partition.name(), dir, path, partition.file_delete_delay_ms());
             } else if dir.is_online() {
                 dir.has_stale_copy.store(true, Ordering::Relaxed);
                 self.pending_deletes.add(path.to_owned(), 0);
@@ -256,7 +256,9 @@ impl Inner {
 
     fn is_copy(&self, partition: &Arc<Partition>, dir: &LogDir, path: &Path) -> bool {
         let topic_id = dir::read_topic_id(&*self.disk, path).ok().flatten();
-        topic_id == Some(partition.topic_id) && !partition.is_in(dir) && partition.future_dir().is_none()
+        topic_id == Some(partition.key().topic_id)
+            && !partition.is_in(dir)
+            && partition.future_dir().is_none()
     }
 
     fn resume_move(&self, partition: &Arc<Partition>, dir: &Arc<LogDir>, found: PathBuf) {
@@ -264,13 +266,13 @@ impl Inner {
         let mut path = found;
         if !is_consistent {
             // After a crash, the copy may no longer be a prefix of the log.
-            self.delete_copy(&partition.key, dir, &path, 0);
-            path = dir.path.join(future_dir_name(&partition.key.to_string(), Uuid::new_v4()));
+            self.delete_copy(partition.name(), dir, &path, 0);
+            path = dir.path.join(future_dir_name(&partition.name().to_string(), Uuid::new_v4()));
         }
         let opened = self.open_copy(partition, dir, &path);
         if let Err(error) = opened.map(|copy| self.begin_move(partition, dir, copy)) {
             dir.health.report(&error);
-            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot resume the move; the log stays in its directory");
+            tracing::error!(topic = %partition.topic(), partition = partition.index().0, %error, "cannot resume the move; the log stays in its directory");
         }
     }
 }

@@ -165,8 +165,8 @@ impl Inner {
             ..Recovery::default()
         });
         let failures = partition.recent_failures().saturating_add(1);
-        let replica = OfflineReplica::new(partition.key.clone(), dir, State::Closed, recovery, failures);
-        self.offline().insert((partition.topic_id, partition.index), replica);
+        let replica = OfflineReplica::new(partition.name().clone(), dir, State::Closed, recovery, failures);
+        self.offline().insert(partition.id(), replica);
     }
 
     /// Keeps a replica offline because its log may be in the directory `failed`.

@@ -112,7 +112,7 @@ impl Inner {
         });
         let mut hosted = HostedPartitions { image: image.clone(), ..HostedPartitions::default() };
         for partition in opened.into_iter().flatten() {
-            if let Some(assigned) = image.partition(&partition.topic, partition.index) {
+            if let Some(assigned) = image.partition(partition.topic(), partition.index()) {
                 self.take_role(image, &partition, assigned);
             }
             hosted.insert_partition(partition);
@@ -126,10 +126,7 @@ impl Inner {
             self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
         }
         self.hosted.store(Arc::new(hosted));
-        self.hosted
-            .load()
-            .partitions()
-            .for_each(|partition| partition.dir().activity.add((partition.topic_id, partition.index)));
+        self.hosted.load().partitions().for_each(|partition| partition.dir().activity.add(partition.id()));
         self.is_recovered.store(true, Ordering::Release);
         self.clear_power_losses();
         let clean = self.dirs.all().iter().all(|dir| dir.clean_shutdown.is_some());

@@ -108,9 +108,9 @@ impl Inner {
         self.return_to_service(dir, || {
             let mut offline = self.offline();
             for partition in failed {
-                offline.entry((partition.topic_id, partition.index)).and_modify(|it| it.is_opening = false);
+                offline.entry(partition.id()).and_modify(|it| it.is_opening = false);
             }
-            stored.iter().for_each(|partition| _ = offline.remove(&(partition.topic_id, partition.index)));
+            stored.iter().for_each(|partition| _ = offline.remove(&partition.id()));
             stored
         });
     }
@@ -121,7 +121,7 @@ impl Inner {
             let opened = opened();
             opened
                 .iter()
-                .for_each(|partition| partition.configure(self.topic_config(image, &partition.topic)));
+                .for_each(|partition| partition.configure(self.topic_config(image, partition.topic())));
             opened
         });
         if is_serving {
@@ -141,7 +141,7 @@ impl Inner {
         self.change_hosted(|hosted| {
             // No other thread uses these partitions, so their locks are free.
             for partition in opened(&hosted.image) {
-                match self.assignment(&hosted.image, &(partition.topic_id, partition.index)) {
+                match self.assignment(&hosted.image, &partition.id()) {
                     Some((_, assigned)) if dir.is_online() => {
                         self.report_assigned(&hosted.image, &partition, assigned);
                         hosted.insert_partition(partition.clone());
@@ -152,8 +152,8 @@ impl Inner {
                         self.add_closed(&partition);
                     }
                     None => {
-                        if hosted.image.topic_by_id(partition.topic_id).is_none() {
-                            self.traffic.remove(partition.topic_id);
+                        if hosted.image.topic_by_id(partition.key().topic_id).is_none() {
+                            self.traffic.remove(partition.key().topic_id);
                         }
                         unassigned.push(partition);
                     }
@@ -163,12 +163,10 @@ impl Inner {
         // A role change can sync the log. The directory's lock delays the roles of later images until this loop ends.
         let hosted = self.hosted.load_full();
         for partition in &serving {
-            if let Some((_, assigned)) =
-                self.assignment(&hosted.image, &(partition.topic_id, partition.index))
-            {
+            if let Some((_, assigned)) = self.assignment(&hosted.image, &partition.id()) {
                 self.take_role(&hosted.image, partition, assigned);
             }
-            dir.activity.add((partition.topic_id, partition.index));
+            dir.activity.add(partition.id());
         }
         self.delete(dir, unassigned);
         !serving.is_empty()

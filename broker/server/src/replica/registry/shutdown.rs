@@ -92,7 +92,7 @@ impl Inner {
         let here = || logs.iter().filter(|(_, partition)| partition.is_in(dir));
         let closed = || here().filter(|(is_closed, _)| *is_closed).map(|(_, partition)| partition);
         closed().for_each(|partition| partition.closed());
-        let sizes = closed().map(|it| (it.key.clone(), it.size_bytes()));
+        let sizes = closed().map(|it| (it.name().clone(), it.size_bytes()));
         let written = dir
             .flusher
             .wal

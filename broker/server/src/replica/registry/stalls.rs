@@ -78,7 +78,7 @@ impl Inner {
     ) {
         let selected = |id: Key| self.assignment(image, &id).map(|(_, it)| it).filter(|it| is_selected(it));
         for partition in hosted.partitions().filter(|it| it.is_in(dir)) {
-            let id = (partition.topic_id, partition.index);
+            let id = partition.id();
             if let Some(assigned) = selected(id) {
                 self.assignments.cancel(&id, CLOSED);
                 self.report_assigned(image, partition, assigned);

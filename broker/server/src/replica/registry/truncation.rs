@@ -26,9 +26,9 @@ impl Inner {
         let dir = partition.dir();
         let _truncations = dir.truncations.lock();
         partition.truncate_to_mirror_end(|end| {
-            dir.checkpoints().lower(&partition.key, end);
+            dir.checkpoints().lower(partition.name(), end);
             partition.mark_changed();
-            dir.write_lowered(&*self.disk, &partition.key).is_ok()
+            dir.write_lowered(&*self.disk, partition.name()).is_ok()
         })
     }
 }
@@ -47,14 +47,14 @@ impl Partitions {
             if partition.progress().has_failed || !self.0.hosted.load().has_in(&dir, partition) {
                 return Err(partition.rejected());
             }
-            checkpoints.lower(&partition.key, end);
+            checkpoints.lower(partition.name(), end);
             partition.mark_changed();
             Ok(target)
         };
         let plans: Vec<_> = truncations.iter().map(plan).collect();
         let truncate = |(truncation, target): (&Truncation, Result<TruncationTarget, StepError>)| {
             let (partition, target) = (&truncation.partition, target?);
-            let written = dir.write_lowered(&*self.0.disk, &partition.key);
+            let written = dir.write_lowered(&*self.0.disk, partition.name());
             written.map_err(|_| partition.rejected())?;
             partition.truncate_as_follower(truncation.leader_epoch, target)
         };

@@ -118,7 +118,7 @@ impl FetcherTask {
         state.lookups.remove(key);
         let position = partition.position();
         match position {
-            Some(position) => state.fetcher.follow(key, partition.topic.clone(), epoch, position),
+            Some(position) => state.fetcher.follow(key, partition.topic().clone(), epoch, position),
             // Fetching resumes when the log is reopened.
             None => state.fetcher.unfollow(key),
         }
@@ -291,7 +291,7 @@ impl State {
         epoch: LeaderEpoch,
         position: Result<Position, StepError>,
     ) {
-        let key = Key { topic_id: partition.topic_id, partition: partition.index };
+        let key = partition.key();
         if self.is_target(key, partition) {
             self.fetcher.on_position(now(), key, epoch, position);
         }

@@ -42,7 +42,7 @@ pub(super) async fn verify_rejected(
             };
             let Ok(Some(guard)) = guard(partition, &header, context.version) else { continue };
             producer = Some(Producer { id: header.producer_id, epoch: header.producer_epoch });
-            guards.insert((partition.topic.clone(), partition.index.0), guard);
+            guards.insert((partition.topic().clone(), partition.index().0), guard);
         }
     }
     let Some(producer) = producer else { return Verifications::new() };

@@ -151,7 +151,7 @@ impl Cursor {
             self.place = None;
             let is_damage = matches!(code, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage);
             if is_damage && !std::mem::replace(&mut self.has_warned, true) {
-                let (topic, partition) = (&target.partition.topic, target.partition.index.0);
+                let (topic, partition) = (target.partition.topic(), target.partition.index().0);
                 tracing::warn!(%topic, partition, %code, "cannot read records for the backup; retrying");
             }
             None
@@ -189,7 +189,7 @@ impl Place {
         let open = if has_transactions { partition.open_transactions_at(offset)? } else { Vec::new() };
         // A restore changes recent markers and omits the recent records of coordinators. It finds both only in journals.
         let skips_events =
-            has_transactions || offset > Offset::ZERO && topic_name::is_internal(&partition.topic);
+            has_transactions || offset > Offset::ZERO && topic_name::is_internal(partition.topic());
         Ok(Self {
             partition: Arc::downgrade(partition),
             offset,
@@ -310,7 +310,7 @@ impl Place {
             end: self.offset,
             open: self.open.values().copied().collect(),
             is_compacted: target.partition.may_be_cleaned(),
-            ..claim_only(target.partition.remote_key(), target.epoch, claim)
+            ..claim_only(target.partition.key(), target.epoch, claim)
         }
     }
 }

@@ -190,7 +190,7 @@ impl Table {
         self.pending = if tick.is_full { self.led.keys().copied().collect() } else { due };
         let target = |key: &Key| {
             let partition = self.partitions.by_id(key.topic_id, key.partition).ok();
-            let partition = partition.filter(|partition| &*partition.topic != TRANSACTIONS_TOPIC)?;
+            let partition = partition.filter(|partition| &**partition.topic() != TRANSACTIONS_TOPIC)?;
             let tick = Tick { is_late: tick.is_late || missed.contains(key), ..tick };
             Target::take(partition, tick, &self.chunks, &self.changed)
         };
@@ -209,7 +209,7 @@ impl Table {
     fn jobs(&mut self, targets: Vec<Target>) -> Vec<DirJob> {
         let mut jobs: Vec<DirJob> = Vec::new();
         for target in with_yields(targets.into_iter()) {
-            let (key, dir) = (target.partition.remote_key(), target.partition.dir());
+            let (key, dir) = (target.partition.key(), target.partition.dir());
             if self.led.get(&key) != Some(&target.epoch) {
                 continue;
             }
@@ -257,7 +257,7 @@ impl DirJob {
             if copied.as_ref().is_some_and(|copied| copied.entry.claim == Claim::Pending) {
                 self.waiting.push_front((cursor, target));
             } else {
-                self.done.push((target.partition.remote_key(), cursor));
+                self.done.push((target.partition.key(), cursor));
             }
             self.copied.extend(copied);
             if bytes_left == 0 {

@@ -73,7 +73,7 @@ impl Node {
     /// Changes only the image.
     fn elect(&mut self, leader: i32) {
         let change = PartitionChangeRecord {
-            topic_id: self.partition.topic_id.0,
+            topic_id: self.partition.key().topic_id.0,
             partition_id: 0,
             leader,
             ..Default::default()
@@ -218,7 +218,7 @@ async fn transaction_state_has_no_data_and_is_covered_while_its_coordinator_resp
     let mut node = Node::new(TRANSACTIONS_TOPIC).await;
     node.produce(1);
     for since in [Timestamp(5), Timestamp(6)] {
-        node.responded.insert(node.partition.remote_key(), (LeaderEpoch(0), since));
+        node.responded.insert(node.partition.key(), (LeaderEpoch(0), since));
         let entry = node.entry().await;
         assert_eq!((claim(&entry), entry.since), ((Covered, 0, 0), since));
         assert!(node.claims().await.is_empty());

@@ -62,7 +62,7 @@ impl RemoteStorage {
         let import = self.running_import()?;
         let mut rebuilt = import.demands.rebuilt.subscribe();
         let gap = self.gap_from(partition, offset)?;
-        let (key, mut state) = (partition.remote_key(), import.demands.state());
+        let (key, mut state) = (partition.key(), import.demands.state());
         let retry_at = state.failed.get(&key).filter(|(offsets, _)| offsets.contains(&gap)).map(|it| it.1);
         if retry_at.is_none_or(|at| at <= Instant::now()) && state.wanted.len() < PARTITIONS_MAX {
             state.wanted.insert(key, (Arc::downgrade(partition), gap));
@@ -102,10 +102,10 @@ impl ImportTask<'_> {
     async fn rebuild_wanted(&self) -> Result<(), BucketError> {
         let importer = self.import.importer().await.map_err(bucket_error)?;
         let mut wanted = self.take_wanted(&self.import.demands);
-        wanted.sort_by_cached_key(|(partition, _)| importer.journal_order(partition.remote_key()));
+        wanted.sort_by_cached_key(|(partition, _)| importer.journal_order(partition.key()));
         let mut statuses = concurrently(
             LISTS_MAX,
-            wanted.iter().map(|(it, _)| importer.status(it.remote_key(), it.log_start_offset())),
+            wanted.iter().map(|(it, _)| importer.status(it.key(), it.log_start_offset())),
         );
         let (mut gaps, mut partitions) = (Vec::new(), Vec::new());
         for (partition, offset) in &wanted {
@@ -116,7 +116,7 @@ impl ImportTask<'_> {
                 partitions.push(partition.clone());
             } else if self.remote.gap_from(partition, *offset) == Some(*offset) {
                 // The plan does not have this offset.
-                self.import.demands.fail(partition.remote_key(), *offset..Offset(i64::MAX));
+                self.import.demands.fail(partition.key(), *offset..Offset(i64::MAX));
             }
         }
         let rebuilt = importer.rebuild(&gaps, |index, result| {

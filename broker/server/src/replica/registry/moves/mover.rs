@@ -113,12 +113,12 @@ impl Partitions {
 
     fn is_assigned_to(&self, partition: &Partition, target: &LogDir) -> bool {
         let hosted = self.0.hosted.load();
-        let assignment = self.0.assignment(&hosted.image, &(partition.topic_id, partition.index));
+        let assignment = self.0.assignment(&hosted.image, &partition.id());
         assignment.and_then(|(_, assigned)| assigned.directory(self.0.node_id)) == Some(target.id)
     }
 
     fn report_target(&self, partition: &Partition, target: &LogDir) -> Result<(), StorageError> {
-        let key = (partition.topic_id, partition.index);
+        let key = partition.id();
         if self.0.moves.has_reported(&key, false) {
             return Ok(());
         }
@@ -146,28 +146,28 @@ impl Partitions {
 
     /// Returns true if the copy has replaced the log.
     fn promote(&self, partition: &Partition, target: &LogDir) -> Result<bool, StorageError> {
-        let renamed = partition.key.deleted_dir_name(Uuid::new_v4());
+        let renamed = partition.name().deleted_dir_name(Uuid::new_v4());
         // After a crash, the checkpoint lines must describe the copy and not an earlier log with the same name.
         let mut checkpoints = target.checkpoints();
         store_offsets(&mut checkpoints, &File::ALL, partition);
-        checkpoints.set(File::RecoveryPoints, &partition.key, Offset::ZERO);
+        checkpoints.set(File::RecoveryPoints, partition.name(), Offset::ZERO);
         drop(checkpoints);
         let written = target.write_checkpoints(&*self.0.disk, &File::ALL);
         let former = match written.and_then(|()| partition.promote(&self.0.disk, &renamed)) {
             Ok(Some(former)) => former,
             not_promoted => {
-                target.checkpoints().remove(&partition.key);
+                target.checkpoints().remove(partition.name());
                 return not_promoted.map(|_| false);
             }
         };
-        former.checkpoints().remove(&partition.key);
-        former.activity.add((partition.topic_id, partition.index));
-        target.activity.add((partition.topic_id, partition.index));
-        self.0.moves.moving().remove(&(partition.topic_id, partition.index));
+        former.checkpoints().remove(partition.name());
+        former.activity.add(partition.id());
+        target.activity.add(partition.id());
+        self.0.moves.moving().remove(&partition.id());
         former.decrement_log_count();
         self.0.pending_deletes.add(former.path.join(renamed), partition.file_delete_delay_ms());
         let (from, to) = (former.path.display(), target.path.display());
-        tracing::info!(topic = %partition.topic, partition = partition.index.0, %from, %to, "replica moved");
+        tracing::info!(topic = %partition.topic(), partition = partition.index().0, %from, %to, "replica moved");
         Ok(true)
     }
 
@@ -185,7 +185,7 @@ impl Partitions {
             dir.health.report(error);
         }
         if is_moving && (!error.is_transient() || partition.is_future_closed()) {
-            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cancelling the move to another log directory");
+            tracing::error!(topic = %partition.topic(), partition = partition.index().0, %error, "cancelling the move to another log directory");
             self.0.while_hosted(partition, || self.0.cancel_move(partition));
         }
     }

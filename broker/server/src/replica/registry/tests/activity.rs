@@ -9,7 +9,7 @@ use crate::replica::partition::TruncationTarget;
 use crate::runtime::clock::now;
 
 fn due(partitions: &Partitions, work: Work) -> Vec<i32> {
-    partitions.0.due(&partitions.dirs()[0], work).iter().map(|partition| partition.index.0).collect()
+    partitions.0.due(&partitions.dirs()[0], work).iter().map(|partition| partition.index().0).collect()
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn truncation_writes_only_the_files_with_a_higher_offset() {
         let target = TruncationTarget::At(Offset(end));
         let truncation = Truncation { partition: partition.clone(), leader_epoch: LeaderEpoch(1), target };
         assert!(partitions.truncate(&[truncation])[0].is_ok());
-        assert_eq!(dir::read_high_watermarks(&disk, path).unwrap().map(|it| it[&partition.key]), stored);
+        assert_eq!(dir::read_high_watermarks(&disk, path).unwrap().map(|it| it[partition.name()]), stored);
     }
     assert!(dir::read_start_offsets(&disk, path).unwrap().is_empty());
 }

@@ -291,10 +291,10 @@ async fn a_cordoned_directory_gets_no_new_logs() {
 async fn topic_keeps_its_traffic_metrics_when_a_partition_leaves() {
     let (disk, both) = (MemDisk::new(), mk_image(&[IDS[0]; 2]));
     let partitions = open(&disk, &both, &[]).await;
-    let traffic = partition_at(&partitions, 0).unwrap().traffic.clone();
+    let traffic = partition_at(&partitions, 0).unwrap().traffic().clone();
     let leaves = PartitionChangeRecord {
         partition_id: 0,
-        topic_id: partition_at(&partitions, 0).unwrap().topic_id.0,
+        topic_id: partition_at(&partitions, 0).unwrap().key().topic_id.0,
         replicas: Some(vec![2]),
         isr: Some(vec![2]),
         leader: 2,
@@ -305,11 +305,11 @@ async fn topic_keeps_its_traffic_metrics_when_a_partition_leaves() {
     one.replay(Offset(9), &leaves.into()).unwrap();
     partitions.apply(&one);
     assert!(partition_at(&partitions, 0).is_err());
-    assert!(Arc::ptr_eq(&traffic, &partition_at(&partitions, 1).unwrap().traffic));
+    assert!(Arc::ptr_eq(&traffic, partition_at(&partitions, 1).unwrap().traffic()));
     partitions.apply(&MetadataImage::default());
     partitions.apply(&both);
     assert!(
-        !Arc::ptr_eq(&traffic, &partition_at(&partitions, 0).unwrap().traffic),
+        !Arc::ptr_eq(&traffic, partition_at(&partitions, 0).unwrap().traffic()),
         "a new topic with the same name has new metrics"
     );
 }

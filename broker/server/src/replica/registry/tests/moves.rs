@@ -156,7 +156,7 @@ async fn moving_a_replica_back_cancels_the_move_and_is_reported_to_the_controlle
     assert!(partition.future_log().is_none());
     assert_eq!(
         partitions.assignments().waiting(),
-        BTreeMap::from([((partition.topic_id, PartitionIndex(0)), IDS[0])])
+        BTreeMap::from([((partition.key().topic_id, PartitionIndex(0)), IDS[0])])
     );
     assert!(names(&disk, DIR_PATHS[1]).iter().all(|name| name.ends_with("-delete")));
     assert_eq!(begin(&partitions, "/nowhere"), Err(ErrorCode::LogDirNotFound));

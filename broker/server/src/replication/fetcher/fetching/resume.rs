@@ -98,7 +98,7 @@ impl FetcherTask {
 impl State {
     fn end_lookup(&mut self, lookup: &Arc<Lookup>, found: Result<Resume, String>) {
         let (partition, leader_epoch) = (lookup.partition.clone(), lookup.epoch);
-        let key = partition.remote_key();
+        let key = partition.key();
         if !self.lookups.running.get(&key).is_some_and(|it| Arc::ptr_eq(it, lookup)) {
             return;
         }
@@ -116,7 +116,7 @@ impl State {
         if self.lookups.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.lookups.warned_at = Some(Instant::now());
             tracing::warn!(
-                topic = %partition.topic, partition = partition.index.0, error,
+                topic = %partition.topic(), partition = partition.index().0, error,
                 "cannot continue a replica after its tiered records, trying again"
             );
         }

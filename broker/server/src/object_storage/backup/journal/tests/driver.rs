@@ -41,7 +41,7 @@ impl JournalDriver {
         let tick = Tick { time: name.time, is_full: name.sequence.is_multiple_of(4), is_late: self.is_late };
         let Copied { entry, parts } = Target::take(partition.clone(), tick, &self.chunks, &Arc::default())
             .and_then(|mut target| self.cursor.copy(&mut target, &mut bytes_left))
-            .unwrap_or_else(|| claim_only(partition.remote_key(), epoch, Claim::Pending).into());
+            .unwrap_or_else(|| claim_only(partition.key(), epoch, Claim::Pending).into());
         self.is_late = entry.claim == Claim::Pending;
         self.name.sequence += 1;
         let journal = Journal {

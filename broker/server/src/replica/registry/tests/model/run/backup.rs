@@ -121,7 +121,7 @@ impl Run {
         backup.copied_end = partition.log_end_offset().0;
         backup.process().window.insert(Arc::new(journal));
         let point = backup.process().window.cut(name.time, &self.node.borrow().image).ok()?;
-        let (cut, expected) = (&point.partitions[&partition.remote_key()], self.expected.borrow().clone());
+        let (cut, expected) = (&point.partitions[&partition.key()], self.expected.borrow().clone());
         assert_eq!(
             (cut.log_start, cut.end.0),
             (partition.log_start_offset(), expected.end()),

@@ -70,7 +70,7 @@ impl Run {
             Operation::Move => {
                 let target =
                     DIR_PATHS.into_iter().find(|path| !partition.dir().path.ends_with(path)).unwrap();
-                if self.succeeded(partitions.move_replica(TOPIC, partition.index, target)).is_some() {
+                if self.succeeded(partitions.move_replica(TOPIC, partition.index(), target)).is_some() {
                     while partitions.advance_moves() {}
                 }
             }
