@@ -11,7 +11,7 @@
 //! | measure | the leader | updates the number of bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
 //! | copy compacted | the leader | uploads one object of a compacted copy |
-//! | release | any replica | lets retention and the cleaner continue as far as a new listing covers the log |
+//! | release | any replica | raises the retention limit as far as a new listing covers the log |
 //!
 //! Each step has its own back-off, so that a failure delays no other step. For example, a full bucket is still collected.
 
@@ -93,7 +93,7 @@ pub(super) struct Job {
     backoffs: [Backoff; STEPS.len()],
     full_listings: Backoff,
     tail_listings: Backoff,
-    hold_listings: Backoff,
+    limit_listings: Backoff,
     /// The last stable offset when the job first saw records without a chunk, and the time at which their chunk is due.
     pub(super) unchunked: Option<(Offset, Instant)>,
     draft: Option<backup::Draft>,
@@ -126,7 +126,7 @@ impl Job {
                 remote.intervals(LIST_INTERVALS_MAX),
             ),
             tail_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
-            hold_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
+            limit_listings: Backoff::new(remote.interval / 2, remote.intervals(TAIL_INTERVALS_MAX)),
             unchunked: None,
             draft: None,
             cleaner_guard: None,
@@ -204,7 +204,7 @@ impl Job {
             Step::Measure => self.measure(partition).await?,
             Step::Upload => return self.upload(partition).await,
             Step::CopyCompacted => return self.copy_compacted(partition).await,
-            Step::Release => self.release(partition).await?,
+            Step::Release => self.raise_limit(partition).await?,
         }
         Ok(Outcome::Done)
     }

@@ -36,7 +36,6 @@ mod compact;
 mod failure;
 mod flush;
 mod follow;
-mod hold;
 #[cfg(feature = "simulation")]
 mod injected_bug;
 mod journal;
@@ -48,6 +47,7 @@ mod queue;
 mod read;
 mod replicas;
 mod retention;
+mod retention_limit;
 mod staged;
 mod tier;
 mod watchers;
@@ -128,7 +128,7 @@ pub(crate) struct Partition {
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
     /// Set if the partition is in the backup.
-    hold: OnceLock<Box<Mutex<hold::Hold>>>,
+    retention_limit: OnceLock<Box<Mutex<retention_limit::State>>>,
     failures: failure::Failures,
     subscriptions: Mutex<watchers::Subscriptions>,
 }

@@ -1,4 +1,4 @@
-//! The steps of a job that only a backup needs: they find a leader's coverage, upload compacted copies and release holds.
+//! The steps of a job that only a backup needs: they find a leader's coverage, upload compacted copies and raise retention limits.
 //!
 //! All chunks of a compacted copy come from one state of the log, so the job locks the cleaner out. It releases the lock after a
 //! failure, and continues later unless a cleaning has begun in between.
@@ -196,15 +196,15 @@ impl Job {
         Ok(outcome)
     }
 
-    /// Lets retention and the cleaner continue as far as a new listing covers the log.
-    pub(super) async fn release(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+    /// Raises the retention limit as far as a new listing covers the log.
+    pub(super) async fn raise_limit(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
         if partition.take_overrun() {
             self.remote.metrics.check_failed();
         }
-        let Some(limit) = partition.held_at() else { return Ok(()) };
+        let Some(limit) = partition.reached_limit() else { return Ok(()) };
         let (epoch, is_leader) = (self.entry.epoch, self.entry.is_leader);
         let awaits_upload = is_leader && self.entry.coverage(partition).is_none_or(|it| it.end <= limit);
-        if awaits_upload || !self.has_timeline() || !self.hold_listings.is_due() {
+        if awaits_upload || !self.has_timeline() || !self.limit_listings.is_due() {
             return Ok(());
         }
         let chunks = self.remote.list_tail(&self.entry, partition).await?;
@@ -212,16 +212,16 @@ impl Job {
         self.check_compacted_copy(partition, &listed);
         let release = move |partition: &Partition| -> Result<bool, ErrorCode> {
             let has_risen =
-                partition.release_hold(epoch, || listed_end(partition, chunks, &listed, is_leader))?;
+                partition.raise_limit(epoch, || listed_end(partition, chunks, &listed, is_leader))?;
             if has_risen {
                 partition.clean()?;
             }
             Ok(has_risen)
         };
         if self.blocking(partition, release).await? {
-            self.hold_listings.reset(Duration::ZERO);
+            self.limit_listings.reset(Duration::ZERO);
         } else {
-            self.hold_listings.advance();
+            self.limit_listings.advance();
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Tests of the coverage, the holds and the compacted copies of a backup.
+//! Tests of the coverage, the retention limit and the compacted copies of a backup.
 
 use std::io;
 use std::path::Path;
@@ -245,7 +245,7 @@ async fn short_chunk_is_due_five_minutes_after_its_oldest_record() {
 }
 
 #[tokio::test]
-async fn follower_lists_only_while_it_is_held_and_deletes_only_uploaded_records() {
+async fn follower_lists_only_at_its_retention_limit_and_deletes_only_uploaded_records() {
     let mut leader = Leader::backing_up(mk_log(expiring)).await;
     let mut follower = leader.follower(mk_log(expiring)).await;
     follower.job.run(&follower.partition).await;
@@ -257,7 +257,7 @@ async fn follower_lists_only_while_it_is_held_and_deletes_only_uploaded_records(
         assert_eq!(follower.remote_part(), uploaded..uploaded);
         leader.job.run_step(Step::Upload, &leader.partition).await.unwrap();
     }
-    assert_eq!((follower.partition.held_at(), follower.partition.take_overrun()), (None, false));
+    assert_eq!((follower.partition.reached_limit(), follower.partition.take_overrun()), (None, false));
 }
 
 #[tokio::test]

@@ -94,7 +94,7 @@ impl Partition {
             return Some(compacted_copy.end.min(progress.last_stable_offset));
         }
         // A backup needs all records, but a tiered mirror keeps its last segment unless retention waits for it.
-        let needs_all = self.is_backed_up() && (!self.tier_state().copies || self.held_at().is_some());
+        let needs_all = self.is_backed_up() && (!self.tier_state().copies || self.reached_limit().is_some());
         if needs_all || !self.is_read_only() {
             return Some(progress.last_stable_offset);
         }

@@ -62,7 +62,7 @@ impl Partition {
     pub(crate) fn flush_if_old(&self) -> Result<(), Failure> {
         let flushed_at = Timestamp(self.flushed_at.load(Ordering::Relaxed));
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
-        // Flush even if a checkpoint has already synced the held records. A checkpoint does not wake the appends that wait for
+        // Flush even if a checkpoint has already synced those records. A checkpoint does not wake the appends that wait for
         // them.
         let awaits_sync =
             self.progress().unsynced_from.is_some() && !self.is_flushing.load(Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl Partition {
         synced
     }
 
-    /// Lets the high watermark advance over the held records that are now durable. On a full disk, a sync can fail after it has
+    /// Lets the high watermark advance over the unsynced records that are now durable. On a full disk, a sync can fail after it has
     /// made them durable.
     fn release_synced(&self, synced: Result<(), Failure>) {
         let mut state = self.lock();

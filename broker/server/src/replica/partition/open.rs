@@ -121,7 +121,7 @@ impl Partition {
             unchecked_bytes: AtomicU32::new(0),
             is_retired: Mutex::new(false),
             compaction: Compaction::default(),
-            hold: Default::default(),
+            retention_limit: Default::default(),
             failures: Default::default(),
             subscriptions: Mutex::default(),
         })

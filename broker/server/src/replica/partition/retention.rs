@@ -4,7 +4,7 @@ use milena_core::config::effective::TopicConfig;
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 use milena_storage::Retention;
 
-use super::hold::is_nearly_full;
+use super::retention_limit::is_nearly_full;
 use super::tier::remote_part;
 use super::{DeferredProducers, Failure, Partition};
 use crate::runtime::clock::now;
@@ -31,7 +31,7 @@ impl Partition {
             }
             let rolled = self.roll_if_expired(now, retention, self.high_watermark());
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
-            let limit = self.retention_limit(now, retention);
+            let limit = self.deletable_end(now, retention);
             let deleted = limit.and_then(|limit| {
                 self.change_log(|log| log.delete_old(now, retention, limit.min(kept_from)))
             });

@@ -142,7 +142,7 @@ fn damaged_batch_stops_uploads_but_not_producers() {
 }
 
 #[test]
-fn backup_does_not_hold_the_retention_of_records_that_cannot_be_uploaded() {
+fn backup_does_not_limit_the_retention_of_records_that_cannot_be_uploaded() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |config| (config.segment_bytes, config.retention_bytes) = (120, 1));
     partition.back_up();

@@ -91,8 +91,8 @@ impl Run {
         let (partition, mut backup) = (self.partition(), self.backup());
         backup.copied_end = partition.log_end_offset().0;
         for _ in 0..rounds {
-            // The job applies retention when it releases the hold.
-            if partition.held_at().is_some() {
+            // The job applies retention when it raises the retention limit.
+            if partition.reached_limit().is_some() {
                 self.allow_retention();
             }
             let has_more = self.succeeded(block_on(backup.process().job.run(&partition, is_overdue)));
@@ -167,7 +167,7 @@ impl Run {
     }
 
     /// Checks that `work` deletes and cleans only uploaded records, unless the disk is full.
-    pub(super) fn with_hold_check<T>(&self, work: impl FnOnce() -> T) {
+    pub(super) fn with_limit_check<T>(&self, work: impl FnOnce() -> T) {
         let partition = self.partition();
         let (start, cleanings) = (partition.log_start_offset(), partition.cleanings());
         let was_full = partition.dir().health.is_full();
@@ -186,7 +186,7 @@ impl Run {
             };
             assert!(
                 !changed.contains(&last) || backup.uploaded.iter().any(has_batch),
-                "offset {last} was not held"
+                "offset {last} was above the retention limit"
             );
         }
     }

@@ -34,17 +34,17 @@ impl Run {
             Operation::Fetch { batches, lag, gap } => self.fetch(batches, *lag, *gap),
             Operation::Truncate(count) => self.truncate(*count),
             Operation::DeleteRecords(retained) => self.delete_records(*retained),
-            Operation::Retention => self.with_hold_check(|| self.apply_retention()),
+            Operation::Retention => self.with_limit_check(|| self.apply_retention()),
             Operation::Compact => {
                 self.allow_cleaning();
-                self.with_hold_check(|| partitions.compact_dirtiest(1, &Default::default()));
+                self.with_limit_check(|| partitions.compact_dirtiest(1, &Default::default()));
             }
             Operation::Upload => self.upload(),
             Operation::Offload => self.offload(),
             Operation::Collect => self.collect(),
             Operation::LoseCheckpoint { loses_remote_file } => self.lose_checkpoint(*loses_remote_file),
             Operation::BackUp { rounds, is_overdue } => {
-                self.with_hold_check(|| self.back_up(*rounds, *is_overdue))
+                self.with_limit_check(|| self.back_up(*rounds, *is_overdue))
             }
             Operation::Journal(ticks) => self.journal(*ticks),
             Operation::AdvanceHorizon => self.advance_horizon(),
@@ -204,7 +204,7 @@ impl Run {
         let wanted = self.allow_retention();
         partitions.clean();
         self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
-        if !self.has_failed.get() && partition.held_at().is_none() {
+        if !self.has_failed.get() && partition.reached_limit().is_none() {
             assert!(partition.log_start_offset().0 >= wanted, "retention keeps records below {wanted}");
             self.retained_start.update(|before| before.max(wanted));
         }

@@ -1,7 +1,7 @@
-//! The backup's hold on a log: retention and the cleaner change only records that a listing has shown in the bucket.
+//! The retention limit of a log: retention and the cleaner change only the records below it.
 //!
-//! When they reach that limit, they mark the log as *held*. The replica's job in `remote` then lists the bucket and raises the
-//! limit. If the log is still held at their next attempt and the disk is nearly full, they continue without the backup.
+//! When they need to pass the limit, they mark it as *reached*. The backup then lists the bucket, and raises the limit to the end
+//! of the uploaded records. If it is still reached at their next attempt and the disk is nearly full, they ignore it.
 
 use std::ops::Range;
 
@@ -26,9 +26,9 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Its lock is never held during a disk call, or while another lock is taken.
 #[derive(Debug, Default)]
-pub(super) struct Hold {
-    limit: Offset,
-    is_held: bool,
+pub(super) struct State {
+    offset: Offset,
+    is_reached: bool,
     /// True if records above the limit were discarded, until the job has counted that.
     is_overrun: bool,
     /// The base of the last chunk that could not be built, because of damage or the message formats 0 and 1.
@@ -48,41 +48,43 @@ impl Partition {
     /// Includes the partition in the backup. A restore needs no records of `__transaction_state`.
     pub(crate) fn back_up(&self) {
         if &*self.topic != TRANSACTION_STATE {
-            self.hold.get_or_init(Box::default);
+            self.retention_limit.get_or_init(Box::default);
         }
     }
 
     pub(crate) fn is_backed_up(&self) -> bool {
-        self.hold.get().is_some()
+        self.retention_limit.get().is_some()
     }
 
     /// Returns the offset at which retention or the cleaner waits for the backup.
-    pub(crate) fn held_at(&self) -> Option<Offset> {
-        self.lock_hold().filter(|hold| hold.is_held).map(|hold| hold.limit)
+    pub(crate) fn reached_limit(&self) -> Option<Offset> {
+        self.lock_limit().filter(|limit| limit.is_reached).map(|limit| limit.offset)
     }
 
     /// Raises the limit to `covered_end`, which runs while no truncation can change the history. Returns whether the limit rose.
     /// Blocks.
-    pub(crate) fn release_hold(
+    pub(crate) fn raise_limit(
         &self,
         epoch: LeaderEpoch,
         covered_end: impl FnOnce() -> Offset,
     ) -> Result<bool, ErrorCode> {
         self.change_in_epoch(epoch, || {
             let end = covered_end();
-            let Some(mut hold) = self.lock_hold().filter(|hold| end > hold.limit) else { return Ok(false) };
-            (hold.limit, hold.is_held) = (end, false);
+            let Some(mut limit) = self.lock_limit().filter(|limit| end > limit.offset) else {
+                return Ok(false);
+            };
+            (limit.offset, limit.is_reached) = (end, false);
             Ok(true)
         })
     }
 
     /// Returns whether records were discarded without a backup since the last call.
     pub(crate) fn take_overrun(&self) -> bool {
-        self.lock_hold().is_some_and(|mut hold| std::mem::take(&mut hold.is_overrun))
+        self.lock_limit().is_some_and(|mut limit| std::mem::take(&mut limit.is_overrun))
     }
 
     pub(crate) fn cleanings(&self) -> Cleanings {
-        self.lock_hold().map(|hold| hold.cleanings).unwrap_or_default()
+        self.lock_limit().map(|limit| limit.cleanings).unwrap_or_default()
     }
 
     /// Returns true if the topic is compacted, or this replica knows that it was.
@@ -97,9 +99,9 @@ impl Partition {
     }
 
     /// Returns the offset below which `retention` may delete. The caller holds the directory lock.
-    pub(super) fn retention_limit(&self, now: Timestamp, retention: Retention) -> Result<Offset, Failure> {
+    pub(super) fn deletable_end(&self, now: Timestamp, retention: Retention) -> Result<Offset, Failure> {
         let committed = self.high_watermark();
-        let Some(unreadable) = self.lock_hold().map(|hold| hold.unreadable) else { return Ok(committed) };
+        let Some(unreadable) = self.lock_limit().map(|limit| limit.unreadable) else { return Ok(committed) };
         let wanted = self.change_log(|log| log.expired_end(now, retention, committed))?;
         // Uploads cannot continue until the unreadable records are deleted.
         let frees_uploads = unreadable.is_some_and(|at| (self.local_start_offset()..wanted).contains(&at));
@@ -108,58 +110,59 @@ impl Partition {
         Ok(end.min(committed))
     }
 
-    /// Returns how far the records below `wanted` may be discarded. Marks the log as held if the backup lacks some. Blocks.
+    /// Returns how far the records below `wanted` may be discarded. Marks the limit as reached if it is lower. Blocks.
     pub(super) fn permitted_end(&self, wanted: Offset) -> Offset {
         let start = self.local_start_offset();
-        let Some(mut hold) = self.lock_hold() else { return wanted };
-        let limit = hold.limit.max(start);
-        if wanted <= limit {
+        let Some(mut limit) = self.lock_limit() else { return wanted };
+        let offset = limit.offset.max(start);
+        if wanted <= offset {
             return wanted;
         }
-        hold.limit = limit;
-        let was_held = std::mem::replace(&mut hold.is_held, true);
-        drop(hold);
+        limit.offset = offset;
+        let was_reached = std::mem::replace(&mut limit.is_reached, true);
+        drop(limit);
         let dir = self.dir();
-        if dir.health.is_full() || (was_held && is_nearly_full(&dir)) { wanted } else { limit }
+        if dir.health.is_full() || (was_reached && is_nearly_full(&dir)) { wanted } else { offset }
     }
 
     /// Must precede the first change of a cleaning that ends at `end`.
     pub(super) fn record_cleaning(&self, end: Offset) {
-        if let Some(mut hold) = self.lock_hold() {
-            hold.cleanings = Cleanings { count: hold.cleanings.count + 1, end: hold.cleanings.end.max(end) };
+        if let Some(mut limit) = self.lock_limit() {
+            limit.cleanings =
+                Cleanings { count: limit.cleanings.count + 1, end: limit.cleanings.end.max(end) };
         }
         self.report_overrun(end);
     }
 
     pub(super) fn record_unreadable(&self, base: Offset) {
-        if let Some(mut hold) = self.lock_hold() {
-            hold.unreadable = Some(base);
+        if let Some(mut limit) = self.lock_limit() {
+            limit.unreadable = Some(base);
         }
     }
 
     /// The records that will replace those from `end` on are in no listing.
-    pub(super) fn truncate_hold(&self, end: Offset) {
-        if let Some(mut hold) = self.lock_hold() {
-            hold.limit = hold.limit.min(end);
-            hold.cleanings.end = hold.cleanings.end.min(end);
-            hold.unreadable = None;
+    pub(super) fn truncate_limit(&self, end: Offset) {
+        if let Some(mut limit) = self.lock_limit() {
+            limit.offset = limit.offset.min(end);
+            limit.cleanings.end = limit.cleanings.end.min(end);
+            limit.unreadable = None;
         }
     }
 
     fn report_overrun(&self, end: Offset) {
         let start = self.local_start_offset();
-        let Some(mut hold) = self.lock_hold().filter(|hold| end > hold.limit.max(start)) else { return };
-        hold.is_overrun = true;
-        let from = hold.limit.max(start);
-        drop(hold);
+        let Some(mut limit) = self.lock_limit().filter(|limit| end > limit.offset.max(start)) else { return };
+        limit.is_overrun = true;
+        let from = limit.offset.max(start);
+        drop(limit);
         tracing::warn!(
             topic = %self.topic, partition = self.index.0, from = from.0, to = end.0,
             "discarding records that the backup may lack, because the disk is nearly full or they cannot be uploaded"
         );
     }
 
-    fn lock_hold(&self) -> Option<MutexGuard<'_, Hold>> {
-        self.hold.get().map(|hold| hold.lock())
+    fn lock_limit(&self) -> Option<MutexGuard<'_, State>> {
+        self.retention_limit.get().map(|limit| limit.lock())
     }
 }
 
