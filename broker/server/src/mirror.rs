@@ -25,12 +25,14 @@ use crate::runtime::task;
 mod fetcher;
 mod links;
 mod local;
+pub(crate) mod log;
 pub(crate) mod source;
 pub(crate) mod sync;
 pub(crate) mod sync_status;
 
 use fetcher::FetcherTask;
 use local::Leader;
+use log::MirroredLog;
 
 /// The interval between attempts to abort the open transactions of a stopped partition.
 const STOP_BACKOFF: Duration = Duration::from_millis(200);
@@ -145,8 +147,10 @@ impl Mirrors {
             .by_id(key.topic_id, key.partition)
             .ok()
             .filter(|it| it.check_leader(epoch).is_ok());
-        let topic =
-            partition.as_ref().and_then(|it| it.mirror()).filter(|it| it.state != TopicState::Promoted);
+        let topic = partition
+            .as_ref()
+            .and_then(|it| it.config().mirror.clone())
+            .filter(|it| it.state != TopicState::Promoted);
         let Some((partition, topic)) = partition.zip(topic) else {
             table.release(key);
             return;
@@ -232,7 +236,7 @@ impl Table {
                 status.failure = status.failure.or_else(|| led.unstored_failure.clone());
                 let error =
                     error.borrow().map(|code| format!("cannot abort open transactions: {}", code.name()));
-                status.error = error.or_else(|| led.leader.partition.mirror_end_obstacle());
+                status.error = error.or_else(|| MirroredLog(&led.leader.partition).end_obstacle());
             }
             _ if status.failure.is_some() => {}
             (None, Some(Ok(fetcher))) => {
@@ -252,7 +256,7 @@ fn spawn_stop(leader: Leader, stop: CancellationToken) -> watch::Receiver<Option
     let (report, receiver) = watch::channel(None);
     let attempts = async move {
         loop {
-            let error = leader.partition.stop_mirroring(leader.epoch).await.err();
+            let error = MirroredLog(&leader.partition).stop(leader.epoch).await.err();
             if report.send(error).is_err() || error.is_none() {
                 break;
             }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `timeline` | creates the cluster's timeline, and checks that the bucket has it |
 //! | `catalogs` | lists and caches the chunks of each partition |
+//! | `chunk` | builds a chunk from the local log |
 //! | `schedule`, `tier` | run the periodic job of each replica: retention, collection and uploads |
 //! | `collect` | deletes the objects that no replica and no restore needs |
 //! | `coverage`, `compacted_copy` | tell the backup how far chunks and compacted copies hold each log |
@@ -37,6 +38,7 @@ use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
 use crate::metrics::bucket::metered;
 use crate::quorum::QuorumHandle;
+use crate::replica::partition::TierState;
 use crate::replica::registry::Partitions;
 use crate::runtime::clock::now;
 use crate::runtime::task;
@@ -44,6 +46,7 @@ use crate::runtime::task;
 mod backoff;
 pub(crate) mod backup;
 mod catalogs;
+pub(crate) mod chunk;
 mod deletion;
 mod job;
 pub(crate) mod restore;
@@ -166,7 +169,7 @@ impl RemoteStorage {
 /// Fails if a log needs records that are only in the bucket. A broker without a bucket calls this after recovery.
 pub(crate) fn check_logs_are_local(partitions: &Partitions) -> anyhow::Result<()> {
     for partition in partitions.all() {
-        let state = partition.tier_state();
+        let state = TierState::of(&partition);
         if state.keeps_remote && !state.remote.is_empty() {
             bail!(
                 "the records of {}-{} below offset {} are in object storage; set object.storage.url and \

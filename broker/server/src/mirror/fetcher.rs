@@ -80,7 +80,8 @@ impl FetcherTask {
             state.fetcher.add(assignment);
             self.shared.assigned.notify_one();
         }
-        state.fetcher.set_delete_retention(key, leader.partition.delete_retention_ms());
+        let config = leader.partition.config();
+        state.fetcher.set_delete_retention(key, config.cleanup_compact.then_some(config.delete_retention_ms));
     }
 
     pub(super) fn remove(&self, key: Key) {

@@ -11,7 +11,8 @@ use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use tokio::sync::Semaphore;
 
-use crate::replica::partition::{MirrorTail, MirroredRecords, Partition, Progress};
+use super::log::{MirrorTail, MirroredLog, MirroredRecords};
+use crate::replica::partition::{Partition, Progress};
 use crate::runtime::task;
 
 /// The maximum number of last batches from one log directory that are in memory at the same time.
@@ -42,9 +43,8 @@ impl LocalWork {
                 .boxed(),
             Work::Append { offset, batches, skip_to, source_start } => {
                 let records = MirroredRecords { offset, batches, skip_to, source_start };
-                leader
-                    .partition
-                    .append_mirrored(records, leader.epoch)
+                MirroredLog(&leader.partition)
+                    .append(records, leader.epoch)
                     .map(move |end| Event::Appended(ticket, end))
                     .boxed()
             }
@@ -58,16 +58,17 @@ impl LocalWork {
 impl Leader {
     async fn tail(self, reads: Arc<Semaphore>) -> Result<(Tail, OpenTransactions), ErrorCode> {
         let _permit = reads.acquire().await;
-        let MirrorTail { end, last_batch } = self.partition.mirror_tail(self.epoch).await?;
+        let MirrorTail { end, last_batch } = MirroredLog(&self.partition).tail(self.epoch).await?;
         let is_padded = last_batch.is_none() && self.partition.local_start_offset() < end;
-        let idle_ms = self.partition.idle_ms().await?;
+        let idle_ms = MirroredLog(&self.partition).idle_ms().await?;
         let tail = Tail { end, last: last_batch.map(|batch| *batch.header()), is_padded, idle_ms };
         Ok((tail, OpenTransactions::new(&self.partition.producers())))
     }
 
     async fn compare(self, source: RecordBatch, reads: Arc<Semaphore>) -> Result<bool, String> {
         let _permit = reads.acquire().await;
-        let tail = self.partition.mirror_tail(self.epoch).await.map_err(|code| code.name().to_owned())?;
+        let tail =
+            MirroredLog(&self.partition).tail(self.epoch).await.map_err(|code| code.name().to_owned())?;
         // The headers have matched, and local retention or compaction has left no records to compare.
         let Some(copied) = tail.last_batch else { return Ok(true) };
         let compared = task::spawn_blocking(move || records_match(&copied, &source)).await;

@@ -10,6 +10,6 @@
 //! [`super::job`] uploads chunks and compacted copies, which replace the older journals.
 
 pub(super) mod compacted_copies;
-pub(super) mod coverage;
+pub(crate) mod coverage;
 pub(crate) mod journal;
 pub(super) mod status;

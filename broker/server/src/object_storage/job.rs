@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use super::catalogs::Entry;
 use super::{Backoff, RemoteStorage, TaskError};
 use crate::object_storage::deletion::ChunkDeleter;
-use crate::replica::partition::{CleanerGuard, Partition};
+use crate::replica::partition::{CleanerGuard, Partition, RemotePart, TierState};
 use crate::replica::throttle::Throttle;
 use crate::runtime::clock::now;
 
@@ -230,7 +230,7 @@ impl Job {
     }
 
     async fn confirm(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
-        let (state, epoch) = (partition.tier_state(), self.entry.epoch);
+        let (state, epoch) = (TierState::of(partition), self.entry.epoch);
         if state.is_confirmed || !self.has_timeline() {
             return Ok(());
         }
@@ -238,7 +238,10 @@ impl Job {
         let end = imported.map_or(state.remote.end, |it| it.clamp(state.remote.start, state.remote.end));
         let chunks = self.remote.list_fully(&self.entry, partition).await?;
         let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote.start..end);
-        if self.blocking(partition, move |partition| partition.confirm_start(start, epoch)).await? {
+        if self
+            .blocking(partition, move |partition| RemotePart(partition).confirm_start(start, epoch))
+            .await?
+        {
             return Ok(());
         }
         Err(self.failed_check(format!(
@@ -250,12 +253,12 @@ impl Job {
         let Some(catalog) = self.leader_catalog(partition) else { return Ok(()) };
         let epoch = self.entry.epoch;
         let expire = move |partition: &Partition| {
-            let state = partition.tier_state();
+            let state = TierState::of(partition);
             let start =
                 catalog.retained_start(state.remote.clone(), partition.size_bytes(), state.limits, now());
-            if start > state.remote.start { partition.expire(start, epoch) } else { Ok(()) }
+            if start > state.remote.start { RemotePart(partition).expire(start, epoch) } else { Ok(()) }
         };
-        if !partition.tier_state().remote.is_empty() {
+        if !TierState::of(partition).remote.is_empty() {
             self.blocking(partition, expire).await?;
         }
         if self.first_gap(partition).is_some() {
@@ -269,16 +272,16 @@ impl Job {
     /// Returns the first offset below the local start that no cached chunk has.
     fn first_gap(&self, partition: &Partition) -> Option<Offset> {
         let catalog = self.entry.catalog(partition)?;
-        let remote = partition.tier_state().remote;
+        let remote = TierState::of(partition).remote;
         Some(catalog.covered_end(remote.start)).filter(|end| *end < remote.end)
     }
 
     async fn offload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
-        let state = partition.tier_state();
+        let state = TierState::of(partition);
         if !state.copies && state.remote.is_empty() {
             return Ok(Outcome::Done);
         }
-        let Some(due_end) = self.blocking(partition, Partition::plan_offload).await? else {
+        let Some(due_end) = self.blocking(partition, |it| RemotePart(it).plan_offload()).await? else {
             return Ok(Outcome::Done);
         };
         let awaits_upload =
@@ -295,7 +298,7 @@ impl Job {
                 (Catalog::new(chunks, &partition.history()), partition.local_start_offset());
             let limit =
                 listed.superseded(&catalog, start).first().map_or(due_end, |span| span.base.max(start));
-            partition.offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)
+            RemotePart(partition).offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)
         };
         let deleted = self.blocking(partition, offload).await?;
         let outcome = self.renew_superseded(partition, &compacted_copies).await?;
@@ -309,7 +312,7 @@ impl Job {
 
     /// Returns the catalog if the replica still leads in this job's epoch, and its log start is confirmed.
     fn leader_catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
-        if !self.entry.is_leader || !partition.tier_state().is_confirmed {
+        if !self.entry.is_leader || !TierState::of(partition).is_confirmed {
             return None;
         }
         self.entry.catalog(partition).filter(|_| self.entry.is_for(partition))

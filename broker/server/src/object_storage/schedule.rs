@@ -17,8 +17,9 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::RemoteStorage;
+use crate::object_storage::backup::coverage::is_backed_up;
 use crate::object_storage::job::{Job, Outcome, Resources};
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, TierState};
 use crate::replica::registry::Partitions;
 
 /// Limit for concurrent jobs.
@@ -114,8 +115,8 @@ impl Schedule {
         let stored = self.remote.stored_topics.load();
         let mut needed = BTreeSet::new();
         for partition in self.partitions.all() {
-            let state = partition.tier_state();
-            if partition.is_backed_up()
+            let state = TierState::of(partition);
+            if is_backed_up(partition)
                 || state.is_tiered
                 || !state.remote.is_empty()
                 || stored.contains(&partition.key().topic_id)
@@ -202,7 +203,7 @@ mod tests {
         let remote = mk_remote(Arc::new(MemoryBucket::new(1))).await;
         let partitions = open(&MemDisk::new(), &mk_image_of("orders", 1)).await;
         let partition = partitions.by_name("orders", PartitionIndex(0)).unwrap();
-        partition.back_up();
+        partition.retention_limit().enable();
         append_record(&partition);
         let mut schedule = Schedule::new(remote.clone(), partitions);
         schedule.queue_all();

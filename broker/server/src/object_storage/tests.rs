@@ -146,7 +146,7 @@ async fn copy_lag_keeps_segments_local_but_does_not_delay_a_backup() {
             append_record_at(&partition, now().plus_ms(-age_minutes * MINUTE_MS));
         }
         if is_backed_up {
-            partition.back_up();
+            partition.retention_limit().enable();
         }
         let mut leader = Leader::of(partition).await;
         leader.run(&[Step::List, Step::Cover, Step::Upload, Step::Offload]).await.unwrap();

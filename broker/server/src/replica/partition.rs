@@ -9,6 +9,9 @@
 //! | `writes` | yes | appends, truncations, snapshots and changes of the role. Async code uses [`Partition::enqueue`]. |
 //! | `state` | never | any task |
 //!
+//! Mirrors and object storage use three mechanisms: [`Partition::watch_next_change`], [`Partition::retention_limit`] and
+//! [`Partition::append_at_offsets`]. Only the steps that need these locks are here, in `mirror` and `tier`.
+//!
 //! Invariant: the replica state matches the contents of the log. Only the log applies batches to the state (see `producers`), and
 //! every log error is handled by `failure`.
 
@@ -31,14 +34,13 @@ use crate::runtime::clock::now;
 
 mod activity;
 mod append;
-mod chunk;
+mod append_at;
 mod compact;
 mod failure;
 mod flush;
 mod follow;
 #[cfg(feature = "simulation")]
 mod injected_bug;
-mod journal;
 mod mirror;
 mod moving;
 mod open;
@@ -53,20 +55,20 @@ mod tier;
 mod watchers;
 
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
-pub(crate) use chunk::{BuiltChunk, ChunkKind};
+pub(crate) use append_at::padding::is_padding;
 pub(crate) use compact::{CleanerGuard, CompactionStats, TableLimits};
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
-pub(crate) use journal::ChangedPartitions;
-pub(crate) use mirror::{MirrorTail, MirroredRecords};
+pub(crate) use mirror::{Promotion, abort_markers, mirror_end, mirror_state};
 pub(crate) use moving::{LogCopy, Step, future_dir_name, log_of_future};
 pub(crate) use open::PartitionParams;
 use producers::{DeferredProducers, ReplicaProducers};
 pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, FollowerPosition, InSync};
 pub(crate) use staged::StagedLog;
-pub(crate) use watchers::{FetchScope, Permissions, Watcher};
+pub(crate) use tier::{RemotePart, TierState};
+pub(crate) use watchers::{ChangedPartitions, FetchScope, Permissions, Watcher};
 
 /// The published offsets and leadership state of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +94,13 @@ pub(crate) struct Progress {
     pub(crate) has_failed: bool,
 }
 
+impl Progress {
+    /// Returns true if this replica leads, and the records of all earlier epochs are committed.
+    pub(crate) fn is_caught_up_leader(&self) -> bool {
+        self.epoch_start.is_some_and(|start| self.high_watermark >= start)
+    }
+}
+
 /// A replica that this broker hosts.
 pub(crate) struct Partition {
     topic: ByteString,
@@ -108,8 +117,6 @@ pub(crate) struct Partition {
     queue: queue::WriteQueue,
     /// False from a change until the log directory has examined it, and before the partition is hosted.
     is_unchanged: AtomicBool,
-    /// Set while the backup's journals wait for the next change.
-    journal: Mutex<Option<Arc<ChangedPartitions>>>,
     writes: Mutex<()>,
     state: Mutex<Replica>,
     config: ArcSwap<TopicConfig>,
@@ -127,9 +134,9 @@ pub(crate) struct Partition {
     /// append holds this lock while it creates, renames or deletes files.
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
-    /// Set if the partition is in the backup.
     retention_limit: OnceLock<Box<Mutex<retention_limit::State>>>,
     failures: failure::Failures,
+    next_change: watchers::NextChange,
     subscriptions: Mutex<watchers::Subscriptions>,
 }
 
@@ -178,6 +185,11 @@ impl Partition {
     /// Returns the first offset that can be read.
     pub(crate) fn log_start_offset(&self) -> Offset {
         self.log().start_offset()
+    }
+
+    /// Returns the first offset that can be read from the disk.
+    pub(crate) fn local_start_offset(&self) -> Offset {
+        self.log().local_start_offset()
     }
 
     /// Returns the offset of the next record to be appended.
@@ -243,12 +255,12 @@ impl Partition {
         state.set_settings(replica_rules(&config, self.index, self.lag_ms_max), now());
         self.config.store(config);
         drop(state);
-        self.complete_promoted_log();
+        Promotion(self).complete_log();
         self.publish(&self.lock());
     }
 
     fn publish(&self, state: &Replica) {
-        self.report_to_journal();
+        self.next_change.report(self.key());
         self.producer_count.store(state.producers().len(), Ordering::Relaxed);
         let mut progress = Progress {
             high_watermark: state.high_watermark(),
@@ -302,9 +314,18 @@ impl Partition {
         self.dir.load_full()
     }
 
-    /// Returns the current log. It is replaced when the replica moves to another log directory.
-    fn log(&self) -> Guard<Arc<Log>> {
+    /// Returns the current log, which a move to another log directory replaces. Other modules must only read it.
+    pub(crate) fn log(&self) -> Guard<Arc<Log>> {
         self.log.load()
+    }
+
+    pub(crate) fn config(&self) -> Guard<Arc<TopicConfig>> {
+        self.config.load()
+    }
+
+    /// Runs `read` under the `state` lock.
+    pub(crate) fn with_state<T>(&self, read: impl FnOnce(&Replica) -> T) -> T {
+        read(&self.lock())
     }
 
     /// Whether the log is in this directory.
@@ -317,7 +338,7 @@ fn replica_rules(config: &TopicConfig, index: PartitionIndex, lag_ms_max: i64) -
     ReplicaSettings {
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
         lag_ms_max,
-        mirror_end: mirror::mirror_end(config, index),
+        mirror_end: mirror_end(config, index),
     }
 }
 

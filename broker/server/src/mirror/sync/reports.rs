@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::SyncContext;
 use crate::mirror::PartitionStatus;
+use crate::mirror::log::MirroredLog;
 
 /// The time limit for the report of another broker.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,8 +38,8 @@ pub(crate) fn local(context: &SyncContext, names: &[ByteString]) -> Vec<Describe
 
 fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
     let PartitionStatus { partition, source_end, error, failure, .. } = status;
-    let state = if failure.is_some() { FAILED } else { partition.mirror()?.state.as_str() };
-    let final_end = partition.final_mirror_end();
+    let state = if failure.is_some() { FAILED } else { partition.config().mirror.as_ref()?.state.as_str() };
+    let final_end = MirroredLog(&partition).final_end();
     // The error is older than a final end, and would exclude the partition from the last commit of group offsets.
     let error = error.filter(|_| final_end.is_none());
     Some(DescribedPartition {
@@ -46,8 +47,9 @@ fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
         state: ByteString::from_static(state),
         source_end: source_end.unwrap_or(Offset::NONE),
         // The end is read first, so that the count includes each transaction that is still open at that end.
-        end: final_end.unwrap_or_else(|| partition.replicated_mirror_end()),
-        open_transactions: i32::try_from(partition.open_transaction_count()).unwrap_or(i32::MAX),
+        end: final_end.unwrap_or_else(|| MirroredLog(&partition).replicated_end()),
+        open_transactions: i32::try_from(MirroredLog(&partition).open_transaction_count())
+            .unwrap_or(i32::MAX),
         is_final: final_end.is_some(),
         error: failure.or(error).map(Into::into),
     })

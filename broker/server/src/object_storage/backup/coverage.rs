@@ -3,20 +3,26 @@
 //! Chunks must not continue with records that were cleaned in the meantime. The cleaner may have removed a tombstone whose key is
 //! in an earlier chunk, and a restore would return that key. Such a log has no coverage until it has a new compacted copy.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use milena_core::remote::CompactedCopy;
-use milena_protocol::{Offset, Timestamp};
+use milena_protocol::records::{RecordBatch, batches};
+use milena_protocol::{ErrorCode, Offset, Timestamp};
+use milena_storage::{Log, ReadLimits, StorageError};
 
 use crate::object_storage::RemoteStorage;
 use crate::object_storage::backup::compacted_copies::StoredCopy;
 use crate::object_storage::catalogs::Entry;
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, TierState};
 use crate::runtime::clock::now;
 
 /// Journals name a compacted copy this long after its completion, because it permits no point for three margins. Tests are short.
 pub(crate) const COMPACTED_COPY_DELAY_MS: i64 =
     if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };
+/// Limit for the bytes that are searched for the effects of a cleaning, and for one read of that search.
+const SCAN_BYTES_MAX: u64 = 64 << 20;
+const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The part of a log that a restore can read without journals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +50,7 @@ pub(crate) struct Baseline {
 impl RemoteStorage {
     /// Returns the coverage in the current leader epoch, without I/O. If there is none yet, the partition's job runs at once.
     pub(crate) fn coverage(&self, partition: &Arc<Partition>) -> Option<Coverage> {
-        if !partition.is_backed_up() {
+        if !is_backed_up(partition) {
             return Some(Coverage {
                 end: partition.high_watermark(),
                 compacted_copy: None,
@@ -71,7 +77,7 @@ impl RemoteStorage {
 
     /// Runs the partition's job before the next task interval, so that it uploads the chunks that are due.
     pub(crate) fn request_chunk(&self, partition: &Arc<Partition>) {
-        if partition.is_backed_up() {
+        if is_backed_up(partition) {
             self.requests.add(partition.key());
         }
     }
@@ -101,7 +107,7 @@ impl Entry {
         let is_recent = (0..COMPACTED_COPY_DELAY_MS).contains(&now().ms_since(current.since));
         let earlier = self
             .coverage_from(baseline, partition)
-            .filter(|_| is_recent && partition.tier_state().allows_compacted_copies());
+            .filter(|_| is_recent && TierState::of(partition).allows_compacted_copies());
         if earlier.is_none() {
             // Garbage collection requires that no later point returns to an earlier compacted copy.
             *previous = None;
@@ -110,7 +116,7 @@ impl Entry {
     }
 
     fn coverage_from(&self, baseline: Baseline, partition: &Partition) -> Option<Coverage> {
-        let (catalog, state) = (self.catalog(partition), partition.tier_state());
+        let (catalog, state) = (self.catalog(partition), TierState::of(partition));
         let covered_end = |from: Offset| catalog.as_ref().map_or(from, |catalog| catalog.covered_end(from));
         let start = state.remote.end;
         // A log with a remote part is restored from its chunks, once they hold all records of the compacted copy.
@@ -119,7 +125,8 @@ impl Entry {
             baseline.compacted_copy.map(|it| it.compacted_copy).filter(|it| it.end > unneeded_end);
         let end = covered_end(compacted_copy.map_or(start, |it| it.end));
         let needs_compacted_copy = state.allows_compacted_copies()
-            && (start < baseline.required_end || end < baseline.cleaned_end.max(partition.cleanings().end));
+            && (start < baseline.required_end
+                || end < baseline.cleaned_end.max(partition.retention_limit().cleanings().end));
         (state.is_confirmed && !needs_compacted_copy).then_some(Coverage {
             end,
             compacted_copy,
@@ -129,6 +136,50 @@ impl Entry {
 
     /// Returns the offset below which records may have been cleaned.
     pub(crate) fn cleaned_end(&self, partition: &Partition) -> Offset {
-        self.baseline().map_or(Offset::ZERO, |it| it.cleaned_end.max(partition.cleanings().end))
+        self.baseline()
+            .map_or(Offset::ZERO, |it| it.cleaned_end.max(partition.retention_limit().cleanings().end))
     }
+}
+
+pub(crate) fn is_backed_up(partition: &Partition) -> bool {
+    partition.retention_limit().is_enabled()
+}
+
+/// Returns true if the topic is compacted, or this replica knows that it was.
+pub(crate) fn is_or_was_compacted(partition: &Partition) -> bool {
+    partition.config().cleanup_compact || partition.cleaned_to() > partition.local_start_offset()
+}
+
+/// Returns true if each of `offsets` is known to have its record and a leader epoch. The cleaner's checkpoint cannot show
+/// that, because a replica can have copied a log that was already cleaned. Blocks.
+pub(crate) fn has_all_records(partition: &Partition, offsets: Range<Offset>) -> Result<bool, ErrorCode> {
+    partition.read_log(|log| is_dense(log, offsets))
+}
+
+fn is_dense(log: &Log, offsets: Range<Offset>) -> Result<bool, StorageError> {
+    if log.last_epoch().is_none() || log.bytes_from(offsets.start)? > SCAN_BYTES_MAX {
+        return Ok(false);
+    }
+    let limits = ReadLimits { end_offset: offsets.end, bytes_max: READ_BYTES_MAX, at_least_one: true };
+    let mut next = offsets.start;
+    while next < offsets.end {
+        let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
+        let bytes = log.read(next, limits)?.into_bytes().map_err(failed)?;
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        for batch in batches(bytes) {
+            match batch {
+                Ok(batch) if is_complete_at(&batch, next) => next = batch.header().next_offset(),
+                _ => return Ok(false),
+            }
+        }
+    }
+    Ok(true)
+}
+
+fn is_complete_at(batch: &RecordBatch, offset: Offset) -> bool {
+    let header = batch.header();
+    let offsets = header.base_offset..header.next_offset();
+    offsets.contains(&offset) && i64::from(header.count) == offsets.end - offsets.start
 }

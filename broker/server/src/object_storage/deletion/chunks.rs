@@ -14,7 +14,7 @@ use super::{DELETES_MAX, Protected};
 use crate::object_storage::catalogs::Entry;
 use crate::object_storage::job::Outcome;
 use crate::object_storage::{RemoteStorage, TaskError};
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, TierState};
 
 /// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
 const GARBAGE_INTERVALS: u32 = 10;
@@ -104,7 +104,7 @@ impl ChunkDeleter {
         entry: &Entry,
         partition: &Partition,
     ) -> Option<(Vec<Chunk>, Limits)> {
-        let state = partition.tier_state();
+        let state = TierState::of(partition);
         if !entry.is_leader || !state.is_confirmed {
             return None;
         }
@@ -112,7 +112,7 @@ impl ChunkDeleter {
             key: partition.key(),
             epoch: entry.epoch,
             log_start: state.remote.start,
-            floor: partition.collection_floor(),
+            floor: partition.lowest_start_offset(),
             compacted_copy: entry.coverage(partition).and_then(|coverage| coverage.compacted_copy),
             // A follower may have offloaded before `remote.log.copy.disable` was set.
             is_local: state.allows_compacted_copies() && !state.is_tiered,

@@ -14,8 +14,9 @@ use milena_protocol::{ErrorCode, Offset, Timestamp};
 use super::{Job, Outcome};
 use crate::object_storage::TaskError;
 use crate::object_storage::backup::compacted_copies::{CompactedCopies, StoredCopy};
-use crate::object_storage::backup::coverage::Baseline;
-use crate::replica::partition::{ChunkKind, CleanerGuard, Partition};
+use crate::object_storage::backup::coverage::{Baseline, has_all_records, is_backed_up, is_or_was_compacted};
+use crate::object_storage::chunk::ChunkKind;
+use crate::replica::partition::{CleanerGuard, Partition, TierState};
 use crate::runtime::clock::now;
 
 /// After a cleaning, a compacted copy is due if the objects that it replaces reach this multiple of the log's size, or this age.
@@ -37,7 +38,10 @@ pub(super) struct Draft {
 impl Job {
     /// Sets the baseline, once in each leader epoch.
     pub(super) async fn cover(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
-        if !partition.is_backed_up() || self.entry.baseline().is_some() || !partition.is_caught_up_leader() {
+        if !is_backed_up(partition)
+            || self.entry.baseline().is_some()
+            || !partition.progress().is_caught_up_leader()
+        {
             return Ok(());
         }
         let Some(catalog) = self.leader_catalog(partition) else { return Ok(()) };
@@ -45,13 +49,17 @@ impl Job {
         let (start, stable) = (partition.local_start_offset(), partition.progress().last_stable_offset);
         let compacted_copy = listed.valid(start, &partition.history());
         let since = if compacted_copy.is_some() { now() } else { Timestamp(0) };
-        let mut baseline =
-            Baseline { compacted_copy, since, cleanings: partition.cleanings().count, ..Baseline::default() };
+        let mut baseline = Baseline {
+            compacted_copy,
+            since,
+            cleanings: partition.retention_limit().cleanings().count,
+            ..Baseline::default()
+        };
         let is_listed = listed.newest.is_some_and(|it| it.end > start);
-        if is_listed || partition.is_or_was_compacted() {
+        if is_listed || is_or_was_compacted(partition) {
             let from = compacted_copy.map_or(start, |it| it.compacted_copy.end);
             let end = catalog.covered_end(from);
-            let scan = move |partition: &Partition| partition.has_all_records(end..stable);
+            let scan = move |partition: &Partition| has_all_records(partition, end..stable);
             let can_continue = is_listed == compacted_copy.is_some()
                 && !has_competing_epochs(&catalog, from)
                 && (end >= stable || self.blocking(partition, scan).await?);
@@ -66,7 +74,7 @@ impl Job {
     pub(super) async fn copy_compacted(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
         // Each early return releases the lock.
         let guard = self.cleaner_guard.take();
-        if !partition.tier_state().allows_compacted_copies() {
+        if !TierState::of(partition).allows_compacted_copies() {
             self.draft = None;
             return Ok(Outcome::Done);
         }
@@ -76,7 +84,7 @@ impl Job {
         let Some(guard) = guard.or_else(|| CleanerGuard::try_new(partition.clone())) else {
             return Ok(Outcome::Done);
         };
-        let cleanings = partition.cleanings().count;
+        let cleanings = partition.retention_limit().cleanings().count;
         let mut draft = match self.draft {
             Some(draft) if draft.cleanings == cleanings => draft,
             _ => self.begin_compacted_copy(partition, cleanings).await?,
@@ -94,14 +102,15 @@ impl Job {
     }
 
     fn is_compacted_copy_due(&self, partition: &Partition) -> bool {
-        let Some(baseline) = self.entry.baseline().filter(|_| partition.is_caught_up_leader()) else {
+        let Some(baseline) = self.entry.baseline().filter(|_| partition.progress().is_caught_up_leader())
+        else {
             return false;
         };
         let Some(catalog) = self.leader_catalog(partition) else { return false };
         let (start, stable) = (partition.local_start_offset(), partition.progress().last_stable_offset);
         let current = baseline.compacted_copy.filter(|it| it.compacted_copy.end > start);
         let from = current.map_or(start, |it| it.compacted_copy.end);
-        let cleanings = partition.cleanings();
+        let cleanings = partition.retention_limit().cleanings();
         if stable <= start || stable < from.max(cleanings.end) {
             return false;
         }
@@ -198,10 +207,10 @@ impl Job {
 
     /// Raises the retention limit as far as a new listing covers the log.
     pub(super) async fn raise_limit(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
-        if partition.take_overrun() {
+        if partition.retention_limit().take_overrun() {
             self.remote.metrics.check_failed();
         }
-        let Some(limit) = partition.reached_limit() else { return Ok(()) };
+        let Some(limit) = partition.retention_limit().reached() else { return Ok(()) };
         let (epoch, is_leader) = (self.entry.epoch, self.entry.is_leader);
         let awaits_upload = is_leader && self.entry.coverage(partition).is_none_or(|it| it.end <= limit);
         if awaits_upload || !self.has_timeline() || !self.limit_listings.is_due() {
@@ -211,8 +220,9 @@ impl Job {
         let listed = self.remote.load_compacted_copies(partition.key()).await?;
         self.check_compacted_copy(partition, &listed);
         let release = move |partition: &Partition| -> Result<bool, ErrorCode> {
-            let has_risen =
-                partition.raise_limit(epoch, || listed_end(partition, chunks, &listed, is_leader))?;
+            let has_risen = partition
+                .retention_limit()
+                .raise(epoch, || listed_end(partition, chunks, &listed, is_leader))?;
             if has_risen {
                 partition.clean()?;
             }
@@ -255,7 +265,7 @@ fn listed_end(
     let (start, history) = (partition.local_start_offset(), partition.history());
     let catalog = Catalog::new(chunks, &history);
     let end = catalog.covered_end(listed.valid(start, &history).map_or(start, |it| it.compacted_copy.end));
-    if is_leader || !partition.is_or_was_compacted() {
+    if is_leader || !is_or_was_compacted(partition) {
         return end;
     }
     // This follower can lack epochs whose records were all cleaned, and then sees gaps that the leader will never fill. Leaders

@@ -15,7 +15,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{Job, Outcome, Resources};
 use crate::object_storage::TaskError;
-use crate::replica::partition::{BuiltChunk, ChunkKind, Partition};
+use crate::object_storage::backup::coverage::is_backed_up;
+use crate::object_storage::chunk::{BuiltChunk, ChunkKind, build_chunk};
+use crate::replica::partition::{Partition, TierState};
 
 /// After this number of failed PUTs, a chunk's memory is freed.
 const PUT_ATTEMPTS_MAX: usize = 3;
@@ -57,7 +59,7 @@ impl Job {
     }
 
     pub(super) async fn upload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
-        if !partition.is_caught_up_leader() || !is_uploaded(partition) {
+        if !partition.progress().is_caught_up_leader() || !is_uploaded(partition) {
             return Ok(Outcome::Done);
         }
         if self.must_list {
@@ -71,14 +73,14 @@ impl Job {
                 self.failed_check(format!("the partition has reached the limit of {CHUNKS_MAX} chunks"))
             );
         }
-        let lacks_coverage = !partition.tier_state().copies && self.entry.coverage(partition).is_none();
+        let lacks_coverage = !TierState::of(partition).copies && self.entry.coverage(partition).is_none();
         let (from, stable) = (self.uploaded_end(partition), partition.progress().last_stable_offset);
         if lacks_coverage || from >= stable {
             return Ok(Outcome::Done);
         }
         self.unchunked.take_if(|(end, _)| *end <= from);
         let (_, due) = *self.unchunked.get_or_insert_with(|| (stable, Instant::now() + UNCHUNKED_AGE_MAX));
-        let is_overdue = partition.is_backed_up() && Instant::now() >= due;
+        let is_overdue = is_backed_up(partition) && Instant::now() >= due;
         let resources = self.resources.clone();
         let Some(_permit) = resources.reserve_upload().await else { return Ok(Outcome::More) };
         self.upload_chunk(partition, if is_overdue { ChunkKind::Short } else { ChunkKind::Full }).await
@@ -94,7 +96,7 @@ impl Job {
             // The cleaner may have changed the records during the read.
             Ok(Some(built))
                 if built.chunk.base < self.entry.cleaned_end(partition)
-                    && partition.tier_state().allows_compacted_copies() =>
+                    && TierState::of(partition).allows_compacted_copies() =>
             {
                 return Ok(Outcome::Done);
             }
@@ -149,7 +151,7 @@ impl Job {
         kind: ChunkKind,
     ) -> Result<Option<BuiltChunk>, ErrorCode> {
         let (epoch, seed) = (self.entry.epoch, self.seed.clone());
-        self.blocking(partition, move |partition| partition.build_chunk(from, epoch, kind, seed.as_deref()))
+        self.blocking(partition, move |partition| build_chunk(partition, from, epoch, kind, seed.as_deref()))
             .await
     }
 
@@ -168,7 +170,7 @@ impl Job {
     /// Returns the first local offset that is not uploaded. A compacted copy does not count for a tiered log, whose readers need
     /// chunks.
     pub(super) fn uploaded_end(&self, partition: &Partition) -> Offset {
-        let (catalog, state) = (self.entry.catalog(partition), partition.tier_state());
+        let (catalog, state) = (self.entry.catalog(partition), TierState::of(partition));
         let stored = self.entry.baseline().and_then(|it| it.compacted_copy).filter(|_| !state.copies);
         let start = stored.map_or(state.remote.end, |it| it.compacted_copy.end.max(state.remote.end));
         catalog.map_or(start, |catalog| catalog.covered_end(start))
@@ -176,5 +178,5 @@ impl Job {
 }
 
 fn is_uploaded(partition: &Partition) -> bool {
-    partition.is_backed_up() || partition.tier_state().copies
+    is_backed_up(partition) || TierState::of(partition).copies
 }

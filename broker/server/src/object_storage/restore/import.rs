@@ -30,8 +30,9 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::metrics::bucket::metered_opener;
 use crate::object_storage::RemoteStorage;
+use crate::object_storage::backup::coverage::is_or_was_compacted;
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, TierState};
 use crate::runtime::task;
 
 mod copy;
@@ -101,8 +102,8 @@ impl RemoteStorage {
         let Some(importer) = self.import.get().and_then(|import| import.importer.load_full()) else {
             return false;
         };
-        importer.excludes_compacted_copies(partition.key(), epoch, partition.tier_state().remote)
-            && !partition.is_or_was_compacted()
+        importer.excludes_compacted_copies(partition.key(), epoch, TierState::of(partition).remote)
+            && !is_or_was_compacted(partition)
     }
 
     /// Returns the offset from which a running import stores the partition's records. Listings may not show them yet.

@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use super::*;
 use crate::metrics::BucketOperation;
 use crate::object_storage::backup::coverage::COMPACTED_COPY_DELAY_MS;
+use crate::object_storage::chunk::{ChunkKind, build_chunk};
+use crate::replica::partition::TableLimits;
 use crate::replica::partition::tests::host::USED_PERCENT;
-use crate::replica::partition::{ChunkKind, TableLimits};
 use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::CopyCompacted, Step::Release];
@@ -67,7 +68,7 @@ fn report_full_disk(partition: &Partition) {
 
 impl Leader {
     async fn backing_up(partition: Arc<Partition>) -> Self {
-        partition.back_up();
+        partition.retention_limit().enable();
         Self::of(partition).await
     }
 
@@ -78,7 +79,7 @@ impl Leader {
 
     /// Returns a follower with the same bucket. `partition` must have the same records.
     async fn follower(&self, partition: Arc<Partition>) -> Self {
-        partition.back_up();
+        partition.retention_limit().enable();
         partition.follow(LeaderEpoch(1), 1);
         let remote = mk_remote(Arc::new(self.bucket.clone())).await;
         let job = Job::new(remote.clone(), Resources::new(&remote), remote.catalogs.entry(&partition));
@@ -114,9 +115,9 @@ async fn retention_stops_at_the_first_record_that_a_listing_lacks_until_the_disk
     leader.run(&STEPS[..3]).await.unwrap();
     leader.bucket.delete(&leader.chunk_keys()[2]).await.unwrap();
     leader.run(&[Step::Release]).await.unwrap();
-    assert_eq!((leader.remote_part(), leader.partition.take_overrun()), (2..2, false));
+    assert_eq!((leader.remote_part(), leader.partition.retention_limit().take_overrun()), (2..2, false));
     report_full_disk(&leader.partition);
-    assert_eq!((leader.partition.clean(), leader.partition.take_overrun()), (Ok(2), true));
+    assert_eq!((leader.partition.clean(), leader.partition.retention_limit().take_overrun()), (Ok(2), true));
 }
 
 #[tokio::test]
@@ -207,19 +208,22 @@ fn above_90_percent_retention_and_the_cleaner_continue_at_their_second_attempt()
     for (percent, continues) in [(Some(91), true), (Some(90), false), (None, false)] {
         USED_PERCENT.set(percent);
         let (deleted, cleaned) = (mk_log(expiring), mk_log(compacted));
-        deleted.back_up();
-        cleaned.back_up();
+        deleted.retention_limit().enable();
+        cleaned.retention_limit().enable();
         assert_eq!((deleted.clean(), compact(&cleaned)), (Ok(0), None));
         let expected = if continues { (Ok(4), Some(4)) } else { (Ok(0), None) };
         assert_eq!((deleted.clean(), compact(&cleaned)), expected, "{percent:?}");
-        assert_eq!([deleted.take_overrun(), cleaned.take_overrun()], [continues; 2]);
+        assert_eq!(
+            [deleted.retention_limit().take_overrun(), cleaned.retention_limit().take_overrun()],
+            [continues; 2]
+        );
     }
 }
 
 #[tokio::test]
 async fn full_disk_discards_no_tiered_record_without_a_chunk() {
     let mut leader = Leader::new(|_| {}).await;
-    leader.partition.back_up();
+    leader.partition.retention_limit().enable();
     report_full_disk(&leader.partition);
     leader.run(&[Step::List, Step::Offload]).await.unwrap();
     assert_eq!((leader.partition.clean(), leader.remote_part()), (Ok(0), 0..0));
@@ -257,7 +261,10 @@ async fn follower_lists_only_at_its_retention_limit_and_deletes_only_uploaded_re
         assert_eq!(follower.remote_part(), uploaded..uploaded);
         leader.job.run_step(Step::Upload, &leader.partition).await.unwrap();
     }
-    assert_eq!((follower.partition.reached_limit(), follower.partition.take_overrun()), (None, false));
+    assert_eq!(
+        (follower.partition.retention_limit().reached(), follower.partition.retention_limit().take_overrun()),
+        (None, false)
+    );
 }
 
 #[tokio::test]
@@ -283,7 +290,7 @@ async fn cleaner_of_a_follower_waits_for_chunks_or_a_compacted_copy() {
 async fn chunk_that_fills_a_gap_replaces_no_stored_chunk() {
     let mut leader = Leader::backing_up(mk_log(|_| {})).await;
     let built =
-        leader.partition.build_chunk(Offset(2), LeaderEpoch(0), ChunkKind::Short, None).unwrap().unwrap();
+        build_chunk(&leader.partition, Offset(2), LeaderEpoch(0), ChunkKind::Short, None).unwrap().unwrap();
     let key = leader.remote.timeline().unwrap().chunk_key(leader.partition.key(), &built.chunk);
     leader.bucket.put(&key, built.parts).await.unwrap();
     leader.run(&STEPS[..2]).await.unwrap();
@@ -304,7 +311,7 @@ fn chunk_that_fills_a_gap_ends_with_a_whole_batch() {
     partition.produce(builder.build().into_bytes(), options).unwrap();
     append(&partition, 1, Some(b"x"));
     for (until, end) in [(5, 5), (6, 8), (20, 9)] {
-        let built = partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Until(Offset(until)), None);
+        let built = build_chunk(&partition, Offset(0), LeaderEpoch(0), ChunkKind::Until(Offset(until)), None);
         assert_eq!(built.unwrap().unwrap().chunk.end, Offset(end));
     }
 }

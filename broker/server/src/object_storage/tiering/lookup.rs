@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::cache::{Miss, blocks_of, damaged};
 use crate::object_storage::tiering::read::require_span;
-use crate::replica::partition::{ListedOffset, Partition};
+use crate::replica::partition::{ListedOffset, Partition, TierState};
 use crate::runtime::turn::Turn;
 
 type Found = Result<Option<ListedOffset>, ErrorCode>;
@@ -58,7 +58,7 @@ impl Lookups<'_> {
             Goal::MaxTimestamp => partition.offset_of_max_timestamp(Offset(i64::MAX)),
         });
         let search = Search { goal, best: local.await? };
-        let offsets = self.partition.tier_state().remote;
+        let offsets = TierState::of(self.partition).remote;
         if offsets.is_empty() {
             return Ok(Lookup::Done(search.best.filter(|it| it.offset < end)));
         }
@@ -87,7 +87,7 @@ impl Lookups<'_> {
         self.in_catalog(may_wait, |partition, catalog| {
             let earliest = partition.earliest();
             let Some(span) = catalog.spans().last() else {
-                return partition.tier_state().remote.is_empty().then_some(earliest);
+                return TierState::of(partition).remote.is_empty().then_some(earliest);
             };
             let offset = span.end.max(earliest.offset);
             let epoch = partition.history().epochs.into_iter().rfind(|(_, start)| *start <= offset);
@@ -105,7 +105,7 @@ impl Lookups<'_> {
         find: fn(&Partition, &Catalog) -> Option<ListedOffset>,
     ) -> Result<Lookup, ErrorCode> {
         // Only followers do not wait. They also need the chunks of a restored topic that is not tiered.
-        let state = self.partition.tier_state();
+        let state = TierState::of(self.partition);
         let Some(remote) = self.remote.filter(|_| state.is_tiered || (!may_wait && state.keeps_remote))
         else {
             return Ok(Lookup::Done(None));

@@ -129,7 +129,7 @@ impl Partition {
         let Some(wanted) = plan.as_ref().filter(|plan| plan.is_due).map(|plan| plan.dirty.end) else {
             return Ok(plan);
         };
-        let stable_offset = self.permitted_end(wanted);
+        let stable_offset = self.retention_limit().permitted_end(wanted);
         Ok(if stable_offset < wanted {
             plan_cleaning(&LogFacts { stable_offset, ..facts }, &policy, now)
         } else {
@@ -181,7 +181,7 @@ impl Partition {
         if !log.segments().iter().any(|segment| segment.base_offset == plan.dirty.end) {
             return Ok(None);
         }
-        self.record_cleaning(plan.dirty.end);
+        self.retention_limit().record_cleaning(plan.dirty.end);
         match self.clean_groups(&log, plan, limits, pace) {
             Err(StorageError::Interrupted { .. }) => Ok(None),
             done => done.map_err(|error| self.cleaning_failed(&log, &error)),

@@ -60,7 +60,7 @@ impl Partition {
     }
 
     /// Runs a read of the log and handles its error.
-    pub(super) fn read_log<T>(
+    pub(crate) fn read_log<T>(
         &self,
         read: impl FnOnce(&Log) -> Result<T, StorageError>,
     ) -> Result<T, ErrorCode> {
@@ -71,7 +71,8 @@ impl Partition {
         })
     }
 
-    pub(super) fn handle(&self, log: &Log, error: &StorageError) -> Failure {
+    /// Handles an error of `log`.
+    pub(crate) fn handle(&self, log: &Log, error: &StorageError) -> Failure {
         if !std::ptr::eq(log, &**self.log()) {
             // The replica has moved to another log directory in the meantime.
             return Failure::Undone;

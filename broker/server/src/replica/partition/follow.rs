@@ -262,7 +262,7 @@ impl Partition {
         // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
         state.truncated(if truncated.is_ok() { log.end_offset() } else { end });
         self.compaction.on_truncate(end);
-        self.truncate_limit(end);
+        self.retention_limit().truncate(end);
         let restored = truncated.and_then(|_| {
             // Raise the high watermark to the local start offset, because only committed records are deleted or uploaded.
             state.update_high_watermark(log.local_start_offset());

@@ -109,7 +109,6 @@ impl Partition {
             is_flushing: AtomicBool::new(false),
             queue: Default::default(),
             is_unchanged: AtomicBool::new(false),
-            journal: Mutex::new(None),
             writes: Mutex::new(()),
             state: Mutex::new(replica),
             config: ArcSwap::new(params.config),
@@ -123,6 +122,7 @@ impl Partition {
             compaction: Compaction::default(),
             retention_limit: Default::default(),
             failures: Default::default(),
+            next_change: Default::default(),
             subscriptions: Mutex::default(),
         })
     }

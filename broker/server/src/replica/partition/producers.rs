@@ -83,7 +83,7 @@ impl ProducerState for DeferredProducers<'_> {
 
 impl Partition {
     /// See [`Log::producers_at`]. Blocks.
-    pub(super) fn producers_at(
+    pub(crate) fn producers_at(
         &self,
         log: &Log,
         offset: Offset,

@@ -40,6 +40,17 @@ impl Partition {
         self.dir.load().io.submit(move || write(&partition), queue)
     }
 
+    /// Like [`Partition::enqueue`], for a read that no write may overlap.
+    pub(crate) fn enqueue_read<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Pending<T> {
+        self.enqueue(move |partition| {
+            let _writes = partition.lock_writes();
+            read(partition)
+        })
+    }
+
     fn schedule_writes(self: &Arc<Self>) {
         let partition = self.clone();
         self.dir.load().io.write(Box::new(move || partition.run_writes()));

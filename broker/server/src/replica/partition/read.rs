@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use milena_core::partition::check_leader;
+use milena_core::remote::History;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, Records, Timestamp};
 use milena_storage::disk::{nonblocking, page_cache};
 use milena_storage::{Log, ReadLimits, StorageError, TimestampedOffset};
-
-use milena_core::partition::check_leader;
 
 use super::Partition;
 use super::tier::remote_part;
@@ -63,7 +63,7 @@ pub(crate) struct Read {
     pub(crate) preferred: Option<NodeId>,
     /// True if the read stopped at the end of a segment. Another read returns the records of the next segment.
     pub(crate) ends_early: bool,
-    /// True if only the bucket has the requested records. `records` is then empty, and `remote` completes the read.
+    /// True if only the bucket has the requested records. `records` is then empty, and `object_storage` completes the read.
     pub(crate) is_remote: bool,
 }
 
@@ -244,6 +244,19 @@ impl Partition {
     fn end_of_log(&self, offset: Offset) -> ListedOffset {
         let leader_epoch = self.log().epoch_of(offset).unwrap_or_else(|| self.progress().leader_epoch);
         ListedOffset { timestamp: Timestamp::NONE, offset, leader_epoch }
+    }
+
+    /// Returns the leader epochs and the high watermark, which decide how far a chunk is valid.
+    pub(crate) fn history(&self) -> History {
+        // In this order, a concurrent append or truncation does not make the last epoch look longer than it is.
+        let high_watermark = self.high_watermark();
+        let epochs = self.log().epochs().iter().map(|it| (it.epoch, it.start_offset)).collect();
+        History { epochs, end: high_watermark.min(self.log_end_offset()) }
+    }
+
+    /// Returns the size of the local batches from `offset` on. Blocks.
+    pub(crate) fn bytes_from(&self, offset: Offset) -> Result<u64, ErrorCode> {
+        self.read_log(|log| log.bytes_from(offset))
     }
 }
 

@@ -3,7 +3,7 @@
 use milena_core::partition::{FollowerFetch, IsrProposal, IsrResponse, Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use super::{Partition, Read};
+use super::{Partition, Promotion, Read};
 use crate::runtime::clock::now;
 
 /// Identifies a fetching follower.
@@ -53,7 +53,7 @@ impl Partition {
             return;
         }
         self.lock().lead(leadership, brokers, now());
-        self.complete_promoted_log();
+        Promotion(self).complete_log();
         self.publish(&self.lock());
     }
 
@@ -169,5 +169,13 @@ impl Partition {
             Ok(now) if now.is_leader => Ok(low(now.followers_start)),
             _ => Err(ErrorCode::NotLeaderOrFollower),
         }
+    }
+
+    /// Returns the lowest log start offset of all assigned replicas, if this replica leads and all followers have reported one.
+    pub(crate) fn lowest_start_offset(&self) -> Option<Offset> {
+        let (state, log) = (self.lock(), self.log());
+        let floor =
+            state.follower_logs().map(|(_, offsets)| *offsets.start()).fold(log.start_offset(), Ord::min);
+        (state.is_leader() && log.is_start_confirmed() && floor >= Offset::ZERO).then_some(floor)
     }
 }

@@ -1,11 +1,10 @@
 //! Deletes records at the start of a partition (retention and DeleteRecords) and removes the files of deleted segments.
 
 use milena_core::config::effective::TopicConfig;
-use milena_protocol::{ErrorCode, Offset, Timestamp};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_storage::Retention;
 
-use super::retention_limit::is_nearly_full;
-use super::tier::remote_part;
+use super::tier::{RemotePart, remote_part};
 use super::{DeferredProducers, Failure, Partition};
 use crate::runtime::clock::now;
 
@@ -19,19 +18,19 @@ impl Partition {
             return Ok(0);
         }
         let deleted = self.with_dir_lock(|| {
-            self.discard_remote_unless_tiered()?;
+            RemotePart(self).discard_unless_tiered()?;
             let (config, now) = (self.config.load(), now());
             if !config.cleanup_delete {
                 return Ok(0);
             }
             let mut retention = total_retention(&config, now);
-            if !remote_part(&self.log()).is_empty() && !self.may_expire_unlisted(&config, now) {
+            if !remote_part(&self.log()).is_empty() && !RemotePart(self).may_expire_unlisted(&config, now) {
                 // Deleting a segment also discards the remote part, whose timestamps can be later than the segment's.
                 retention.age_ms_max = None;
             }
             let rolled = self.roll_if_expired(now, retention, self.high_watermark());
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
-            let limit = self.deletable_end(now, retention);
+            let limit = self.retention_limit().deletable_end(now, retention);
             let deleted = limit.and_then(|limit| {
                 self.change_log(|log| log.delete_old(now, retention, limit.min(kept_from)))
             });
@@ -39,15 +38,6 @@ impl Partition {
             rolled.and(flushed).and(deleted)
         })?;
         Ok(deleted.unwrap_or(0))
-    }
-
-    /// Returns true if the disk is nearly full, and the remote part was restored more than `retention.ms` ago. Its records
-    /// are then known to be that old without a listing. Blocks.
-    fn may_expire_unlisted(&self, config: &TopicConfig, now: Timestamp) -> bool {
-        let dir = self.dir();
-        !config.remote_storage_enable
-            && config.restored_at.is_some_and(|at| now.ms_since(at) > config.retention_ms)
-            && (dir.health.is_full() || is_nearly_full(&dir))
     }
 
     /// Rolls if the log ends at or below `limit` and `retention` releases all of it. The caller holds the directory lock.
@@ -123,6 +113,23 @@ impl Partition {
         let moved = self.change_log(|log| log.advance_start_keeping(offset, kept_from));
         self.publish(&self.lock());
         Ok(moved?)
+    }
+
+    /// Runs `change` under the directory lock if the leader epoch is still `epoch`. Publishes its effect even if it fails.
+    pub(super) fn change_in_epoch<T>(
+        &self,
+        epoch: LeaderEpoch,
+        change: impl FnOnce() -> Result<T, ErrorCode>,
+    ) -> Result<T, ErrorCode> {
+        let changed = self.with_dir_lock(|| {
+            if self.progress().leader_epoch != epoch {
+                return Err(ErrorCode::FencedLeaderEpoch);
+            }
+            let changed = change();
+            self.publish(&self.lock());
+            changed
+        });
+        changed?.ok_or(ErrorCode::NotLeaderOrFollower)
     }
 }
 

@@ -3,12 +3,8 @@
 //! When they need to pass the limit, they mark it as *reached*. The backup then lists the bucket, and raises the limit to the end
 //! of the uploaded records. If it is still reached at their next attempt and the disk is nearly full, they ignore it.
 
-use std::ops::Range;
-
-use milena_core::metadata::topic_name::TRANSACTION_STATE;
-use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use milena_storage::{Log, ReadLimits, Retention, StorageError};
+use milena_storage::Retention;
 use milena_sync::MutexGuard;
 
 #[cfg(test)]
@@ -20,9 +16,6 @@ use crate::replica::log_dir::volume_bytes;
 
 /// Above this use of a disk, retention and the cleaner do not wait for uploads.
 const DISK_PERCENT_MAX: i64 = 90;
-/// Limit for the bytes that are searched for the effects of a cleaning, and for one read of that search.
-const SCAN_BYTES_MAX: u64 = 64 << 20;
-const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Its lock is never held during a disk call, or while another lock is taken.
 #[derive(Debug, Default)]
@@ -44,33 +37,39 @@ pub(crate) struct Cleanings {
     pub(crate) end: Offset,
 }
 
+pub(crate) struct RetentionLimit<'a>(&'a Partition);
+
 impl Partition {
-    /// Includes the partition in the backup. A restore needs no records of `__transaction_state`.
-    pub(crate) fn back_up(&self) {
-        if &*self.topic != TRANSACTION_STATE {
-            self.retention_limit.get_or_init(Box::default);
-        }
+    pub(crate) fn retention_limit(&self) -> RetentionLimit<'_> {
+        RetentionLimit(self)
+    }
+}
+
+impl RetentionLimit<'_> {
+    /// Sets the limit to offset 0. Until then, the log has no limit.
+    pub(crate) fn enable(&self) {
+        self.0.retention_limit.get_or_init(Box::default);
     }
 
-    pub(crate) fn is_backed_up(&self) -> bool {
-        self.retention_limit.get().is_some()
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.0.retention_limit.get().is_some()
     }
 
-    /// Returns the offset at which retention or the cleaner waits for the backup.
-    pub(crate) fn reached_limit(&self) -> Option<Offset> {
-        self.lock_limit().filter(|limit| limit.is_reached).map(|limit| limit.offset)
+    /// Returns the limit if retention or the cleaner waits for it to rise.
+    pub(crate) fn reached(&self) -> Option<Offset> {
+        self.lock().filter(|limit| limit.is_reached).map(|limit| limit.offset)
     }
 
     /// Raises the limit to `covered_end`, which runs while no truncation can change the history. Returns whether the limit rose.
     /// Blocks.
-    pub(crate) fn raise_limit(
+    pub(crate) fn raise(
         &self,
         epoch: LeaderEpoch,
         covered_end: impl FnOnce() -> Offset,
     ) -> Result<bool, ErrorCode> {
-        self.change_in_epoch(epoch, || {
+        self.0.change_in_epoch(epoch, || {
             let end = covered_end();
-            let Some(mut limit) = self.lock_limit().filter(|limit| end > limit.offset) else {
+            let Some(mut limit) = self.lock().filter(|limit| end > limit.offset) else {
                 return Ok(false);
             };
             (limit.offset, limit.is_reached) = (end, false);
@@ -80,31 +79,20 @@ impl Partition {
 
     /// Returns whether records were discarded without a backup since the last call.
     pub(crate) fn take_overrun(&self) -> bool {
-        self.lock_limit().is_some_and(|mut limit| std::mem::take(&mut limit.is_overrun))
+        self.lock().is_some_and(|mut limit| std::mem::take(&mut limit.is_overrun))
     }
 
     pub(crate) fn cleanings(&self) -> Cleanings {
-        self.lock_limit().map(|limit| limit.cleanings).unwrap_or_default()
-    }
-
-    /// Returns true if the topic is compacted, or this replica knows that it was.
-    pub(crate) fn is_or_was_compacted(&self) -> bool {
-        self.config.load().cleanup_compact || self.cleaned_to() > self.local_start_offset()
-    }
-
-    /// Returns true if each of `offsets` is known to have its record and a leader epoch. The cleaner's checkpoint cannot show
-    /// that, because a replica can have copied a log that was already cleaned. Blocks.
-    pub(crate) fn has_all_records(&self, offsets: Range<Offset>) -> Result<bool, ErrorCode> {
-        self.read_log(|log| is_dense(log, offsets))
+        self.lock().map(|limit| limit.cleanings).unwrap_or_default()
     }
 
     /// Returns the offset below which `retention` may delete. The caller holds the directory lock.
     pub(super) fn deletable_end(&self, now: Timestamp, retention: Retention) -> Result<Offset, Failure> {
-        let committed = self.high_watermark();
-        let Some(unreadable) = self.lock_limit().map(|limit| limit.unreadable) else { return Ok(committed) };
-        let wanted = self.change_log(|log| log.expired_end(now, retention, committed))?;
+        let committed = self.0.high_watermark();
+        let Some(unreadable) = self.lock().map(|limit| limit.unreadable) else { return Ok(committed) };
+        let wanted = self.0.change_log(|log| log.expired_end(now, retention, committed))?;
         // Uploads cannot continue until the unreadable records are deleted.
-        let frees_uploads = unreadable.is_some_and(|at| (self.local_start_offset()..wanted).contains(&at));
+        let frees_uploads = unreadable.is_some_and(|at| (self.0.local_start_offset()..wanted).contains(&at));
         let end = if frees_uploads { wanted } else { self.permitted_end(wanted) };
         self.report_overrun(end);
         Ok(end.min(committed))
@@ -112,8 +100,8 @@ impl Partition {
 
     /// Returns how far the records below `wanted` may be discarded. Marks the limit as reached if it is lower. Blocks.
     pub(super) fn permitted_end(&self, wanted: Offset) -> Offset {
-        let start = self.local_start_offset();
-        let Some(mut limit) = self.lock_limit() else { return wanted };
+        let start = self.0.local_start_offset();
+        let Some(mut limit) = self.lock() else { return wanted };
         let offset = limit.offset.max(start);
         if wanted <= offset {
             return wanted;
@@ -121,28 +109,28 @@ impl Partition {
         limit.offset = offset;
         let was_reached = std::mem::replace(&mut limit.is_reached, true);
         drop(limit);
-        let dir = self.dir();
+        let dir = self.0.dir();
         if dir.health.is_full() || (was_reached && is_nearly_full(&dir)) { wanted } else { offset }
     }
 
     /// Must precede the first change of a cleaning that ends at `end`.
     pub(super) fn record_cleaning(&self, end: Offset) {
-        if let Some(mut limit) = self.lock_limit() {
+        if let Some(mut limit) = self.lock() {
             limit.cleanings =
                 Cleanings { count: limit.cleanings.count + 1, end: limit.cleanings.end.max(end) };
         }
         self.report_overrun(end);
     }
 
-    pub(super) fn record_unreadable(&self, base: Offset) {
-        if let Some(mut limit) = self.lock_limit() {
+    pub(crate) fn record_unreadable(&self, base: Offset) {
+        if let Some(mut limit) = self.lock() {
             limit.unreadable = Some(base);
         }
     }
 
     /// The records that will replace those from `end` on are in no listing.
-    pub(super) fn truncate_limit(&self, end: Offset) {
-        if let Some(mut limit) = self.lock_limit() {
+    pub(super) fn truncate(&self, end: Offset) {
+        if let Some(mut limit) = self.lock() {
             limit.offset = limit.offset.min(end);
             limit.cleanings.end = limit.cleanings.end.min(end);
             limit.unreadable = None;
@@ -150,19 +138,19 @@ impl Partition {
     }
 
     fn report_overrun(&self, end: Offset) {
-        let start = self.local_start_offset();
-        let Some(mut limit) = self.lock_limit().filter(|limit| end > limit.offset.max(start)) else { return };
+        let start = self.0.local_start_offset();
+        let Some(mut limit) = self.lock().filter(|limit| end > limit.offset.max(start)) else { return };
         limit.is_overrun = true;
         let from = limit.offset.max(start);
         drop(limit);
         tracing::warn!(
-            topic = %self.topic, partition = self.index.0, from = from.0, to = end.0,
+            topic = %self.0.topic, partition = self.0.index.0, from = from.0, to = end.0,
             "discarding records that the backup may lack, because the disk is nearly full or they cannot be uploaded"
         );
     }
 
-    fn lock_limit(&self) -> Option<MutexGuard<'_, State>> {
-        self.retention_limit.get().map(|limit| limit.lock())
+    fn lock(&self) -> Option<MutexGuard<'_, State>> {
+        self.0.retention_limit.get().map(|limit| limit.lock())
     }
 }
 
@@ -174,32 +162,4 @@ pub(super) fn is_nearly_full(dir: &LogDir) -> bool {
     }
     let volume = dir.io.track(|| volume_bytes(&dir.path));
     volume.is_ok_and(|(total, usable)| usable < total / 100 * (100 - DISK_PERCENT_MAX))
-}
-
-fn is_dense(log: &Log, offsets: Range<Offset>) -> Result<bool, StorageError> {
-    if log.last_epoch().is_none() || log.bytes_from(offsets.start)? > SCAN_BYTES_MAX {
-        return Ok(false);
-    }
-    let limits = ReadLimits { end_offset: offsets.end, bytes_max: READ_BYTES_MAX, at_least_one: true };
-    let mut next = offsets.start;
-    while next < offsets.end {
-        let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
-        let bytes = log.read(next, limits)?.into_bytes().map_err(failed)?;
-        if bytes.is_empty() {
-            return Ok(false);
-        }
-        for batch in batches(bytes) {
-            match batch {
-                Ok(batch) if is_complete_at(&batch, next) => next = batch.header().next_offset(),
-                _ => return Ok(false),
-            }
-        }
-    }
-    Ok(true)
-}
-
-fn is_complete_at(batch: &RecordBatch, offset: Offset) -> bool {
-    let header = batch.header();
-    let offsets = header.base_offset..header.next_offset();
-    offsets.contains(&offset) && i64::from(header.count) == offsets.end - offsets.start
 }

@@ -18,7 +18,6 @@ use milena_storage::{Disk, LogOpenOptions, MemDisk, Open, Survival};
 use super::*;
 use crate::metrics::StorageMetrics;
 
-mod chunks;
 mod disk;
 mod group_commit;
 mod guards;
@@ -87,7 +86,11 @@ fn mk_batch(base_sequence: i32, values: &[&str]) -> RecordBatch {
     builder.build()
 }
 
-fn produce(partition: &Arc<Partition>, base_sequence: i32, values: &[&str]) -> Result<i64, ErrorCode> {
+pub(crate) fn produce(
+    partition: &Arc<Partition>,
+    base_sequence: i32,
+    values: &[&str],
+) -> Result<i64, ErrorCode> {
     let produced = partition.produce(mk_batch(base_sequence, values).into_bytes(), ACKS_ALL);
     produced.map(|appended| appended.base_offset.0).map_err(|rejection| rejection.code)
 }
@@ -332,7 +335,7 @@ fn epochs_end_where_the_next_one_begins_written_to_or_not() {
 }
 
 /// Builds a batch with a transactional record, or with the end marker if `end` is set.
-fn transactional_batch(producer: i64, end: Option<ControlRecordType>) -> RecordBatch {
+pub(crate) fn transactional_batch(producer: i64, end: Option<ControlRecordType>) -> RecordBatch {
     let sequence = if end.is_some() { -1 } else { 0 };
     let mut batch =
         BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(0), sequence).transactional();

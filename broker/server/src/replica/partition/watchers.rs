@@ -7,11 +7,13 @@
 //!
 //! Lock order: `Partition::state`, [`Subscriptions`], `Shared::changed`. None is held during a disk call.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use milena_core::acl::Acls;
+use milena_core::fetcher::Key;
 use milena_core::partition::Replica;
 use milena_core::principal::Principal;
 use milena_protocol::{NodeId, Offset, Timestamp};
@@ -159,6 +161,28 @@ impl Subscriptions {
     }
 }
 
+/// The partitions that have changed since their last [`Partition::watch_next_change`].
+#[derive(Default)]
+pub(crate) struct ChangedPartitions(Mutex<BTreeSet<Key>>);
+
+impl ChangedPartitions {
+    pub(crate) fn take(&self) -> BTreeSet<Key> {
+        std::mem::take(&mut *self.0.lock())
+    }
+}
+
+/// Receives the next change of one partition.
+#[derive(Default)]
+pub(super) struct NextChange(Mutex<Option<Arc<ChangedPartitions>>>);
+
+impl NextChange {
+    pub(super) fn report(&self, key: Key) {
+        if let Some(changed) = self.0.lock().take() {
+            changed.0.lock().insert(key);
+        }
+    }
+}
+
 impl Read {
     /// Returns true if the reader that sent `request` already has all records that it may read.
     pub(crate) fn is_at_end(&self, request: &ReadRequest) -> bool {
@@ -226,9 +250,16 @@ impl Partition {
         });
     }
 
+    /// Returns the published state. The next change adds this partition to `changed`, before any client can see that change.
+    pub(crate) fn watch_next_change(&self, changed: &Arc<ChangedPartitions>) -> Progress {
+        let _state = self.lock();
+        *self.next_change.0.lock() = Some(changed.clone());
+        self.progress()
+    }
+
     /// Reports to all watchers that reads have started to fail.
     pub(crate) fn report_unreadable(&self) {
-        self.report_to_journal();
+        self.next_change.report(self.key());
         self.subscriptions.lock().report_if(|_| true);
     }
 

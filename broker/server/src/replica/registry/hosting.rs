@@ -5,6 +5,7 @@ use std::sync::Arc;
 use milena_core::config::broker::server;
 use milena_core::config::effective::TopicConfig;
 use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
+use milena_core::metadata::topic_name::TRANSACTION_STATE;
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{NodeId, Offset, PartitionIndex};
 use milena_storage::{LogOpenOptions, PartitionKey, StorageError, dir};
@@ -184,8 +185,9 @@ impl Inner {
             lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
             has_topic_id: found == Some(topic.id),
         })?;
-        if self.backs_up {
-            partition.back_up();
+        // A restore needs no records of `__transaction_state`.
+        if self.backs_up && &*topic.name != TRANSACTION_STATE {
+            partition.retention_limit().enable();
         }
         // A power loss may have removed the `.milena_made` line of a log that is not in any checkpoint yet.
         let is_listed =

@@ -7,7 +7,7 @@ use milena_core::fetcher::{Position, StepError};
 use milena_protocol::LeaderEpoch;
 
 use super::{Inner, Partitions};
-use crate::replica::partition::{Partition, TruncationTarget};
+use crate::replica::partition::{Partition, Promotion, TruncationTarget};
 
 /// A truncation that the leader of `leader_epoch` requires.
 pub(crate) struct Truncation {
@@ -20,12 +20,12 @@ impl Inner {
     /// Removes copied batches above the mirror end, whose producer ids could make local batches look like duplicates. Returns false
     /// if the replica was closed instead. Blocks.
     pub(super) fn truncate_before_leading(&self, partition: &Partition) -> bool {
-        if partition.exceeded_mirror_end().is_none() {
+        if Promotion(partition).exceeded_end().is_none() {
             return true;
         }
         let dir = partition.dir();
         let _truncations = dir.truncations.lock();
-        partition.truncate_to_mirror_end(|end| {
+        Promotion(partition).truncate_to_end(|end| {
             dir.checkpoints().lower(partition.name(), end);
             partition.mark_changed();
             dir.write_lowered(&*self.disk, partition.name()).is_ok()

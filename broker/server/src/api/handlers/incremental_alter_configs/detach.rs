@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use super::DELETE;
 use crate::broker::Broker;
+use crate::mirror::log::MirroredLog;
 use crate::request::RequestContext;
 use crate::runtime::task;
 
@@ -106,7 +107,7 @@ async fn check_replicas(broker: &Broker, topic: &str) -> Result<(), String> {
         if partition.is_read_only() {
             return Err("the topic is not promoted".to_owned());
         }
-        if partition.needs_mirror_keys().await.map_err(unreadable)? {
+        if MirroredLog(&partition).needs_keys().await.map_err(unreadable)? {
             return Err(format!(
                 "partition {index} may still have copied records or their producer state, so a new batch could be dropped as \
                  a duplicate; wait until retention has deleted its oldest segments, and write one record first if it is empty"

@@ -9,18 +9,22 @@
 //! - The chunks end earlier than before.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use milena_core::fetcher::Key;
 use milena_core::metadata::topic_name;
+use milena_core::partition::Replica;
 use milena_core::remote::{CHUNK_BYTES, Claim, EndedTransaction, Entry, OpenTransaction};
 use milena_protocol::records::{BatchError, ControlRecordType, RecordBatch, batches, control_record_type};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
+use milena_storage::{ReadLimits, StorageError};
 
 use crate::object_storage::RemoteStorage;
 use crate::object_storage::backup::coverage::Coverage;
+use crate::object_storage::chunk::{ChunkKind, check_upload, upload_limit};
 use crate::replica::partition::{ChangedPartitions, Partition};
 use crate::runtime::clock::now;
 
@@ -108,9 +112,9 @@ impl Target {
         chunks: &Arc<dyn Chunks>,
         changed: &Arc<ChangedPartitions>,
     ) -> Option<Self> {
-        let epoch = partition.watch_for_journal(changed).leader_epoch;
+        let epoch = partition.watch_next_change(changed).leader_epoch;
         // Read before the high watermark and the log start, so that they are not above them.
-        let (mut coverage, floor) = (chunks.covered(&partition)?, partition.collection_floor());
+        let (mut coverage, floor) = (chunks.covered(&partition)?, partition.lowest_start_offset());
         let high_watermark = partition.high_watermark();
         let (mut epochs, after) = (partition.history().epochs, partition.progress());
         epochs.retain(|(_, start)| *start <= high_watermark);
@@ -137,7 +141,7 @@ impl Target {
 
     /// The cleaner stops at the end of the chunks, which may have risen since the tick.
     fn may_be_cleaned_at(&self, offset: Offset) -> bool {
-        self.partition.may_be_cleaned()
+        self.partition.config().cleanup_compact
             && self.chunks.covered(&self.partition).is_none_or(|now| now.end > offset)
     }
 }
@@ -172,7 +176,8 @@ impl Cursor {
 
     /// Counts only the batches that chunks can hold. It omits those of the last tick, so that a busy partition's backlog ends.
     fn has_backlog(&mut self, target: &Target) -> Result<bool, ErrorCode> {
-        let (partition, limit) = (&target.partition, target.partition.chunkable_end());
+        let partition = &target.partition;
+        let limit = upload_limit(partition, &partition.log(), ChunkKind::Full);
         let from = self.place.as_ref().map_or(target.coverage.end, |place| place.offset);
         let Some(end) = self.backlog_end.take().or(limit).filter(|end| *end > from) else { return Ok(false) };
         let has_backlog =
@@ -185,8 +190,8 @@ impl Cursor {
 impl Place {
     fn new(target: &Target) -> Result<Self, ErrorCode> {
         let (partition, offset) = (&target.partition, target.coverage.end);
-        let has_transactions = offset > Offset::ZERO && partition.may_have_transactions();
-        let open = if has_transactions { partition.open_transactions_at(offset)? } else { Vec::new() };
+        let has_transactions = offset > Offset::ZERO && partition.with_state(may_have_transactions);
+        let open = if has_transactions { open_transactions_at(partition, offset)? } else { Vec::new() };
         // A restore changes recent markers and omits the recent records of coordinators. It finds both only in journals.
         let skips_events =
             has_transactions || offset > Offset::ZERO && topic_name::is_internal(partition.topic());
@@ -215,7 +220,7 @@ impl Place {
             (Vec::new(), Vec::new(), Digest::new(CrcAlgorithm::Crc32Iscsi));
         while self.offset < end && *bytes_left > 0 {
             let (from, bytes_max) = (self.offset, READ_BYTES_MAX.min(*bytes_left));
-            let bytes = target.partition.copy_for_journal(from..end, target.epoch, bytes_max)?;
+            let bytes = copy_batches(&target.partition, from..end, target.epoch, bytes_max)?;
             let (next, count) = self.scan(&bytes, &mut ended).map_err(|_| ErrorCode::CorruptMessage)?;
             self.offset = next.unwrap_or(end);
             if self.offset <= from || self.offset > end {
@@ -309,7 +314,7 @@ impl Place {
             base,
             end: self.offset,
             open: self.open.values().copied().collect(),
-            is_compacted: target.partition.may_be_cleaned(),
+            is_compacted: target.partition.config().cleanup_compact,
             ..claim_only(target.partition.key(), target.epoch, claim)
         }
     }
@@ -343,4 +348,40 @@ pub(super) fn claim_only(key: Key, epoch: LeaderEpoch, claim: Claim) -> Entry {
         ended: Vec::new(),
         is_compacted: false,
     }
+}
+
+/// Returns false if no producer that has not expired has used a transaction.
+fn may_have_transactions(state: &Replica) -> bool {
+    state.may_have_markers() || state.producers().first_unstable_offset().is_some()
+}
+
+/// Reads the batch headers from the last producer snapshot to `offset`. Blocks.
+fn open_transactions_at(partition: &Partition, offset: Offset) -> Result<Vec<OpenTransaction>, ErrorCode> {
+    let producers = partition.read_log(|log| partition.producers_at(log, offset, None))?;
+    let open = producers.entries.iter().filter(|it| it.transaction_start >= Offset::ZERO);
+    let open = open.map(|it| OpenTransaction {
+        producer: it.producer_id,
+        epoch: it.epoch,
+        first: it.transaction_start,
+    });
+    Ok(open.collect())
+}
+
+/// Copies the first batches of `offsets`, at least one if there is any. Fails unless this replica leads in `epoch`. Blocks.
+fn copy_batches(
+    partition: &Partition,
+    offsets: Range<Offset>,
+    epoch: LeaderEpoch,
+    bytes_max: usize,
+) -> Result<Bytes, ErrorCode> {
+    check_upload(partition, epoch)?;
+    let limits = ReadLimits { end_offset: offsets.end, bytes_max, at_least_one: true };
+    let bytes = partition.read_log(|log| {
+        let records = log.read(offsets.start, limits)?;
+        let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
+        partition.dir().io.track(|| records.into_bytes()).map_err(failed)
+    })?;
+    // A leader does not truncate, so the log did not change during the read.
+    check_upload(partition, epoch)?;
+    Ok(bytes)
 }

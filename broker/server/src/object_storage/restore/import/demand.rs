@@ -21,7 +21,7 @@ use super::ImportTask;
 use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::Loading;
 use crate::object_storage::tiering::cache::RETRY_PAUSE;
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, TierState};
 
 /// The time after which a gap with damage is tried again.
 const DAMAGE_DELAY: Duration = Duration::from_secs(10);
@@ -76,7 +76,7 @@ impl RemoteStorage {
 
     fn gap_from(&self, partition: &Partition, offset: Offset) -> Option<Offset> {
         let gap = self.catalog(partition)?.covered_end(offset);
-        partition.tier_state().remote.contains(&gap).then_some(gap)
+        TierState::of(partition).remote.contains(&gap).then_some(gap)
     }
 }
 

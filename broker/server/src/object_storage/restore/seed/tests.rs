@@ -21,6 +21,7 @@ use super::*;
 use crate::config::{Config, LiveProperties};
 use crate::coordinator::Kind;
 use crate::quorum::Directory;
+use crate::replica::partition::TierState;
 
 const DIR: &str = "/memory/data";
 const DIR_ID: Uuid = Uuid::from_u128(1 << 64);
@@ -176,7 +177,7 @@ fn assert_restored(disk: &MemDisk, partitions: &Partitions) {
         [it.log_start_offset().0, it.local_start_offset().0, it.high_watermark().0, it.log_end_offset().0]
     });
     assert_eq!(offsets, [[5, 40, 40, 40], [2, 2, 9, 9], [0, 0, 3, 3], [0; 4]]);
-    assert!(all[0].tier_state().is_confirmed);
+    assert!(TierState::of(&all[0]).is_confirmed);
     assert_eq!(all[0].history().epochs, [(LeaderEpoch(3), Offset(5))]);
     assert_eq!(all[2].history().epochs, [(LeaderEpoch(3), Offset(0)), (LeaderEpoch(1_003), Offset(2))]);
     assert_eq!(commits(disk, TOPICS[1], 2), [(3, 1), (6, 2)]);
@@ -222,7 +223,7 @@ async fn partitions_that_a_partial_restore_omits_start_empty_with_their_committe
     partitions.recover(&image).await.unwrap();
     let all = TOPICS.map(|topic| partitions.by_name(topic, PartitionIndex(0)).unwrap());
     assert_eq!(all.each_ref().map(|it| it.log_end_offset().0), [0, 0, 3, 0]);
-    assert!(all.iter().all(|it| it.tier_state().is_confirmed));
+    assert!(all.iter().all(|it| TierState::of(it).is_confirmed));
     assert_eq!(commits(&disk, TOPICS[2], 0), [(0, 45), (1, 46), (2, 0)]);
     let restarted = open(&disk.crash(Survival::All), &image).unwrap();
     assert!(find_seeds(&restarted, &image).await.unwrap().is_empty());

@@ -9,7 +9,7 @@ use milena_core::partition::Marker;
 use milena_protocol::records::crc_of;
 
 use super::*;
-use crate::replica::partition::mirror::MirrorTail;
+use crate::mirror::log::{MirrorTail, MirroredLog, MirroredRecords};
 
 const LOCAL_MARKER: Marker = Marker { coordinator_epoch: 0, has_own_epoch: false };
 
@@ -69,7 +69,7 @@ fn fetched(partition: &Partition, batches: &[RecordBatch]) -> MirroredRecords {
 
 fn copy(partition: &Arc<Partition>, batches: &[RecordBatch]) -> Result<i64, ErrorCode> {
     let epoch = partition.progress().leader_epoch;
-    partition.append_mirrored_blocking(fetched(partition, batches), epoch).map(|end| end.0)
+    MirroredLog(partition).append_blocking(fetched(partition, batches), epoch).map(|end| end.0)
 }
 
 /// Fetches as node 2 until the follower has the leader's log.
@@ -146,25 +146,31 @@ fn follower_removes_its_records_inside_a_gap_at_the_start_of_an_epoch() {
 async fn copy_has_the_start_and_the_end_of_the_source() {
     let (partition, epoch, base) = (mk_copy(&MemDisk::new()), LeaderEpoch(0), Offset(1 << 50));
     change(&partition, |config| config.flush_messages = 1);
-    assert_eq!(partition.mirror_tail(epoch).await, Ok(MirrorTail { end: Offset::ZERO, last_batch: None }));
+    assert_eq!(
+        MirroredLog(&partition).tail(epoch).await,
+        Ok(MirrorTail { end: Offset::ZERO, last_batch: None })
+    );
     let batch = data(base.0, 0, &["deleted", "a"]);
     let last_batch = Some(batch.stamped(base, epoch));
     let first = MirroredRecords { source_start: base + 1, ..fetched(&partition, &[batch]) };
-    assert_eq!(partition.append_mirrored(first.clone(), epoch).await, Ok(base + 2));
-    assert_eq!(partition.append_mirrored(first, epoch).await, Err(ErrorCode::OffsetOutOfRange));
+    assert_eq!(MirroredLog(&partition).append(first.clone(), epoch).await, Ok(base + 2));
+    assert_eq!(MirroredLog(&partition).append(first, epoch).await, Err(ErrorCode::OffsetOutOfRange));
     assert_eq!(partition.log_start_offset(), base + 1);
-    assert_eq!(partition.mirror_tail(epoch).await, Ok(MirrorTail { end: base + 2, last_batch }));
+    assert_eq!(MirroredLog(&partition).tail(epoch).await, Ok(MirrorTail { end: base + 2, last_batch }));
     partition.watch().wait_for(|it| it.high_watermark == base + 2).await.unwrap();
     assert_eq!(partition.log().durable_end(), base + 2);
 
     lead(&partition, 1, &[1, 2]);
     let trimmed =
         MirroredRecords { source_start: base + 9, skip_to: Some(base + 9), ..fetched(&partition, &[]) };
-    assert_eq!(partition.append_mirrored(trimmed.clone(), epoch).await, Err(ErrorCode::FencedLeaderEpoch));
-    assert_eq!(partition.append_mirrored(trimmed, LeaderEpoch(1)).await, Ok(base + 9));
+    assert_eq!(
+        MirroredLog(&partition).append(trimmed.clone(), epoch).await,
+        Err(ErrorCode::FencedLeaderEpoch)
+    );
+    assert_eq!(MirroredLog(&partition).append(trimmed, LeaderEpoch(1)).await, Ok(base + 9));
     assert_eq!(partition.log_start_offset(), base + 2, "the start does not pass the high watermark");
     assert_eq!(
-        partition.mirror_tail(LeaderEpoch(1)).await,
+        MirroredLog(&partition).tail(LeaderEpoch(1)).await,
         Ok(MirrorTail { end: base + 9, last_batch: None })
     );
 }
@@ -191,12 +197,15 @@ async fn unusual_batches_are_copied_and_end_no_transaction() {
         Ok(5)
     );
     for partition in [mk_copy(&disk.crash(Survival::All)), partition] {
-        assert_eq!(partition.stop_mirroring(LeaderEpoch(0)).await, Err(ErrorCode::PolicyViolation));
+        assert_eq!(MirroredLog(&partition).stop(LeaderEpoch(0)).await, Err(ErrorCode::PolicyViolation));
         change(&partition, mirrored(Stopped, 0));
-        assert_eq!((partition.open_transaction_count(), partition.final_mirror_end()), (1, None));
+        assert_eq!(
+            (MirroredLog(&partition).open_transaction_count(), MirroredLog(&partition).final_end()),
+            (1, None)
+        );
         for _ in 0..2 {
-            partition.stop_mirroring(LeaderEpoch(0)).await.unwrap();
-            assert_eq!(partition.final_mirror_end(), Some(Offset(6)));
+            MirroredLog(&partition).stop(LeaderEpoch(0)).await.unwrap();
+            assert_eq!(MirroredLog(&partition).final_end(), Some(Offset(6)));
         }
         assert_eq!(aborted(&partition), [(2, 5)]);
     }
@@ -229,12 +238,12 @@ fn end_is_final_after_each_electable_follower_has_truncated() {
         });
         let (replicas, isr) = (vec![NodeId(1), NodeId(2)], isr.iter().copied().map(NodeId).collect());
         leader.lead(Leadership { epoch: LeaderEpoch(2), partition_epoch: 2, replicas, isr }, &|_| None);
-        assert_eq!((leader.high_watermark(), leader.final_mirror_end()), (Offset(1), None));
-        let names = |key: &str| leader.mirror_end_obstacle().is_some_and(|it| it.contains(key));
+        assert_eq!((leader.high_watermark(), MirroredLog(&leader).final_end()), (Offset(1), None));
+        let names = |key: &str| MirroredLog(&leader).end_obstacle().is_some_and(|it| it.contains(key));
         assert_eq!((names("unclean.leader"), names("min.insync")), (is_unclean, min_isr == 2));
         replicate(&leader, &follower);
-        assert_eq!(leader.final_mirror_end(), (min_isr == 1).then_some(Offset(1)));
-        assert_eq!(leader.mirror_end_obstacle().is_none(), min_isr == 1);
+        assert_eq!(MirroredLog(&leader).final_end(), (min_isr == 1).then_some(Offset(1)));
+        assert_eq!(MirroredLog(&leader).end_obstacle().is_none(), min_isr == 1);
     }
 }
 
@@ -289,7 +298,7 @@ fn only_uncommitted_batches_from_before_the_promotion_are_truncated() {
             let mirror = Arc::make_mut(config.mirror.as_mut().unwrap());
             mirror.epochs.insert(PartitionIndex(0), LeaderEpoch(promotion_epoch));
         });
-        assert_eq!(partition.truncate_to_mirror_end(|_| is_lowered), is_lowered);
+        assert_eq!(Promotion(&partition).truncate_to_end(|_| is_lowered), is_lowered);
         assert_eq!((partition.log_end_offset(), partition.progress().has_failed), (Offset(end), !is_lowered));
     }
 }
@@ -298,7 +307,7 @@ fn only_uncommitted_batches_from_before_the_promotion_are_truncated() {
 fn copied_transaction_is_not_late() {
     let partition = mk_copy(&MemDisk::new());
     copy(&partition, &[transactional(0, 5)]).unwrap();
-    assert_eq!(partition.open_transaction_count(), 1);
+    assert_eq!(MirroredLog(&partition).open_transaction_count(), 1);
     assert!(!partition.has_late_transaction(i64::MIN));
 }
 
@@ -317,7 +326,7 @@ async fn mirror_keys_are_needed_while_a_segment_or_a_snapshot_has_a_source_produ
     for (start, expected) in [(0, [true, true]), (1, [false, true]), (2, [false, false])] {
         for (partition, expected) in [&leader, &follower].into_iter().zip(expected) {
             partition.move_start(Offset(start)).unwrap();
-            assert_eq!(partition.needs_mirror_keys().await, Ok(expected), "start {start}");
+            assert_eq!(MirroredLog(&partition).needs_keys().await, Ok(expected), "start {start}");
         }
     }
 }
@@ -327,14 +336,14 @@ fn start_of_an_unused_log_is_reported_after_the_followers_have_it() {
     let (leader, follower, epoch) = (mk_copy(&MemDisk::new()), mk_copy(&MemDisk::new()), LeaderEpoch(1));
     lead(&leader, epoch.0, &[1, 2]);
     replicate(&leader, &follower);
-    assert_eq!(leader.replicated_mirror_end(), Offset::ZERO);
+    assert_eq!(MirroredLog(&leader).replicated_end(), Offset::ZERO);
     let trimmed =
         MirroredRecords { source_start: Offset(9), skip_to: Some(Offset(9)), ..fetched(&leader, &[]) };
-    assert_eq!(leader.append_mirrored_blocking(trimmed, epoch), Ok(Offset(9)));
-    assert_eq!(leader.replicated_mirror_end(), Offset::NONE);
+    assert_eq!(MirroredLog(&leader).append_blocking(trimmed, epoch), Ok(Offset(9)));
+    assert_eq!(MirroredLog(&leader).replicated_end(), Offset::NONE);
     follower.truncate_as_follower(epoch, TruncationTarget::All(Offset(9))).unwrap();
     replicate(&leader, &follower);
-    assert_eq!(leader.replicated_mirror_end(), Offset(9));
+    assert_eq!(MirroredLog(&leader).replicated_end(), Offset(9));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use milena_storage::log::Resume;
 
 use super::host::USED_PERCENT;
 use super::*;
+use crate::object_storage::backup::coverage::has_all_records;
 use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(0);
@@ -26,8 +27,8 @@ fn mk_offloaded(disk: &MemDisk) -> Arc<Partition> {
     for sequence in 0..5 {
         produce(&partition, sequence, &["x"]).unwrap();
     }
-    assert_eq!(partition.plan_offload(), Ok(Some(Offset(3))));
-    assert_eq!(partition.offload(Offset(3), EPOCH), Ok(3));
+    assert_eq!(RemotePart(&partition).plan_offload(), Ok(Some(Offset(3))));
+    assert_eq!(RemotePart(&partition).offload(Offset(3), EPOCH), Ok(3));
     partition
 }
 
@@ -61,7 +62,7 @@ fn mk_resume(leader: &Partition) -> TruncationTarget {
 #[test]
 fn reads_between_the_two_starts_are_remote() {
     let partition = mk_offloaded(&MemDisk::new());
-    partition.expire(Offset(1), EPOCH).unwrap();
+    RemotePart(&partition).expire(Offset(1), EPOCH).unwrap();
     let is_remote = |offset| partition.read(&mk_request(offset, Isolation::Committed)).map(|it| it.is_remote);
     assert_eq!(
         [0, 1, 2, 3].map(is_remote),
@@ -85,11 +86,14 @@ fn offload_checks_the_epoch_the_keys_and_the_committed_offset() {
     for sequence in 5..8 {
         produce(&partition, sequence, &["x"]).unwrap();
     }
-    assert_eq!(partition.offload(Offset(7), EPOCH), Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(RemotePart(&partition).offload(Offset(7), EPOCH), Err(ErrorCode::FencedLeaderEpoch));
     change(&partition, |config| config.remote_log_copy_disable = true);
-    assert_eq!((partition.plan_offload(), partition.offload(Offset(7), LeaderEpoch(1))), (Ok(None), Ok(0)));
+    assert_eq!(
+        (RemotePart(&partition).plan_offload(), RemotePart(&partition).offload(Offset(7), LeaderEpoch(1))),
+        (Ok(None), Ok(0))
+    );
     change(&partition, |config| config.remote_log_copy_disable = false);
-    partition.offload(Offset(7), LeaderEpoch(1)).unwrap();
+    RemotePart(&partition).offload(Offset(7), LeaderEpoch(1)).unwrap();
     assert_eq!(offsets(&partition), [0, 5, 8]);
 }
 
@@ -101,11 +105,11 @@ fn old_segments_do_not_discard_the_remote_part_but_excess_bytes_do() {
         batch.push(NewRecord { timestamp: Timestamp(1), ..NewRecord::default() });
         partition.produce(batch.build().into_bytes(), ACKS_ALL).unwrap();
     }
-    partition.offload(Offset(5), EPOCH).unwrap();
+    RemotePart(&partition).offload(Offset(5), EPOCH).unwrap();
     assert_eq!((partition.clean(), offsets(&partition)), (Ok(0), [0, 5, 7]));
     change(&partition, |config| config.retention_bytes = 1);
     assert_eq!((partition.clean(), offsets(&partition)), (Ok(1), [6, 6, 7]));
-    assert_eq!(partition.plan_offload(), Ok(Some(Offset(7))), "the old active segment rolls");
+    assert_eq!(RemotePart(&partition).plan_offload(), Ok(Some(Offset(7))), "the old active segment rolls");
 }
 
 #[test]
@@ -114,23 +118,23 @@ fn topic_that_is_no_longer_tiered_starts_at_its_local_records() {
     for partition in &partitions {
         change(partition, |config| (config.remote_storage_enable, config.cleanup_delete) = (false, false));
     }
-    assert_eq!((partitions[0].clean(), partitions[1].plan_offload()), (Ok(0), Ok(None)));
+    assert_eq!((partitions[0].clean(), RemotePart(&partitions[1]).plan_offload()), (Ok(0), Ok(None)));
     assert_eq!(partitions.map(|it| offsets(&it)), [[3, 3, 5]; 2]);
 }
 
 #[test]
 fn collection_waits_for_the_start_of_every_replica() {
     let partition = mk_offloaded(&MemDisk::new());
-    partition.expire(Offset(2), EPOCH).unwrap();
-    assert_eq!(partition.collection_floor(), Some(Offset(2)));
+    RemotePart(&partition).expire(Offset(2), EPOCH).unwrap();
+    assert_eq!(partition.lowest_start_offset(), Some(Offset(2)));
     lead(&partition, 1, &[1, 2]);
-    assert_eq!(partition.collection_floor(), None);
+    assert_eq!(partition.lowest_start_offset(), None);
     let follower = FollowerId { node: NodeId(2), broker_epoch: -1 };
     partition.read_for_follower(&mk_request(5, Isolation::LogEnd), follower, Offset(1)).unwrap();
     partition.update_live_brokers(&|_| None);
-    assert_eq!(partition.collection_floor(), Some(Offset(1)));
+    assert_eq!(partition.lowest_start_offset(), Some(Offset(1)));
     partition.follow(LeaderEpoch(2), 2);
-    assert_eq!(partition.collection_floor(), None);
+    assert_eq!(partition.lowest_start_offset(), None);
 }
 
 #[test]
@@ -168,7 +172,7 @@ fn move_keeps_the_remote_part_unless_a_truncation_reaches_it() {
         let history = partition.history();
         assert!(partition.promote(&disk, "former").unwrap().is_some());
         assert_eq!((offsets(&partition), partition.history()), (expected, history));
-        assert!(partition.tier_state().is_confirmed);
+        assert!(TierState::of(&partition).is_confirmed);
     }
 }
 
@@ -190,7 +194,7 @@ fn restored_log_keeps_its_remote_part_and_its_tombstones() {
             .unwrap();
     }
     assert_eq!((partition.clean(), offsets(&partition)), (Ok(0), [0, 3, 9]));
-    assert_eq!(partition.has_all_records(Offset(5)..Offset(9)), Ok(true));
+    assert_eq!(has_all_records(&partition, Offset(5)..Offset(9)), Ok(true));
 }
 
 #[test]
@@ -200,7 +204,7 @@ fn nearly_full_disk_expires_a_restored_log_without_a_listing() {
         [(91, false, 4, 5), (90, false, 4, 0), (91, true, 4, 0), (91, false, 2, 0)]
     {
         let partition = mk_offloaded(&MemDisk::new());
-        partition.back_up();
+        partition.retention_limit().enable();
         USED_PERCENT.set(Some(percent));
         CLOCK_OFFSET_MS.set(4 * DAY_MS);
         change(&partition, |config| {

@@ -8,7 +8,7 @@ use milena_protocol::records::{BatchBuilder, ControlRecordType, NewRecord, Recor
 use milena_protocol::{LeaderEpoch, Message as _, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use super::steps::{Kind, NewBatch, PRODUCERS, Topic};
-use crate::replica::partition::BuiltChunk;
+use crate::object_storage::chunk::BuiltChunk;
 
 /// The timestamp of records that are older than `retention.ms`.
 pub(super) const OLD: Timestamp = Timestamp(1_000);

@@ -15,7 +15,7 @@ use super::expected::Expected;
 use super::node::{Node, OTHER, THIS};
 use super::read::consume;
 use super::steps::{Disturbance, Operation, Recreate, Step, Stop, Topic};
-use crate::replica::partition::{Isolation, Partition};
+use crate::replica::partition::{Isolation, Partition, TierState};
 
 mod backup;
 mod mirror;
@@ -306,7 +306,7 @@ impl Run {
         let expected_end = expected.end();
         expected.end_at(end, self.end_min.take().unwrap_or(expected_end)..=expected_end);
         self.has_failed.set(false);
-        let (tier, is_tiered) = (partition.tier_state(), self.topic.local_retention_bytes.is_some());
+        let (tier, is_tiered) = (TierState::of(&partition), self.topic.local_retention_bytes.is_some());
         let local_start = tier.remote.end.0;
         assert!(is_tiered || local_start == start, "a log that is not tiered has a remote part");
         if self.was_full.take() && is_tiered {

@@ -92,7 +92,7 @@ impl Run {
         backup.copied_end = partition.log_end_offset().0;
         for _ in 0..rounds {
             // The job applies retention when it raises the retention limit.
-            if partition.reached_limit().is_some() {
+            if partition.retention_limit().reached().is_some() {
                 self.allow_retention();
             }
             let has_more = self.succeeded(block_on(backup.process().job.run(&partition, is_overdue)));
@@ -169,13 +169,14 @@ impl Run {
     /// Checks that `work` deletes and cleans only uploaded records, unless the disk is full.
     pub(super) fn with_limit_check<T>(&self, work: impl FnOnce() -> T) {
         let partition = self.partition();
-        let (start, cleanings) = (partition.log_start_offset(), partition.cleanings());
+        let (start, cleanings) = (partition.log_start_offset(), partition.retention_limit().cleanings());
         let was_full = partition.dir().health.is_full();
         work();
         if !self.topic.is_backed_up || was_full || self.was_full.get() {
             return;
         }
-        let cleaned_end = Some(partition.cleanings().end).filter(|end| *end > cleanings.end);
+        let cleaned_end =
+            Some(partition.retention_limit().cleanings().end).filter(|end| *end > cleanings.end);
         let changed = start..partition.log_start_offset().max(cleaned_end.unwrap_or(start));
         let (backup, expected) = (self.backup(), self.expected.borrow());
         for batch in &expected.batches {

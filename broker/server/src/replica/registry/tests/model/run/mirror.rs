@@ -4,7 +4,7 @@ use milena_core::mirror::TopicState;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 
 use super::Run;
-use crate::replica::partition::MirroredRecords;
+use crate::mirror::log::{MirroredLog, MirroredRecords};
 use crate::replica::registry::tests::model::node::{OTHER, THIS};
 use crate::replica::registry::tests::model::steps::{Kind, NewBatch};
 
@@ -16,7 +16,7 @@ impl Run {
     /// Appends the batches as the result of one fetch from the source.
     pub(super) fn mirror(&self, new: &[NewBatch]) {
         let partition = self.partition();
-        if partition.mirror().unwrap().state == TopicState::Stopped {
+        if partition.config().mirror.clone().unwrap().state == TopicState::Stopped {
             return;
         }
         let (offset, epoch) = (partition.log_end_offset(), partition.progress().leader_epoch);
@@ -29,7 +29,7 @@ impl Run {
         let batches: Vec<_> = new.iter().map(push).collect();
         assert_eq!(self.send(&batches[0]), Err(ErrorCode::PolicyViolation));
         let records = MirroredRecords { offset, batches, skip_to: None, source_start: Offset::ZERO };
-        if self.succeeded(partition.append_mirrored_blocking(records, epoch)).is_none() {
+        if self.succeeded(MirroredLog(&partition).append_blocking(records, epoch)).is_none() {
             self.allow_end(offset.0);
         } else {
             self.commit_append();
@@ -45,10 +45,11 @@ impl Run {
         self.node.borrow_mut().configure("mirror.state", "stopped");
         self.node.borrow().publish();
         self.expect_aborts(epoch);
-        if self.succeeded(partition.stop_mirroring_blocking(epoch)).is_none() {
+        if self.succeeded(MirroredLog(&partition).stop_blocking(epoch)).is_none() {
             return self.allow_end(offset.0);
         }
-        let Some(end) = self.succeeded(partition.final_mirror_end().ok_or("the end is not final")) else {
+        let Some(end) = self.succeeded(MirroredLog(&partition).final_end().ok_or("the end is not final"))
+        else {
             return;
         };
         self.expected.borrow_mut().mirror_end = end.0;

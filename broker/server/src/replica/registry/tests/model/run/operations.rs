@@ -204,7 +204,7 @@ impl Run {
         let wanted = self.allow_retention();
         partitions.clean();
         self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
-        if !self.has_failed.get() && partition.reached_limit().is_none() {
+        if !self.has_failed.get() && partition.retention_limit().reached().is_none() {
             assert!(partition.log_start_offset().0 >= wanted, "retention keeps records below {wanted}");
             self.retained_start.update(|before| before.max(wanted));
         }

@@ -7,7 +7,8 @@ use milena_storage::pack::ChunkFooter;
 use milena_storage::{Disk as _, dir};
 
 use super::Run;
-use crate::replica::partition::{BuiltChunk, ChunkKind};
+use crate::object_storage::chunk::{BuiltChunk, ChunkKind, build_chunk};
+use crate::replica::partition::{RemotePart, TierState};
 use crate::replica::registry::tests::TOPIC;
 use crate::replica::registry::tests::model::expected::{Expected, Outcome};
 use crate::replica::registry::tests::model::steps::Stop;
@@ -20,7 +21,7 @@ impl Run {
         // About half of the uploads end in the active segment, as those of a backup do.
         let kind = if partition.log_end_offset().0 % 2 == 0 { ChunkKind::Full } else { ChunkKind::Short };
         while let Some(built) =
-            self.succeeded(partition.build_chunk(from, epoch, kind, seed.as_ref())).flatten()
+            self.succeeded(build_chunk(&partition, from, epoch, kind, seed.as_ref())).flatten()
         {
             assert!(
                 built.chunk.base == from && built.chunk.end > from,
@@ -37,9 +38,11 @@ impl Run {
         let (partition, Some(catalog)) = (self.partition(), self.list_and_confirm()) else { return };
         let (start, covered) =
             (partition.log_start_offset(), catalog.covered_end(partition.local_start_offset()));
-        if let Some(due) = self.succeeded(partition.plan_offload()).flatten()
+        if let Some(due) = self.succeeded(RemotePart(&partition).plan_offload()).flatten()
             && self
-                .succeeded(partition.offload(due.min(covered), partition.progress().leader_epoch))
+                .succeeded(
+                    RemotePart(&partition).offload(due.min(covered), partition.progress().leader_epoch),
+                )
                 .is_some()
         {
             assert!(
@@ -73,8 +76,9 @@ impl Run {
     fn list_and_confirm(&self) -> Option<Catalog> {
         let partition = self.partition();
         let catalog = catalog_of(&self.expected.borrow(), &partition.history());
-        let start = catalog.confirmed_start(partition.tier_state().remote);
-        self.succeeded(partition.confirm_start(start, partition.progress().leader_epoch))?.then_some(catalog)
+        let start = catalog.confirmed_start(TierState::of(&partition).remote);
+        self.succeeded(RemotePart(&partition).confirm_start(start, partition.progress().leader_epoch))?
+            .then_some(catalog)
     }
 
     /// Begins a new leader epoch if the log lost uploaded records of the current one. The controller does so after any crash.

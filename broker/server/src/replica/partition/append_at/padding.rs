@@ -13,7 +13,7 @@ use milena_protocol::records::{BatchBuilder, BatchHeader, RecordBatch};
 use crate::replica::partition::follow::GROUP_OFFSETS_MAX;
 
 /// Maximum number of offsets between the log end and a batch of the next append. It limits the segments that one append creates.
-pub(super) const GAP_OFFSETS_MAX: i64 = 1 << 42;
+pub(crate) const GAP_OFFSETS_MAX: i64 = 1 << 42;
 /// Maximum offset from a source. It leaves enough offsets for local records.
 pub(super) const OFFSET_MAX: Offset = Offset(1 << 62);
 
@@ -60,7 +60,7 @@ pub(super) fn pad(
     Some(padded)
 }
 
-pub(super) fn is_padding(header: &BatchHeader) -> bool {
+pub(crate) fn is_padding(header: &BatchHeader) -> bool {
     header.count == 0 && !header.has_producer_id()
 }
 

@@ -1,19 +1,23 @@
 //! Tests of the chunks that a leader builds.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
+use milena_core::config::effective::TopicConfig;
 use milena_core::mirror::{MirroredTopic, TopicState};
-use milena_core::remote::CHUNK_BYTES;
-use milena_storage::pack::{ChunkFooter, ChunkInfo};
+use milena_core::partition::AppendOrigin;
+use milena_protocol::records::ControlRecordType;
+use milena_storage::{Disk, MemDisk, Open};
 
 use super::*;
+use crate::replica::partition::tests::{lead, mk_partition, produce, transactional_batch};
 
 /// Builds and decodes all chunks that are due.
 fn due(partition: &Partition) -> Vec<ChunkInfo> {
     let (mut from, mut seed, mut found) = (partition.log_start_offset(), None, Vec::new());
-    while let Some(built) = partition
-        .build_chunk(from, partition.progress().leader_epoch, ChunkKind::Full, seed.as_ref())
-        .unwrap()
+    while let Some(built) =
+        build_chunk(partition, from, partition.progress().leader_epoch, ChunkKind::Full, seed.as_ref())
+            .unwrap()
     {
         let info = ChunkFooter::decode(&built.parts[1], built.chunk.size_bytes).unwrap().info;
         assert_eq!((built.chunk.base, built.chunk.end), (info.base, info.end));
@@ -64,7 +68,7 @@ fn chunk_can_begin_inside_a_batch() {
     produce(&partition, 3, &["d"]).unwrap();
     partition.move_start(Offset(1)).unwrap();
     assert_eq!(ranges(&partition), [(1, 3)]);
-    assert_eq!(partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Full, None), Ok(None));
+    assert_eq!(build_chunk(&partition, Offset(0), LeaderEpoch(0), ChunkKind::Full, None), Ok(None));
 }
 
 #[test]
@@ -94,12 +98,12 @@ fn only_a_leader_that_has_committed_the_earlier_epochs_builds_chunks() {
     lead(&partition, 2, &[1, 2]);
     assert!(due(&partition).is_empty());
     assert_eq!(
-        partition.build_chunk(Offset(0), LeaderEpoch(1), ChunkKind::Full, None),
+        build_chunk(&partition, Offset(0), LeaderEpoch(1), ChunkKind::Full, None),
         Err(ErrorCode::FencedLeaderEpoch)
     );
     partition.resign(LeaderEpoch(3));
     assert_eq!(
-        partition.build_chunk(Offset(0), LeaderEpoch(3), ChunkKind::Full, None),
+        build_chunk(&partition, Offset(0), LeaderEpoch(3), ChunkKind::Full, None),
         Err(ErrorCode::NotLeaderOrFollower)
     );
 }
@@ -112,7 +116,7 @@ fn last_segment_of_a_mirror_is_in_no_chunk() {
         produce(&partition, epoch, &["x"]).unwrap();
     }
     assert_eq!(ranges(&partition), [(0, 1), (1, 2), (2, 3)]);
-    let mut config = TopicConfig::clone(&partition.config.load());
+    let mut config = TopicConfig::clone(&partition.config());
     config.mirror = Some(Arc::new(MirroredTopic {
         mirror: "old".into(),
         state: TopicState::Following,
@@ -135,7 +139,7 @@ fn damaged_batch_stops_uploads_but_not_producers() {
     let segment = disk.open(Path::new("/data/truck_gps-0/00000000000000000000.log"), Open::Listed).unwrap();
     segment.write_all_at(&[b"?"], 67).unwrap();
     assert_eq!(
-        partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Full, None),
+        build_chunk(&partition, Offset(0), LeaderEpoch(0), ChunkKind::Full, None),
         Err(ErrorCode::KafkaStorageError)
     );
     assert_eq!(produce(&partition, 2, &["c"]), Ok(2));
@@ -145,12 +149,12 @@ fn damaged_batch_stops_uploads_but_not_producers() {
 fn backup_does_not_limit_the_retention_of_records_that_cannot_be_uploaded() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |config| (config.segment_bytes, config.retention_bytes) = (120, 1));
-    partition.back_up();
+    partition.retention_limit().enable();
     produce(&partition, 0, &["a"]).unwrap();
     produce(&partition, 1, &["b"]).unwrap();
     assert_eq!(partition.clean(), Ok(0));
     let segment = disk.open(Path::new("/data/truck_gps-0/00000000000000000000.log"), Open::Listed).unwrap();
     segment.write_all_at(&[b"?"], 67).unwrap();
-    assert!(partition.build_chunk(Offset(0), LeaderEpoch(0), ChunkKind::Full, None).is_err());
-    assert_eq!((partition.clean(), partition.take_overrun()), (Ok(1), true));
+    assert!(build_chunk(&partition, Offset(0), LeaderEpoch(0), ChunkKind::Full, None).is_err());
+    assert_eq!((partition.clean(), partition.retention_limit().take_overrun()), (Ok(1), true));
 }

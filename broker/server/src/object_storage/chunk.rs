@@ -1,0 +1,227 @@
+//! Builds the chunks that a leader uploads, from its local log. It never calls the bucket.
+//!
+//! A chunk is due when the stable records reach `CHUNK_BYTES`, the end of their segment or the end of their leader epoch.
+//! Without a backup, `remote.copy.lag.*` can delay it.
+//!
+//! Invariants: a chunk has one leader epoch, so its key shows how far it agrees with a log. It ends at or below the last
+//! stable offset, so its list of aborted transactions is final.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use milena_core::remote::{CHUNK_BYTES, Chunk, CompactedCopy};
+use milena_protocol::records::batches;
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
+use milena_storage::log::ProducersAt;
+use milena_storage::pack::{ChunkFooter, ChunkInfo};
+use milena_storage::{EpochStart, Log, ReadLimits, StorageError};
+
+use super::backup::coverage::is_backed_up;
+use crate::replica::partition::{Partition, TierState};
+use crate::runtime::clock::now;
+
+/// A chunk that is ready for its upload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BuiltChunk {
+    pub(crate) chunk: Chunk,
+    /// The object: the batches, then the footer with its trailer.
+    pub(crate) parts: Vec<Bytes>,
+    /// The producer state at the chunk's end.
+    pub(crate) producers: ProducersAt,
+}
+
+/// The rules by which a chunk is built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChunkKind {
+    /// Is built only when it is due.
+    Full,
+    /// Can also end at the last stable offset.
+    Short,
+    /// Like `Short`, but has no batch that begins at or above this offset.
+    Until(Offset),
+    /// Can also end at the compacted copy's end. It has no producers, and the same name in each attempt.
+    Of(CompactedCopy),
+}
+
+/// Builds the chunk that begins at `from`. Returns `None` if it is not due, or its records were deleted or moved meanwhile.
+/// Fails unless this replica leads in `epoch`. Blocks.
+///
+/// `seed` is the `producers` of the previous chunk that was built in `epoch`. It avoids a replay of the whole segment.
+pub(crate) fn build_chunk(
+    partition: &Partition,
+    from: Offset,
+    epoch: LeaderEpoch,
+    kind: ChunkKind,
+    seed: Option<&ProducersAt>,
+) -> Result<Option<BuiltChunk>, ErrorCode> {
+    check_upload(partition, epoch)?;
+    let log = Arc::clone(&partition.log());
+    let Some(limit) = upload_limit(partition, &log, kind).filter(|limit| from < *limit) else {
+        return Ok(None);
+    };
+    let built = read_chunk(partition, &log, from, limit, kind, seed);
+    // The reads share no lock, so their results agree only if the log still has these records. A leader does not truncate.
+    check_upload(partition, epoch)?;
+    if !Arc::ptr_eq(&log, &partition.log()) || from < log.local_start_offset() {
+        return Ok(None);
+    }
+    if matches!(built, Err(StorageError::Corrupt { .. })) {
+        partition.retention_limit().record_unreadable(from);
+    }
+    built.map_err(|error| partition.handle(&log, &error).into())
+}
+
+/// Fails unless the replica leads in `epoch` and can be read.
+pub(super) fn check_upload(partition: &Partition, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    partition.check_leader(epoch)?;
+    partition.dir().health.check_read()?;
+    if partition.progress().has_failed { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
+}
+
+/// Returns the offset below which records may be uploaded.
+pub(super) fn upload_limit(partition: &Partition, log: &Log, kind: ChunkKind) -> Option<Offset> {
+    let progress = partition.progress();
+    if progress.high_watermark < progress.epoch_start? || !log.is_start_confirmed() {
+        return None;
+    }
+    if let ChunkKind::Of(compacted_copy) = kind {
+        return Some(compacted_copy.end.min(progress.last_stable_offset));
+    }
+    // A backup needs all records, but a tiered mirror keeps its last segment unless retention waits for it.
+    let needs_all = is_backed_up(partition)
+        && (!TierState::of(partition).copies || partition.retention_limit().reached().is_some());
+    if needs_all || !partition.is_read_only() {
+        return Some(progress.last_stable_offset);
+    }
+    // A mirror compares its last batch with the source. No replica can offload that batch while it is in no chunk.
+    let last = log.segments().into_iter().rfind(|segment| segment.size_bytes > 0)?;
+    Some(progress.last_stable_offset.min(last.base_offset))
+}
+
+/// Returns true if the segment of `offset` must wait for `remote.copy.lag.*`. It waits until it is inactive and has reached
+/// one of the two limits. A negative limit is never reached.
+fn is_copy_delayed(partition: &Partition, log: &Log, offset: Offset) -> Result<bool, StorageError> {
+    let config = partition.config();
+    let (lag_ms, lag_bytes) = (config.remote_copy_lag_ms, config.remote_copy_lag_bytes);
+    if lag_ms == 0 || lag_bytes == 0 || is_backed_up(partition) {
+        return Ok(false);
+    }
+    let segments = log.segments();
+    let (begun, later) = segments.split_at(segments.partition_point(|it| it.base_offset <= offset));
+    let Some(segment) = begun.last() else { return Ok(false) };
+    let later_bytes: u64 = later.iter().map(|it| it.size_bytes).sum();
+    if u64::try_from(lag_bytes).is_ok_and(|lag_bytes| later_bytes >= lag_bytes) {
+        return Ok(false);
+    }
+    if later.is_empty() || lag_ms < 0 {
+        return Ok(true);
+    }
+    // A timestamp in the future does not delay the upload.
+    let (times, now) = (log.segment_times(segment.base_offset)?, now());
+    Ok(times.is_some_and(|times| times.largest <= now && now.ms_since(times.largest) < lag_ms))
+}
+
+fn read_chunk(
+    partition: &Partition,
+    log: &Log,
+    base: Offset,
+    limit: Offset,
+    kind: ChunkKind,
+    seed: Option<&ProducersAt>,
+) -> Result<Option<BuiltChunk>, StorageError> {
+    let limit = match kind {
+        ChunkKind::Full if is_copy_delayed(partition, log, base)? => return Ok(None),
+        ChunkKind::Until(end) if end < limit => batch_boundary(log, end, limit)?,
+        _ => limit,
+    };
+    // Read the epochs first. They are trimmed only after the log start has risen, so they reach `log_start`.
+    let all = log.epochs();
+    let log_start = log.start_offset();
+    // Offsets before the first epoch belong to it.
+    let index = all.partition_point(|start| start.start_offset <= base).saturating_sub(1);
+    let epoch_end = all.get(index + 1).map(|next| next.start_offset);
+    let end_max = epoch_end.into_iter().chain((kind != ChunkKind::Full).then_some(limit)).min();
+    let Some((bytes, end)) = read_if_due(log, base, limit, end_max)? else { return Ok(None) };
+    let epoch = match (all.get(index), kind) {
+        (Some(start), _) => start.epoch,
+        (None, ChunkKind::Of(_)) => LeaderEpoch(0),
+        (None, _) => return Err(invalid(log, base, "the log has no leader epoch")),
+    };
+    let epochs =
+        all.iter().take(index + 1).map(|it| EpochStart { start_offset: it.start_offset.min(base), ..*it });
+    let (producers, written) = match kind {
+        ChunkKind::Of(compacted_copy) => {
+            (ProducersAt { offset: end, entries: Vec::new() }, compacted_copy.id)
+        }
+        _ => (partition.producers_at(log, end, seed)?, now()),
+    };
+    let info = ChunkInfo {
+        topic_id: partition.key().topic_id,
+        partition: partition.index(),
+        base,
+        end,
+        log_start,
+        epochs: epochs.collect(),
+        producers: producers.entries.clone(),
+        aborted: log.aborted_transactions(base, end)?,
+    };
+    let footer = ChunkFooter::build(info, &bytes).map_err(|error| invalid(log, base, error))?;
+    let tail = footer.encode().map_err(|error| invalid(log, base, error))?;
+    let (max_timestamp, size_bytes) = (footer.max_timestamp(), (bytes.len() + tail.len()) as u64);
+    let chunk = Chunk { base, end, epoch, max_timestamp, written, size_bytes };
+    Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
+}
+
+/// Rounds `offset` up if it is within a batch. After DeleteRecords, a chunk can begin there.
+fn batch_boundary(log: &Log, offset: Offset, limit: Offset) -> Result<Offset, StorageError> {
+    let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
+    let limits = ReadLimits { end_offset: limit, bytes_max: 1, at_least_one: true };
+    let bytes = log.read(offset, limits)?.into_bytes().map_err(failed)?;
+    let first = batches(bytes).next().transpose().map_err(|error| invalid(log, offset, error))?;
+    Ok(first.filter(|it| it.header().base_offset < offset).map_or(offset, |it| it.header().next_offset()))
+}
+
+/// Returns the batches and the end of the chunk at `base`. Copies no batch unless the chunk is due below `limit`.
+fn read_if_due(
+    log: &Log,
+    base: Offset,
+    limit: Offset,
+    end_max: Option<Offset>,
+) -> Result<Option<(Bytes, Offset)>, StorageError> {
+    let segments = log.segments();
+    let (begun, later) = segments.split_at(segments.partition_point(|segment| segment.base_offset <= base));
+    let segment_end = later.first().map(|next| next.base_offset);
+    let boundary = segment_end.into_iter().chain(end_max).min().filter(|end| *end <= limit);
+    if boundary.is_none() && begun.last().is_none_or(|segment| segment.size_bytes < CHUNK_BYTES as u64) {
+        return Ok(None);
+    }
+    let end_offset = boundary.unwrap_or(limit);
+    let slice = |bytes_max| log.read(base, ReadLimits { end_offset, bytes_max, at_least_one: true });
+    let available = slice(u32::MAX as usize)?;
+    let (records, boundary) = match boundary {
+        None if available.len() < CHUNK_BYTES => return Ok(None),
+        _ if available.len() > CHUNK_BYTES => (slice(CHUNK_BYTES)?, None),
+        _ => (available, boundary),
+    };
+    let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
+    let bytes = records.into_bytes().map_err(failed)?;
+    let mut end = base;
+    for batch in batches(bytes.clone()) {
+        let header = *batch.map_err(|error| invalid(log, base, error))?.header();
+        end = header.next_offset();
+        // The cleaner of Kafka 4 converts old messages to batches without a leader epoch.
+        if header.leader_epoch < LeaderEpoch::NONE || end > end_offset {
+            return Err(invalid(log, base, "a batch has an invalid leader epoch or offset"));
+        }
+    }
+    Ok(Some((bytes, boundary.unwrap_or(end))))
+}
+
+fn invalid(log: &Log, base: Offset, reason: impl Display) -> StorageError {
+    let reason = format!("cannot build the chunk at offset {base}: {reason}");
+    StorageError::Corrupt { path: log.dir().into(), position: 0, reason }
+}
+
+#[cfg(test)]
+mod tests;
