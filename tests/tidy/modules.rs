@@ -1,4 +1,4 @@
-//! The import order of the server's modules, and the modules of the operator that may hold a client.
+//! The import order of the server's modules, the size of `Partition`, and the modules of the operator that may hold a client.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -38,6 +38,7 @@ const ORDER: [&str; 26] = [
     "command",
 ];
 const REPLICA_ORDER: [&str; 4] = ["throttle", "log_dir", "partition", "registry"];
+const PARTITION_METHODS_MAX: usize = 150;
 
 /// The code of each file below `directory`, without comments and tests, with the name of its top-level module.
 fn product_code(directory: &str) -> Vec<(String, String, String)> {
@@ -88,6 +89,25 @@ fn check_order(directory: &str, order: &[&str]) {
 fn modules_of_the_server_import_only_earlier_ones() {
     check_order(SERVER, &ORDER);
     check_order(&format!("{SERVER}/replica"), &REPLICA_ORDER);
+}
+
+#[test]
+fn partition_is_small_has_private_fields_and_names_no_feature() {
+    let pattern = |pattern| Regex::new(pattern).expect("a valid pattern");
+    let (block, method) = (pattern(r"(?ms)^impl (.{1,40} for )?Partition \{.*?^\}"), pattern(r"\bfn (\w+)"));
+    let mut methods = Vec::new();
+    for (_, path, _) in product_code(SERVER) {
+        for block in block.find_iter(without_tests(&read(Path::new(&path)))) {
+            methods.extend(method.captures_iter(block.as_str()).map(|found| found[1].to_owned()));
+        }
+    }
+    assert!((1..=PARTITION_METHODS_MAX).contains(&methods.len()), "Partition has {} methods", methods.len());
+    let feature = pattern("mirror|tier|remote|chunk|journal|back(ed)?_?up|upload|offload");
+    methods.retain(|name| feature.is_match(name));
+    assert_none(&methods);
+    let source = read(&Path::new(SERVER).join("replica/partition.rs"));
+    let fields = pattern(r"(?s)struct Partition \{.*?\n\}").find(&source).expect("the struct is there");
+    assert!(!fields.as_str().contains("\n    pub"), "the fields of Partition must be private");
 }
 
 #[test]

@@ -98,7 +98,7 @@ impl BrokerProbe {
             let progress = partition.progress();
             Replica {
                 topic: partition.topic().clone(),
-                topic_id: partition.key().topic_id,
+                topic_id: partition.topic_id(),
                 index: partition.index(),
                 leader_epoch: progress.leader_epoch,
                 is_leader: progress.is_leader,

@@ -147,10 +147,8 @@ impl Mirrors {
             .by_id(key.topic_id, key.partition)
             .ok()
             .filter(|it| it.check_leader(epoch).is_ok());
-        let topic = partition
-            .as_ref()
-            .and_then(|it| it.config().mirror.clone())
-            .filter(|it| it.state != TopicState::Promoted);
+        let topic = partition.as_ref().and_then(|it| it.config().mirror.clone());
+        let topic = topic.filter(|it| it.state != TopicState::Promoted);
         let Some((partition, topic)) = partition.zip(topic) else {
             table.release(key);
             return;

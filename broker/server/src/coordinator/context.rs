@@ -39,10 +39,7 @@ impl CoordinatorContext {
     ) -> Result<(Term, LeaderLog), ErrorCode> {
         let partition = self.partitions.by_name(topic, index)?;
         let since = partition.progress().led_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
-        Ok((
-            Term { topic_id: partition.key().topic_id, first_epoch: since },
-            LeaderLog::new(partition, since),
-        ))
+        Ok((Term { topic_id: partition.topic_id(), first_epoch: since }, LeaderLog::new(partition, since)))
     }
 
     /// Waits until the partition's leader epoch in the metadata is at least the first epoch of `term`. The metadata then contains

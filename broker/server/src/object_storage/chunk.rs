@@ -157,7 +157,7 @@ fn read_chunk(
         _ => (partition.producers_at(log, end, seed)?, now()),
     };
     let info = ChunkInfo {
-        topic_id: partition.key().topic_id,
+        topic_id: partition.topic_id(),
         partition: partition.index(),
         base,
         end,

@@ -238,10 +238,7 @@ impl Job {
         let end = imported.map_or(state.remote.end, |it| it.clamp(state.remote.start, state.remote.end));
         let chunks = self.remote.list_fully(&self.entry, partition).await?;
         let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote.start..end);
-        if self
-            .blocking(partition, move |partition| RemotePart(partition).confirm_start(start, epoch))
-            .await?
-        {
+        if self.blocking(partition, move |it| RemotePart(it).confirm_start(start, epoch)).await? {
             return Ok(());
         }
         Err(self.failed_check(format!(

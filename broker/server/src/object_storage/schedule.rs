@@ -115,11 +115,11 @@ impl Schedule {
         let stored = self.remote.stored_topics.load();
         let mut needed = BTreeSet::new();
         for partition in self.partitions.all() {
-            let state = TierState::of(partition);
-            if is_backed_up(partition)
+            let state = TierState::of(&partition);
+            if is_backed_up(&partition)
                 || state.is_tiered
                 || !state.remote.is_empty()
-                || stored.contains(&partition.key().topic_id)
+                || stored.contains(&partition.topic_id())
             {
                 needed.insert(partition.key());
             }

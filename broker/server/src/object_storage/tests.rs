@@ -258,7 +258,7 @@ async fn follower_that_falls_behind_repeatedly_resumes_after_the_last_chunk() {
 #[tokio::test]
 async fn deletion_of_a_topic_keeps_objects_that_are_not_chunks() {
     let leader = Leader::uploaded(|_| {}).await;
-    let (timeline, topic) = (leader.remote.timeline().unwrap(), leader.partition.key().topic_id);
+    let (timeline, topic) = (leader.remote.timeline().unwrap(), leader.partition.topic_id());
     let other = format!("{}0/notes", timeline.topic_prefix(topic));
     leader.bucket.put(&other, vec![Bytes::from_static(b"x")]).await.unwrap();
     let collector = deletion::GarbageCollector { remote: &leader.remote };

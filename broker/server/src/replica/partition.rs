@@ -111,7 +111,8 @@ pub(crate) struct Partition {
     traffic: Arc<Traffic>,
     log: ArcSwap<Log>,
     dir: ArcSwap<LogDir>,
-    future: Mutex<Option<moving::Future>>,
+    /// This lock is never held during a disk call.
+    future: Mutex<Option<Arc<LogCopy>>>,
     /// True while a background flush is syncing records that requests are waiting for. Changed only under the `state` lock.
     is_flushing: AtomicBool,
     queue: queue::WriteQueue,
@@ -143,6 +144,10 @@ pub(crate) struct Partition {
 impl Partition {
     pub(crate) fn topic(&self) -> &ByteString {
         &self.topic
+    }
+
+    pub(crate) fn topic_id(&self) -> TopicId {
+        self.topic_id
     }
 
     pub(crate) fn index(&self) -> PartitionIndex {
@@ -228,11 +233,6 @@ impl Partition {
         replica_rules(&self.config.load(), self.index, self.lag_ms_max).min_insync_replicas
     }
 
-    /// Returns the number of log segments.
-    pub(crate) fn segment_count(&self) -> usize {
-        self.log().segment_count()
-    }
-
     /// Checks that this replica is the leader in the epoch that the caller expects. An epoch of -1 skips the epoch comparison.
     pub(crate) fn check_leader(&self, expected_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         let progress = self.progress();
@@ -284,7 +284,8 @@ impl Partition {
             before = std::mem::replace(published, progress);
             before != progress && is_watched()
         });
-        self.report_change(state, &before, &progress);
+        let log_start = self.log_start_offset();
+        self.subscriptions.lock().report_change(state, log_start, &before, &progress);
         self.mark_changed();
     }
 
@@ -301,12 +302,6 @@ impl Partition {
 
     fn lock(&self) -> MutexGuard<'_, Replica> {
         self.state.lock()
-    }
-
-    /// Returns true if an append would block on a lock.
-    #[cfg(test)]
-    pub(crate) fn is_locked(&self) -> bool {
-        self.writes.try_lock().is_none() || self.state.try_lock().is_none() || self.log().is_locked()
     }
 
     /// Returns the log directory that holds the log.
@@ -331,6 +326,13 @@ impl Partition {
     /// Whether the log is in this directory.
     pub(crate) fn is_in(&self, dir: &LogDir) -> bool {
         std::ptr::eq(&**self.dir.load(), dir)
+    }
+
+    /// Runs `work`, which accesses files in the log's directory by name. Skips `work` and returns `None` if this partition has
+    /// given up the directory, because another log may now use the same path.
+    fn with_dir_lock<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
+        let is_retired = self.is_retired.lock();
+        if *is_retired { Ok(None) } else { work().map(Some) }
     }
 }
 

@@ -273,9 +273,9 @@ impl HostedPartitions {
     /// Applies `change` to the topic of `partition`.
     fn change_topic(&mut self, partition: &Partition, change: impl FnOnce(&mut HostedTopic)) {
         self.by_name.remove(partition.topic());
-        let mut topic = self.by_id.remove(&partition.key().topic_id).unwrap_or_default();
+        let mut topic = self.by_id.remove(&partition.topic_id()).unwrap_or_default();
         change(&mut topic);
-        self.put(partition.key().topic_id, partition.topic(), topic);
+        self.put(partition.topic_id(), partition.topic(), topic);
     }
 
     fn remove(&mut self, topic: &TopicImage) -> Vec<Arc<Partition>> {

@@ -45,7 +45,7 @@ struct Change {
 impl IsrChanges {
     /// Queues an ISR proposal for the controller.
     pub(crate) fn submit(&self, partition: Arc<Partition>, proposal: IsrProposal) {
-        let before = partition.in_sync_replicas();
+        let before = partition.with_state(|state| state.isr().to_vec());
         self.0.submit(partition.id(), Change { partition, proposal, before });
     }
 

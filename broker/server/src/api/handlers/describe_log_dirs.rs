@@ -98,14 +98,14 @@ fn logs(broker: &Broker, dir: &LogDir, requested: &PartitionFilter) -> Vec<Descr
             });
             continue;
         }
-        let future = partition.future_log().filter(|future| std::ptr::eq(&*future.dir, dir));
+        let future = partition.future().filter(|future| std::ptr::eq(&*future.dir, dir));
         if let Some(future) =
             future.filter(|_| requested.as_ref().is_none_or(|requested| requested.contains(&key)))
         {
             by_topic.entry(key.0).or_default().push(DescribeLogDirsPartition {
                 partition_index: key.1,
-                partition_size: signed(future.size_bytes),
-                offset_lag: future.lag,
+                partition_size: signed(future.size_bytes()),
+                offset_lag: future.lag(&partition),
                 is_future_key: true,
             });
         }

@@ -41,7 +41,7 @@ const PARTITIONS: [PartitionMetric; 5] = [
         i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX)
     }),
     (family("milena_partition_segments", "Segments of the log"), |partition| {
-        i64::try_from(partition.segment_count()).unwrap_or(i64::MAX)
+        i64::try_from(partition.log().segment_count()).unwrap_or(i64::MAX)
     }),
     (family("milena_partition_log_start_offset", "The first offset that can be read"), |partition| {
         partition.log_start_offset().0
@@ -96,7 +96,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     page.gauge(HOSTED, count(all.len()))?;
     page.gauge(LED, count(all.iter().filter(|partition| partition.progress().is_leader).count()))?;
     page.gauge(PRODUCER_IDS, count(all.iter().map(|partition| partition.producer_count()).sum()))?;
-    page.gauge(UNCLEANABLE, count(all.iter().filter(|partition| partition.is_uncleanable()).count()))?;
+    page.gauge(UNCLEANABLE, count(all.iter().filter(|it| it.cleaner().is_uncleanable()).count()))?;
     let in_sync: Vec<_> = all.iter().map(|partition| partition.in_sync()).collect();
     let counted =
         |value_of: fn(&InSync) -> bool| count(in_sync.iter().filter(|in_sync| value_of(in_sync)).count());

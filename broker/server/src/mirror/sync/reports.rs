@@ -39,7 +39,8 @@ pub(crate) fn local(context: &SyncContext, names: &[ByteString]) -> Vec<Describe
 fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
     let PartitionStatus { partition, source_end, error, failure, .. } = status;
     let state = if failure.is_some() { FAILED } else { partition.config().mirror.as_ref()?.state.as_str() };
-    let final_end = MirroredLog(&partition).final_end();
+    let log = MirroredLog(&partition);
+    let final_end = log.final_end();
     // The error is older than a final end, and would exclude the partition from the last commit of group offsets.
     let error = error.filter(|_| final_end.is_none());
     Some(DescribedPartition {
@@ -47,9 +48,8 @@ fn partition(status: PartitionStatus) -> Option<DescribedPartition> {
         state: ByteString::from_static(state),
         source_end: source_end.unwrap_or(Offset::NONE),
         // The end is read first, so that the count includes each transaction that is still open at that end.
-        end: final_end.unwrap_or_else(|| MirroredLog(&partition).replicated_end()),
-        open_transactions: i32::try_from(MirroredLog(&partition).open_transaction_count())
-            .unwrap_or(i32::MAX),
+        end: final_end.unwrap_or_else(|| log.replicated_end()),
+        open_transactions: i32::try_from(log.open_transaction_count()).unwrap_or(i32::MAX),
         is_final: final_end.is_some(),
         error: failure.or(error).map(Into::into),
     })

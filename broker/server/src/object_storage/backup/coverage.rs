@@ -147,7 +147,7 @@ pub(crate) fn is_backed_up(partition: &Partition) -> bool {
 
 /// Returns true if the topic is compacted, or this replica knows that it was.
 pub(crate) fn is_or_was_compacted(partition: &Partition) -> bool {
-    partition.config().cleanup_compact || partition.cleaned_to() > partition.local_start_offset()
+    partition.config().cleanup_compact || partition.cleaner().cleaned_to() > partition.local_start_offset()
 }
 
 /// Returns true if each of `offsets` is known to have its record and a leader epoch. The cleaner's checkpoint cannot show

@@ -1,4 +1,4 @@
-//! The steps of a job that only a backup needs: they find a leader's coverage, upload compacted copies and raise retention limits.
+//! The steps of a job that only a backup needs: find a leader's coverage, upload compacted copies and raise the retention limit.
 //!
 //! All chunks of a compacted copy come from one state of the log, so the job locks the cleaner out. It releases the lock after a
 //! failure, and continues later unless a cleaning has begun in between.
@@ -49,12 +49,8 @@ impl Job {
         let (start, stable) = (partition.local_start_offset(), partition.progress().last_stable_offset);
         let compacted_copy = listed.valid(start, &partition.history());
         let since = if compacted_copy.is_some() { now() } else { Timestamp(0) };
-        let mut baseline = Baseline {
-            compacted_copy,
-            since,
-            cleanings: partition.retention_limit().cleanings().count,
-            ..Baseline::default()
-        };
+        let cleanings = partition.retention_limit().cleanings().count;
+        let mut baseline = Baseline { compacted_copy, since, cleanings, ..Baseline::default() };
         let is_listed = listed.newest.is_some_and(|it| it.end > start);
         if is_listed || is_or_was_compacted(partition) {
             let from = compacted_copy.map_or(start, |it| it.compacted_copy.end);
@@ -117,7 +113,7 @@ impl Job {
         if self.entry.coverage(partition).is_none() {
             return true;
         }
-        if cleanings.count == baseline.cleanings && partition.cleaned_to().min(stable) <= from {
+        if cleanings.count == baseline.cleanings && partition.cleaner().cleaned_to().min(stable) <= from {
             return false;
         }
         let chunks = catalog.spans().iter().filter(|span| span.end > from).map(|span| span.chunk);
@@ -219,16 +215,15 @@ impl Job {
         let chunks = self.remote.list_tail(&self.entry, partition).await?;
         let listed = self.remote.load_compacted_copies(partition.key()).await?;
         self.check_compacted_copy(partition, &listed);
-        let release = move |partition: &Partition| -> Result<bool, ErrorCode> {
-            let has_risen = partition
-                .retention_limit()
-                .raise(epoch, || listed_end(partition, chunks, &listed, is_leader))?;
+        let raise = move |partition: &Partition| -> Result<bool, ErrorCode> {
+            let end = || listed_end(partition, chunks, &listed, is_leader);
+            let has_risen = partition.retention_limit().raise(epoch, end)?;
             if has_risen {
                 partition.clean()?;
             }
             Ok(has_risen)
         };
-        if self.blocking(partition, release).await? {
+        if self.blocking(partition, raise).await? {
             self.limit_listings.reset(Duration::ZERO);
         } else {
             self.limit_listings.advance();

@@ -12,8 +12,8 @@ use super::*;
 use crate::metrics::BucketOperation;
 use crate::object_storage::backup::coverage::COMPACTED_COPY_DELAY_MS;
 use crate::object_storage::chunk::{ChunkKind, build_chunk};
-use crate::replica::partition::TableLimits;
 use crate::replica::partition::tests::host::USED_PERCENT;
+use crate::replica::partition::{CleanerGuard, TableLimits};
 use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::CopyCompacted, Step::Release];
@@ -50,11 +50,11 @@ fn mk_log(change: impl Fn(&mut TopicConfig)) -> Arc<Partition> {
 
 /// Returns the end of the cleaning, if one was possible.
 fn compact(partition: &Partition) -> Option<i64> {
-    let plan = partition.plan_cleaning(now()).unwrap()?;
-    let _guard = partition.try_lock_for_cleaning()?;
-    partition.prepare_cleaning().unwrap();
+    let plan = partition.cleaner().plan(now()).unwrap()?;
+    let _guard = CleanerGuard::try_new(partition)?;
+    partition.flush().unwrap();
     let limits = TableLimits { bytes_max: 1 << 16, load_factor: 0.9 };
-    partition.compact(&plan, limits, &mut |_| true).unwrap().map(|done| done.end.0)
+    partition.cleaner().compact(&plan, limits, &mut |_| true).unwrap().map(|done| done.end.0)
 }
 
 fn report_full_disk(partition: &Partition) {
@@ -142,14 +142,14 @@ async fn cleaner_waits_for_chunks_and_the_next_leader_finds_the_compacted_copy()
 async fn log_that_was_cleaned_before_the_backup_needs_a_compacted_copy() {
     let partition = mk_log(compacted);
     assert_eq!(compact(&partition), Some(4));
-    partition.resume_cleaning(Offset::NONE);
+    partition.cleaner().resume(Offset::NONE);
     let mut leader = Leader::backing_up(partition.clone()).await;
     leader.run(&STEPS[..3]).await.unwrap();
     leader.job.run_step(Step::CopyCompacted, &partition).await.unwrap();
-    assert!(partition.try_lock_for_cleaning().is_none());
+    assert!(CleanerGuard::try_new(&*partition).is_none());
     leader.bucket.set_faults(Faults { error_percent: 100, ..Faults::default() });
     assert!(leader.run(&[Step::CopyCompacted]).await.is_err());
-    assert!(partition.try_lock_for_cleaning().is_some() && leader.covered().is_none());
+    assert!(CleanerGuard::try_new(&*partition).is_some() && leader.covered().is_none());
     leader.bucket.set_faults(Faults::default());
     leader.run(&STEPS).await.unwrap();
     assert_eq!((leader.covered(), leader.chunk_keys().len()), (Some((5, Some(5))), 0));

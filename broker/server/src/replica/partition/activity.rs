@@ -37,7 +37,7 @@ impl Partition {
             Work::Compact => {
                 self.config.load().cleanup_compact
                     && log.segment_count() > 1
-                    && self.cleaned_to() != log.active_base_offset()
+                    && self.cleaner().cleaned_to() != log.active_base_offset()
             }
             Work::StoreOffsets => true,
         }

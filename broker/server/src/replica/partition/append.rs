@@ -247,7 +247,7 @@ impl Partition {
         options: WriteOptions,
         now: Timestamp,
     ) -> (MutexGuard<'_, Replica>, Result<(), Failure>) {
-        if self.close_cause().is_some() {
+        if self.failures.close_cause().is_some() {
             return (self.lock(), Err(Failure::Closed));
         }
         let mut deferred = DeferredProducers::new(self);

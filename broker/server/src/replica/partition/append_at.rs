@@ -13,7 +13,7 @@ use crate::runtime::clock::now;
 
 pub(super) mod padding;
 
-/// Its creator holds the `writes` lock, and must publish the state.
+/// Writes as the leader of `epoch`. Its creator holds the `writes` lock, and must publish the state.
 pub(crate) struct OffsetWriter<'a> {
     pub(super) partition: &'a Partition,
     pub(super) epoch: LeaderEpoch,
@@ -47,10 +47,8 @@ impl Partition {
 impl OffsetWriter<'_> {
     /// Moves a log without batches and epochs up to `start`. Followers get OFFSET_OUT_OF_RANGE and restart there too.
     pub(crate) fn start_unused_log_at(&self, start: Offset) -> Result<(), ErrorCode> {
-        if start <= self.partition.log_end_offset()
-            || self.partition.log().last_epoch().is_some()
-            || self.partition.size_bytes() > 0
-        {
+        let log = self.partition.log();
+        if start <= log.end_offset() || log.last_epoch().is_some() || log.size_bytes() > 0 {
             return Ok(());
         }
         if start > padding::OFFSET_MAX {
@@ -65,22 +63,22 @@ impl OffsetWriter<'_> {
 
     /// Appends the batches at their own offsets, with this leader's epoch. Pads the log to end at `skip_to` or later.
     pub(crate) fn append(&self, batches: Vec<RecordBatch>, skip_to: Option<Offset>) -> Result<(), ErrorCode> {
-        let (log, epoch) = (self.partition.log(), self.epoch);
+        let (partition, log, epoch) = (self.partition, self.partition.log(), self.epoch);
         let position = padding::Position {
             end: log.end_offset(),
             is_empty: log.start_offset() == log.end_offset(),
             begins_epoch: log.last_epoch() != Some(epoch),
         };
         let batches = padding::pad(position, batches, skip_to).ok_or(ErrorCode::InvalidRecord)?;
-        for group in groups(batches, self.partition.segment_bytes()) {
+        for group in groups(batches, partition.segment_bytes()) {
             let mut assigned = placed(&group);
             assigned.iter_mut().for_each(|batch| batch.leader_epoch = epoch);
             let end = group.last().map_or(position.end, |last| last.header().next_offset());
-            let awaits_sync = end - log.durable_end() >= self.partition.config.load().flush_messages;
-            self.partition.write(&assigned, WriteOptions { awaits_sync, has_own_epoch: false }, now()).1?;
+            let awaits_sync = end - log.durable_end() >= partition.config.load().flush_messages;
+            partition.write(&assigned, WriteOptions { awaits_sync, has_own_epoch: false }, now()).1?;
             group
                 .iter()
-                .for_each(|batch| self.partition.traffic.appended(batch.size_bytes(), batch.header().count));
+                .for_each(|batch| partition.traffic.appended(batch.size_bytes(), batch.header().count));
         }
         Ok(())
     }

@@ -29,13 +29,6 @@ impl Default for Compaction {
     }
 }
 
-impl Compaction {
-    /// Updates the cleaned offset after the log was truncated to `offset`.
-    pub(super) fn on_truncate(&self, offset: Offset) {
-        self.cleaned_to.fetch_min(offset.0, Ordering::AcqRel);
-    }
-}
-
 /// Limits for the offset map of a cleaning.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct TableLimits {
@@ -69,44 +62,53 @@ impl<P: Deref<Target = Partition>> Drop for CleanerGuard<P> {
     }
 }
 
+/// The cleaner of one partition. Its state is in [`Compaction`].
+pub(crate) struct Cleaner<'a>(&'a Partition);
+
 impl Partition {
+    pub(crate) fn cleaner(&self) -> Cleaner<'_> {
+        Cleaner(self)
+    }
+}
+
+impl Cleaner<'_> {
+    /// Updates the cleaned offset after the log was truncated to `offset`.
+    pub(super) fn on_truncate(&self, offset: Offset) {
+        self.0.compaction.cleaned_to.fetch_min(offset.0, Ordering::AcqRel);
+    }
+
     /// Returns the end offset of the last cleaning, or -1 before the first cleaning.
     pub(crate) fn cleaned_to(&self) -> Offset {
-        Offset(self.compaction.cleaned_to.load(Ordering::Acquire))
+        Offset(self.0.compaction.cleaned_to.load(Ordering::Acquire))
     }
 
     /// Restores the offset up to which the log is compacted, from the cleaner's checkpoint.
-    pub(crate) fn resume_cleaning(&self, cleaned_to: Offset) {
-        self.compaction.cleaned_to.store(cleaned_to.0, Ordering::Release);
+    pub(crate) fn resume(&self, cleaned_to: Offset) {
+        self.0.compaction.cleaned_to.store(cleaned_to.0, Ordering::Release);
     }
 
     /// Disables cleaning until the log is reopened.
     pub(crate) fn mark_uncleanable(&self) {
-        self.compaction.is_uncleanable.store(true, Ordering::Relaxed);
+        self.0.compaction.is_uncleanable.store(true, Ordering::Relaxed);
     }
 
     /// Returns true if cleaning is disabled after a failure.
     pub(crate) fn is_uncleanable(&self) -> bool {
-        self.compaction.is_uncleanable.load(Ordering::Relaxed)
-    }
-
-    /// Reserves the partition for a cleaning. Returns `None` if another thread is cleaning it.
-    pub(crate) fn try_lock_for_cleaning(&self) -> Option<CleanerGuard<&Self>> {
-        CleanerGuard::try_new(self)
+        self.0.compaction.is_uncleanable.load(Ordering::Relaxed)
     }
 
     /// Returns true if a thread has reserved the partition for a cleaning.
-    pub(super) fn is_being_cleaned(&self) -> bool {
-        self.compaction.is_busy.load(Ordering::Acquire)
+    pub(super) fn is_busy(&self) -> bool {
+        self.0.compaction.is_busy.load(Ordering::Acquire)
     }
 
     /// Returns the plan for the next cleaning, or `None` if no cleaning is needed or possible.
-    pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, Failure> {
-        let config = self.config.load();
+    pub(crate) fn plan(&self, now: Timestamp) -> Result<Option<CleaningPlan>, Failure> {
+        let config = self.0.config.load();
         let is_excluded = self.is_uncleanable()
-            || self.is_being_cleaned()
-            || self.close_cause().is_some()
-            || self.future_dir().is_some();
+            || self.is_busy()
+            || self.0.failures.close_cause().is_some()
+            || self.0.future_dir().is_some();
         if !config.cleanup_compact || is_excluded {
             return Ok(None);
         }
@@ -115,21 +117,21 @@ impl Partition {
             lag_ms_min: config.min_compaction_lag_ms,
             lag_ms_max: config.max_compaction_lag_ms,
         };
-        let start_offset = self.local_start_offset();
+        let start_offset = self.0.local_start_offset();
         let facts = LogFacts {
             segments: &self
                 .segment_facts(&policy)
-                .map_err(|error| self.cleaning_failed(&self.log(), &error))?,
+                .map_err(|error| self.cleaning_failed(&self.0.log(), &error))?,
             start_offset,
-            end_offset: self.log().end_offset(),
-            stable_offset: self.progress().last_stable_offset.max(start_offset),
+            end_offset: self.0.log().end_offset(),
+            stable_offset: self.0.progress().last_stable_offset.max(start_offset),
             cleaned_to: Some(self.cleaned_to()).filter(|offset| offset.0 >= 0),
         };
         let plan = plan_cleaning(&facts, &policy, now);
         let Some(wanted) = plan.as_ref().filter(|plan| plan.is_due).map(|plan| plan.dirty.end) else {
             return Ok(plan);
         };
-        let stable_offset = self.retention_limit().permitted_end(wanted);
+        let stable_offset = self.0.retention_limit().permitted_end(wanted);
         Ok(if stable_offset < wanted {
             plan_cleaning(&LogFacts { stable_offset, ..facts }, &policy, now)
         } else {
@@ -140,13 +142,13 @@ impl Partition {
     /// Collects the segment data for the plan. Reads timestamps from files only for dirty segments, and only if the policy needs
     /// them.
     fn segment_facts(&self, policy: &CleaningPolicy) -> Result<Vec<SegmentFacts>, StorageError> {
-        let segments = self.log().segments();
+        let segments = self.0.log().segments();
         let needs_times = policy.lag_ms_min > 0 || policy.lag_ms_max < i64::MAX;
         let nexts = segments.iter().skip(1).map(|next| next.base_offset).chain([Offset(i64::MAX)]);
         let facts = segments.iter().zip(nexts).map(|(segment, next)| {
             let needs_segment_times = needs_times && next > self.cleaned_to();
             let times =
-                if needs_segment_times { self.log().segment_times(segment.base_offset)? } else { None };
+                if needs_segment_times { self.0.log().segment_times(segment.base_offset)? } else { None };
             Ok(SegmentFacts {
                 base_offset: segment.base_offset,
                 size_bytes: segment.size_bytes,
@@ -157,14 +159,10 @@ impl Partition {
         facts.collect()
     }
 
-    /// Flushes the records that will be cleaned. The recovery point must be stored before the cleaning, because compaction leaves
-    /// gaps in the offsets, and recovery cannot distinguish such gaps from lost data.
-    pub(crate) fn prepare_cleaning(&self) -> Result<(), Failure> {
-        self.flush()
-    }
-
-    /// Executes a plan. The caller must hold the `CleanerGuard`. Returns `None` if the partition was removed or started to move
-    /// in the meantime.
+    /// Executes a plan. Returns `None` if the partition was removed or started to move in the meantime.
+    ///
+    /// The caller must hold the `CleanerGuard`, flush the log and store its recovery point. Compaction leaves gaps in the offsets,
+    /// and recovery cannot distinguish such gaps from lost data.
     pub(crate) fn compact(
         &self,
         plan: &CleaningPlan,
@@ -173,15 +171,15 @@ impl Partition {
     ) -> Result<Option<CompactionStats>, Failure> {
         // Do not compact during a move. The future log (the copy in the target directory) may already have a record. If
         // compaction removed that record's tombstone before it is copied, the future log would keep the deleted record.
-        if self.future_dir().is_some() {
+        if self.0.future_dir().is_some() {
             return Ok(None);
         }
         // No move starts during a cleaning, but a move may have replaced the log after the plan was made.
-        let log = self.log.load_full();
+        let log = self.0.log.load_full();
         if !log.segments().iter().any(|segment| segment.base_offset == plan.dirty.end) {
             return Ok(None);
         }
-        self.retention_limit().record_cleaning(plan.dirty.end);
+        self.0.retention_limit().record_cleaning(plan.dirty.end);
         match self.clean_groups(&log, plan, limits, pace) {
             Err(StorageError::Interrupted { .. }) => Ok(None),
             done => done.map_err(|error| self.cleaning_failed(&log, &error)),
@@ -191,10 +189,10 @@ impl Partition {
     /// Handles a cleaning error. If the log is still open after a permanent error, marks it as uncleanable, because every later
     /// cleaning would fail in the same way.
     fn cleaning_failed(&self, log: &Log, error: &StorageError) -> Failure {
-        let failure = self.handle(log, error);
+        let failure = self.0.handle(log, error);
         if failure == Failure::Undone && !error.is_transient() {
             self.mark_uncleanable();
-            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "compaction failed; it is disabled until the log is reopened");
+            tracing::error!(topic = %self.0.topic, partition = self.0.index.0, %error, "compaction failed; it is disabled until the log is reopened");
         }
         failure
     }
@@ -212,20 +210,20 @@ impl Partition {
         let mut next = cleaning.next_group();
         while let Some(group) = next {
             next = cleaning.next_group();
-            let Some(mut cleaned) = self.with_dir_lock(|| log.begin_cleaned(&group))? else {
+            let Some(mut cleaned) = self.0.with_dir_lock(|| log.begin_cleaned(&group))? else {
                 return Ok(None);
             };
             if let Err(error) = cleaning.fill(&group, &mut cleaned, pace) {
-                self.with_dir_lock(|| log.discard(&group))?;
+                self.0.with_dir_lock(|| log.discard(&group))?;
                 return Err(error);
             }
             let (after, before) = cleaned.sizes();
-            let swapped = self.with_dir_lock(|| {
+            let swapped = self.0.with_dir_lock(|| {
                 let is_swapped = log.swap(cleaned)?;
                 if is_swapped && next.is_none() {
                     // Store `cleaned_to` under the directory lock. A truncation needs the same lock to lower `cleaned_to`, so
                     // this store cannot overwrite the lowered value.
-                    self.compaction.cleaned_to.store(end.0, Ordering::Release);
+                    self.0.compaction.cleaned_to.store(end.0, Ordering::Release);
                 }
                 Ok::<_, StorageError>(is_swapped)
             });
@@ -238,25 +236,18 @@ impl Partition {
     }
 
     fn clean_rules(&self, limits: TableLimits) -> CleanRules {
-        let state = self.lock();
+        let state = self.0.lock();
         let producers = state.producers().iter().map(|producer| {
             let last = producer.last_batch.map(|batch| LastBatch::Data(batch.last_offset));
             (producer.producer_id, last.unwrap_or(LastBatch::Marker(producer.epoch)))
         });
         CleanRules {
             now: now(),
-            delete_retention_ms: self.config.load().delete_retention_ms,
-            keeps_tombstones: !remote_part(&self.log()).is_empty(),
+            delete_retention_ms: self.0.config.load().delete_retention_ms,
+            keeps_tombstones: !remote_part(&self.0.log()).is_empty(),
             producers: producers.collect(),
             table_bytes_max: limits.bytes_max,
             table_load_factor: limits.load_factor,
         }
-    }
-
-    /// Runs `work`, which accesses files in the log's directory by name. Skips `work` and returns `None` if this partition has
-    /// given up the directory, because another log may now use the same path.
-    pub(super) fn with_dir_lock<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
-        let is_retired = self.is_retired.lock();
-        if *is_retired { Ok(None) } else { work().map(Some) }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct CloseCause {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(crate) struct Failures {
     close_cause: OnceLock<CloseCause>,
     /// The time since which every append has failed with [`Failure::Undone`], or 0 if appends are not failing.
     undone_since: AtomicI64,
@@ -43,7 +43,39 @@ pub(super) struct Failures {
     inherited: OnceLock<(u32, Timestamp)>,
 }
 
+impl Failures {
+    /// Returns the reason why the replica is closed, or `None` if it is open.
+    pub(crate) fn close_cause(&self) -> Option<&CloseCause> {
+        self.close_cause.get()
+    }
+
+    /// Returns true if all appends have failed for at least [`UNDONE_MS_MAX`]. Such a replica is closed if another replica can
+    /// take over.
+    pub(crate) fn keeps_failing(&self) -> bool {
+        let since = self.undone_since.load(Ordering::Relaxed);
+        since != 0 && now().ms_since(Timestamp(since)) >= UNDONE_MS_MAX
+    }
+
+    /// Copies the number of consecutive failures from the offline replica that this partition replaces.
+    pub(crate) fn inherit(&self, count: u32) {
+        self.inherited.get_or_init(|| (count, now()));
+    }
+
+    /// Returns the number of consecutive failures before this log was opened, or 0 once it has been open for
+    /// `RECOVERED_AFTER_MS`.
+    pub(crate) fn recent(&self) -> u32 {
+        let inherited = self.inherited.get();
+        inherited
+            .filter(|(_, since)| now().ms_since(*since) < RECOVERED_AFTER_MS)
+            .map_or(0, |(count, _)| *count)
+    }
+}
+
 impl Partition {
+    pub(crate) fn failures(&self) -> &Failures {
+        &self.failures
+    }
+
     /// Runs a change of the log and handles its error.
     pub(super) fn change_log<T>(
         &self,
@@ -115,13 +147,6 @@ impl Partition {
         appended
     }
 
-    /// Returns true if all appends have failed for at least [`UNDONE_MS_MAX`]. Such a replica is closed if another replica can
-    /// take over.
-    pub(crate) fn keeps_failing(&self) -> bool {
-        let since = self.failures.undone_since.load(Ordering::Relaxed);
-        since != 0 && now().ms_since(Timestamp(since)) >= UNDONE_MS_MAX
-    }
-
     /// Closes the replica for `reason`, without marking its log as damaged.
     pub(crate) fn close_for(&self, reason: &str) -> Failure {
         self.close_after_failure(CloseCause { message: reason.to_owned(), is_damage: false })
@@ -136,25 +161,6 @@ impl Partition {
         self.report_unreadable();
         dir.has_closed_logs.store(true, Ordering::Release);
         Failure::Closed
-    }
-
-    /// Copies the number of consecutive failures from the offline replica that this partition replaces.
-    pub(crate) fn inherit_failures(&self, count: u32) {
-        self.failures.inherited.get_or_init(|| (count, now()));
-    }
-
-    /// Returns the number of consecutive failures before this log was opened, or 0 once it has been open for
-    /// `RECOVERED_AFTER_MS`.
-    pub(crate) fn recent_failures(&self) -> u32 {
-        let inherited = self.failures.inherited.get();
-        inherited
-            .filter(|(_, since)| now().ms_since(*since) < RECOVERED_AFTER_MS)
-            .map_or(0, |(count, _)| *count)
-    }
-
-    /// Returns the reason why the replica is closed, or `None` if it is open.
-    pub(crate) fn close_cause(&self) -> Option<&CloseCause> {
-        self.failures.close_cause.get()
     }
 
     /// Fails the waiting requests and stops all work on the log, so that its directory can be opened again. Blocks.

@@ -62,8 +62,7 @@ impl Partition {
     pub(crate) fn flush_if_old(&self) -> Result<(), Failure> {
         let flushed_at = Timestamp(self.flushed_at.load(Ordering::Relaxed));
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
-        // Flush even if a checkpoint has already synced those records. A checkpoint does not wake the appends that wait for
-        // them.
+        // Flush even if a checkpoint has already synced the records, because it does not wake the appends that wait for them.
         let awaits_sync =
             self.progress().unsynced_from.is_some() && !self.is_flushing.load(Ordering::Relaxed);
         let is_old = || now().ms_since(flushed_at) >= self.config.load().flush_ms;

@@ -73,7 +73,7 @@ impl Partition {
         let last_epoch = if offset < end { log.epoch_of(offset + -1) } else { log.last_epoch() };
         let position =
             Position { log_end: offset.min(end), last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE) };
-        (!log.is_closed() && self.close_cause().is_none()).then_some(position)
+        (!log.is_closed() && self.failures.close_cause().is_none()).then_some(position)
     }
 
     /// Queues the append of the records fetched from the leader of `epoch`, and the update of the high watermark and the log
@@ -261,12 +261,14 @@ impl Partition {
         let mut state = self.lock().clone();
         // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
         state.truncated(if truncated.is_ok() { log.end_offset() } else { end });
-        self.compaction.on_truncate(end);
+        self.cleaner().on_truncate(end);
         self.retention_limit().truncate(end);
         let restored = truncated.and_then(|_| {
             // Raise the high watermark to the local start offset, because only committed records are deleted or uploaded.
             state.update_high_watermark(log.local_start_offset());
-            self.truncate_future(remote() != remote_before);
+            if let Some(future) = self.future() {
+                future.truncate(self, remote() != remote_before);
+            }
             producers::restore(log, &mut state, now()).inspect_err(|_| log.abandon())
         });
         let (epoch, to, high_watermark) =

@@ -25,26 +25,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use milena_core::partition::Replica;
 use milena_protocol::Uuid;
 use milena_protocol::records::{RecordBatch, batches};
+use milena_storage::log::Resume;
 use milena_storage::{Disk, Log, LogOpenOptions, ReadLimits, StorageError, dir};
 use milena_sync::{Mutex, MutexGuard};
 
 use super::follow::{groups, placed};
-use super::{DeferredProducers, Partition, ReplicaProducers, log_config, producers, replica_rules};
+use super::tier::remote_part;
+use super::{
+    CleanerGuard, DeferredProducers, Partition, ReplicaProducers, log_config, producers, replica_rules,
+};
 use crate::replica::log_dir::LogDir;
 use crate::runtime::clock::now;
-
-mod restart;
 
 /// Maximum number of bytes that one step copies.
 const STEP_BYTES: usize = 1 << 20;
 
-/// The partition's lock on this reference is never held during a disk call.
-pub(super) type Future = Arc<LogCopy>;
-
 /// The copy of the log in the target directory.
 pub(crate) struct LogCopy {
     log: Log,
-    dir: Arc<LogDir>,
+    pub(crate) dir: Arc<LogDir>,
     /// The producer state at the end of the copy, for its snapshots. Locked while the copy is changed.
     state: Mutex<Replica>,
     /// True once the copy no longer follows the log.
@@ -58,90 +57,19 @@ pub(crate) enum Step {
     Copied(usize),
     /// This many bytes were copied, and the copy has reached the log end offset from the start of the step.
     CaughtUp(usize),
-    /// There is no copy, or copying waits for a compaction of the log or the confirmation of its start.
+    /// The copy is discarded, or copying waits for a compaction of the log or the confirmation of its start.
     Idle,
 }
 
-/// The state of a copy, as reported to clients.
-pub(crate) struct FutureLog {
-    pub(crate) dir: Arc<LogDir>,
-    pub(crate) size_bytes: u64,
-    /// Number of offsets by which the copy is behind the log.
-    pub(crate) lag: i64,
-}
-
 impl Partition {
-    /// Opens or creates the copy at `path`, which is inside `log_dir`.
-    pub(crate) fn open_copy(
-        &self,
-        disk: &Arc<dyn Disk>,
-        log_dir: &Arc<LogDir>,
-        path: &Path,
-    ) -> Result<LogCopy, StorageError> {
-        let is_resumed = dir::read_topic_id(&**disk, path)? == Some(self.topic_id);
-        let opening = LogOpenOptions {
-            clean: true,
-            start_offset: Some(self.log().start_offset()),
-            now: now(),
-            may_have_gaps: true,
-            // An earlier Milena version may have omitted entries from the copy's index of aborted transactions.
-            rebuilds_aborted_index: is_resumed,
-            ..LogOpenOptions::default()
-        };
-        let config = self.config.load();
-        let log = Log::open(disk.clone(), path, log_config(&config), opening)?;
-        if !is_resumed {
-            dir::write_topic_id(&**disk, path, self.topic_id)?;
-            // Sync the topic id now. Without the id, another topic with the same name could inherit the copy's start offset,
-            // which even an empty copy has.
-            dir::sync_topic_id(&**disk, path)?;
-        }
-        if log.end_offset() > self.log().end_offset() {
-            log.truncate_fully(self.log().start_offset())?;
-        }
-        let state =
-            Replica::new(self.node_id, log.end_offset(), replica_rules(&config, self.index, self.lag_ms_max));
-        let copy = LogCopy {
-            log,
-            dir: log_dir.clone(),
-            state: Mutex::new(state),
-            is_discarded: AtomicBool::new(false),
-        };
-        copy.restore_producers(&mut copy.lock())?;
-        Ok(copy)
-    }
-
     /// Starts to move the log. No truncation may run concurrently.
     pub(crate) fn begin_move(&self, copy: LogCopy) {
-        *self.lock_future() = Some(Arc::new(copy));
+        *self.future.lock() = Some(Arc::new(copy));
     }
 
-    /// Whether the move cannot continue, because its copy is closed.
-    pub(crate) fn is_future_closed(&self) -> bool {
-        self.future().is_some_and(|future| future.is_discarded() || future.log.is_closed())
-    }
-
-    /// Prepares the copy for a clean shutdown, as [`Partition::close`] does for the log.
-    pub(crate) fn close_future(&self) -> Result<(), StorageError> {
-        self.change_future(Log::finish)
-    }
-
-    /// Syncs the copy, so that [`Partition::promote`] blocks appends only briefly.
-    pub(crate) fn flush_future(&self) -> Result<(), StorageError> {
-        self.change_future(Log::flush)
-    }
-
-    fn change_future(
-        &self,
-        change: impl FnOnce(&Log) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        let Some(future) = self.future() else { return Ok(()) };
-        let _state = future.lock();
-        if future.is_discarded() {
-            Err(StorageError::Closed { path: future.log.dir().into() })
-        } else {
-            change(&future.log)
-        }
+    /// Returns the copy, if a move is in progress.
+    pub(crate) fn future(&self) -> Option<Arc<LogCopy>> {
+        self.future.lock().clone()
     }
 
     /// Returns the log directory of the copy, if a move is in progress.
@@ -149,19 +77,10 @@ impl Partition {
         self.future().map(|future| future.dir.clone())
     }
 
-    /// Returns the directory, size and lag of the copy, if a move is in progress.
-    pub(crate) fn future_log(&self) -> Option<FutureLog> {
-        self.future().map(|future| FutureLog {
-            dir: future.dir.clone(),
-            size_bytes: future.log.size_bytes(),
-            lag: (self.log().end_offset() - future.log.end_offset()).max(0),
-        })
-    }
-
     /// Ends the move and passes the copy's directory to `consume`. The last argument is false if the target directory is stalled
     /// or has failed. A copy step may then still be running, and `consume` must make no disk call.
     pub(crate) fn end_move(&self, consume: impl FnOnce(&LogDir, &Path, bool)) {
-        let Some(future) = self.lock_future().take() else { return };
+        let Some(future) = self.future.lock().take() else { return };
         future.discard();
         if future.dir.health.check_read().is_err() {
             return consume(&future.dir, future.log.dir(), false);
@@ -173,58 +92,6 @@ impl Partition {
         });
     }
 
-    /// Copies the next batches from the log to the copy. Blocks.
-    pub(crate) fn copy_some(&self) -> Result<Step, StorageError> {
-        let Some(future) = self.future() else { return Ok(Step::Idle) };
-        let mut state = future.lock();
-        if future.is_discarded() || self.is_being_cleaned() || !self.log().is_start_confirmed() {
-            return Ok(Step::Idle);
-        }
-        state.set_settings(replica_rules(&self.config.load(), self.index, self.lag_ms_max), now());
-        let log = self.log();
-        let (end, segment_bytes) = (log.end_offset(), self.segment_bytes());
-        if future.must_restart(&log) && !self.restart_copy(&future, &mut state, &log)? {
-            return Ok(Step::Copied(0));
-        }
-        let copied = match future.copy_step(&mut state, &log, segment_bytes) {
-            // The next records were deleted from the log in the meantime.
-            Err(StorageError::OutOfRange { .. }) if future.must_restart(&log) => {
-                return Ok(Step::Copied(0));
-            }
-            copied => copied?,
-        };
-        let is_caught_up = copied == 0 || future.log.end_offset() >= end;
-        Ok(if is_caught_up { Step::CaughtUp(copied) } else { Step::Copied(copied) })
-    }
-
-    /// Truncates the copy to match the log. The caller has truncated the log and still holds its lock.
-    pub(super) fn truncate_future(&self, has_remote_changed: bool) {
-        match self.future() {
-            Some(future) if future.dir.health.check_read().is_err() => future.discard(),
-            Some(future) => self.dir().io.track(|| self.truncate_copy(&future, has_remote_changed)),
-            None => {}
-        }
-    }
-
-    fn truncate_copy(&self, future: &LogCopy, has_remote_changed: bool) {
-        let mut state = future.lock();
-        if future.is_discarded() {
-            return;
-        }
-        let (start, end) = (self.log().start_offset(), self.log().end_offset());
-        let is_disjoint = future.log.local_start_offset() > end || future.log.end_offset() < start;
-        let truncated = if has_remote_changed || is_disjoint {
-            future.log.truncate_fully(start)
-        } else {
-            future.log.truncate_to(end).map(drop)
-        };
-        if let Err(error) = truncated.and_then(|()| future.restore_producers(&mut state)) {
-            future.log.abandon();
-            future.dir.health.report(&error);
-            tracing::error!(topic = %self.topic, partition = self.index.0, %error, "cannot truncate the copy of a log; closing it");
-        }
-    }
-
     /// Replaces the log with the copy, if one more step lets the copy catch up. The old partition directory is renamed to
     /// `renamed` within its log directory. Returns the old log directory. Blocks, and appends wait until it returns.
     pub(crate) fn promote(
@@ -232,7 +99,7 @@ impl Partition {
         disk: &Arc<dyn Disk>,
         renamed: &str,
     ) -> Result<Option<Arc<LogDir>>, StorageError> {
-        let Some(_cleaner_guard) = self.try_lock_for_cleaning() else { return Ok(None) };
+        let Some(_cleaner_guard) = CleanerGuard::try_new(self) else { return Ok(None) };
         // Retention holds this lock during long syncs.
         let Some(is_retired) = self.is_retired.try_lock() else { return Ok(None) };
         let _writes = self.lock_writes();
@@ -240,7 +107,7 @@ impl Partition {
         let mut state = future.lock();
         if *is_retired
             || future.is_discarded()
-            || self.close_cause().is_some()
+            || self.failures.close_cause().is_some()
             || !former.is_start_confirmed()
             || future.must_restart(&former)
         {
@@ -255,14 +122,166 @@ impl Partition {
         future.log.write_snapshot(&DeferredProducers::new(self))?;
         future.log.close()?;
         let log_dir = self.dir();
-        let log = self.swap_dirs(disk, &future, &former, &log_dir.path.join(renamed))?;
+        let log = future.swap_dirs(self, disk, &former, &log_dir.path.join(renamed))?;
         self.dir.store(future.dir.clone());
         self.log.store(Arc::new(log));
-        *self.lock_future() = None;
+        *self.future.lock() = None;
         future.discard();
         former.retire();
         self.publish(&self.lock());
         Ok(Some(log_dir))
+    }
+
+    pub(super) fn segment_bytes(&self) -> usize {
+        usize::try_from(self.config.load().segment_bytes).unwrap_or(usize::MAX)
+    }
+}
+
+impl LogCopy {
+    /// Opens or creates the copy at `path`, which is inside `log_dir`.
+    pub(crate) fn open(
+        partition: &Partition,
+        disk: &Arc<dyn Disk>,
+        log_dir: &Arc<LogDir>,
+        path: &Path,
+    ) -> Result<Self, StorageError> {
+        let is_resumed = dir::read_topic_id(&**disk, path)? == Some(partition.topic_id);
+        let opening = LogOpenOptions {
+            clean: true,
+            start_offset: Some(partition.log().start_offset()),
+            now: now(),
+            may_have_gaps: true,
+            // An earlier Milena version may have omitted entries from the copy's index of aborted transactions.
+            rebuilds_aborted_index: is_resumed,
+            ..LogOpenOptions::default()
+        };
+        let config = partition.config.load();
+        let log = Log::open(disk.clone(), path, log_config(&config), opening)?;
+        if !is_resumed {
+            dir::write_topic_id(&**disk, path, partition.topic_id)?;
+            // Sync the topic id now. Without the id, another topic with the same name could inherit the copy's start offset,
+            // which even an empty copy has.
+            dir::sync_topic_id(&**disk, path)?;
+        }
+        if log.end_offset() > partition.log().end_offset() {
+            log.truncate_fully(partition.log().start_offset())?;
+        }
+        let state = Replica::new(
+            partition.node_id,
+            log.end_offset(),
+            replica_rules(&config, partition.index, partition.lag_ms_max),
+        );
+        let copy = Self {
+            log,
+            dir: log_dir.clone(),
+            state: Mutex::new(state),
+            is_discarded: AtomicBool::new(false),
+        };
+        copy.restore_producers(&mut copy.lock())?;
+        Ok(copy)
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.log.size_bytes()
+    }
+
+    /// Returns the number of offsets by which the copy is behind the log of `partition`.
+    pub(crate) fn lag(&self, partition: &Partition) -> i64 {
+        (partition.log_end_offset() - self.log.end_offset()).max(0)
+    }
+
+    /// Returns true if the move cannot continue.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_discarded() || self.log.is_closed()
+    }
+
+    /// Prepares the copy for a clean shutdown, as [`Partition::close`] does for the log.
+    pub(crate) fn close(&self) -> Result<(), StorageError> {
+        self.change(Log::finish)
+    }
+
+    /// Syncs the copy, so that [`Partition::promote`] blocks appends only briefly.
+    pub(crate) fn flush(&self) -> Result<(), StorageError> {
+        self.change(Log::flush)
+    }
+
+    fn change(&self, change: fn(&Log) -> Result<(), StorageError>) -> Result<(), StorageError> {
+        let _state = self.lock();
+        if self.is_discarded() {
+            Err(StorageError::Closed { path: self.log.dir().into() })
+        } else {
+            change(&self.log)
+        }
+    }
+
+    /// Copies the next batches from the log of `partition`. Blocks.
+    pub(crate) fn copy_some(&self, partition: &Partition) -> Result<Step, StorageError> {
+        let mut state = self.lock();
+        if self.is_discarded() || partition.cleaner().is_busy() || !partition.log().is_start_confirmed() {
+            return Ok(Step::Idle);
+        }
+        state.set_settings(
+            replica_rules(&partition.config.load(), partition.index, partition.lag_ms_max),
+            now(),
+        );
+        let log = partition.log();
+        let (end, segment_bytes) = (log.end_offset(), partition.segment_bytes());
+        if self.must_restart(&log) && !self.restart(partition, &mut state, &log)? {
+            return Ok(Step::Copied(0));
+        }
+        let copied = match self.copy_step(&mut state, &log, segment_bytes) {
+            // The next records were deleted from the log in the meantime.
+            Err(StorageError::OutOfRange { .. }) if self.must_restart(&log) => {
+                return Ok(Step::Copied(0));
+            }
+            copied => copied?,
+        };
+        let is_caught_up = copied == 0 || self.log.end_offset() >= end;
+        Ok(if is_caught_up { Step::CaughtUp(copied) } else { Step::Copied(copied) })
+    }
+
+    /// Empties the copy at the local start of `log`. Returns false without a change if `log` lost segments or records meanwhile.
+    /// The copy inherits the remote part without reading the bucket.
+    fn restart(&self, partition: &Partition, state: &mut Replica, log: &Log) -> Result<bool, StorageError> {
+        let remote = remote_part(log);
+        if remote.is_empty() {
+            // This offset can be inside a batch, where no producer state exists.
+            self.log.truncate_fully(remote.start)?;
+        } else {
+            let (epochs, producers) = (log.epochs().to_vec(), partition.producers_at(log, remote.end, None));
+            if remote_part(log) != remote || matches!(producers, Err(StorageError::OutOfRange { .. })) {
+                return Ok(false);
+            }
+            self.log.resume(&Resume { log_start: remote.start, epochs, producers: producers? })?;
+        }
+        self.restore_producers(state).map(|()| true)
+    }
+
+    /// Truncates the copy to match the log. The caller has truncated the log and still holds its lock.
+    pub(super) fn truncate(&self, partition: &Partition, has_remote_changed: bool) {
+        if self.dir.health.check_read().is_err() {
+            return self.discard();
+        }
+        partition.dir().io.track(|| self.truncate_now(partition, has_remote_changed));
+    }
+
+    fn truncate_now(&self, partition: &Partition, has_remote_changed: bool) {
+        let mut state = self.lock();
+        if self.is_discarded() {
+            return;
+        }
+        let (start, end) = (partition.log().start_offset(), partition.log().end_offset());
+        let is_disjoint = self.log.local_start_offset() > end || self.log.end_offset() < start;
+        let truncated = if has_remote_changed || is_disjoint {
+            self.log.truncate_fully(start)
+        } else {
+            self.log.truncate_to(end).map(drop)
+        };
+        if let Err(error) = truncated.and_then(|()| self.restore_producers(&mut state)) {
+            self.log.abandon();
+            self.dir.health.report(&error);
+            tracing::error!(topic = %partition.topic, partition = partition.index.0, %error, "cannot truncate the copy of a log; closing it");
+        }
     }
 
     /// Renames the copy to the log's name, opens it there, and renames the old log to `deleted`. After an error, the copy and the
@@ -270,54 +289,40 @@ impl Partition {
     /// of the copy.
     fn swap_dirs(
         &self,
+        partition: &Partition,
         disk: &Arc<dyn Disk>,
-        future: &LogCopy,
         former: &Log,
         deleted: &Path,
     ) -> Result<Log, StorageError> {
         let failed = |action, path: &Path, source| StorageError::Io { action, path: path.to_owned(), source };
         let rename =
             |from: &Path, to: &Path| disk.rename(from, to).map_err(|source| failed("rename", from, source));
-        let (copy, target) = (future.log.dir(), future.dir.path.join(self.name.to_string()));
+        let (copy, target) = (self.log.dir(), self.dir.path.join(partition.name.to_string()));
         let opening = LogOpenOptions {
             clean: true,
             recovery_point: Some(former.end_offset()),
             start_offset: Some(former.start_offset()),
-            size_bytes: Some(future.log.size_bytes()),
+            size_bytes: Some(self.log.size_bytes()),
             now: now(),
             may_have_gaps: true,
             ..LogOpenOptions::default()
         };
         rename(copy, &target)?;
         let exchange = || {
-            disk.sync_dir(&future.dir.path)
-                .map_err(|source| failed("sync directory", &future.dir.path, source))?;
-            let log = Log::open(disk.clone(), &target, log_config(&self.config.load()), opening)?;
+            disk.sync_dir(&self.dir.path)
+                .map_err(|source| failed("sync directory", &self.dir.path, source))?;
+            let log = Log::open(disk.clone(), &target, log_config(&partition.config.load()), opening)?;
             log.replay(&mut ())?;
             rename(former.dir(), deleted).map(|()| log)
         };
         exchange().inspect_err(|_| {
             if let Err(error) = rename(&target, copy) {
-                future.log.abandon();
-                future.dir.health.fail(&error.to_string());
+                self.log.abandon();
+                self.dir.health.fail(&error.to_string());
             }
         })
     }
 
-    pub(super) fn segment_bytes(&self) -> usize {
-        usize::try_from(self.config.load().segment_bytes).unwrap_or(usize::MAX)
-    }
-
-    fn future(&self) -> Option<Future> {
-        self.lock_future().clone()
-    }
-
-    fn lock_future(&self) -> MutexGuard<'_, Option<Future>> {
-        self.future.lock()
-    }
-}
-
-impl LogCopy {
     /// Returns true if this new, empty copy would omit records of `partition`, because its log has restarted at a lower offset.
     pub(crate) fn starts_after(&self, partition: &Partition) -> bool {
         self.log.end_offset() > partition.log_start_offset()

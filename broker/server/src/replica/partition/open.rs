@@ -47,11 +47,6 @@ pub(crate) struct PartitionParams<'a> {
 pub(super) const CHECKPOINT_BYTES: u32 = 16 << 20;
 
 impl Partition {
-    /// See [`Log::has_lost_batches`].
-    pub(crate) fn has_lost_batches(&self) -> bool {
-        self.log().has_lost_batches()
-    }
-
     /// See [`Log::clear_lost_batches`].
     pub(crate) fn forget_lost_batches(&self) -> Result<(), StorageError> {
         self.log().clear_lost_batches().inspect_err(|error| _ = self.dir().health.report(error))
@@ -174,11 +169,6 @@ impl Partition {
             log.checkpoint()
         };
         self.with_dir_lock(|| self.change_log(checkpoint)).map(drop)
-    }
-
-    /// Returns the number of bytes that were read and verified when the log was opened.
-    pub(crate) fn scanned_bytes(&self) -> u64 {
-        self.log().scanned_bytes()
     }
 
     /// Resigns permanently and passes the partition directory to `consume`. Afterwards the partition creates and deletes no files

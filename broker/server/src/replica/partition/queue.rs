@@ -5,7 +5,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 
 use super::Partition;
 use crate::disk_io::{Job, Pending};
@@ -16,8 +16,22 @@ use crate::runtime::task;
 pub(super) struct WriteQueue(Mutex<Option<Vec<Job>>>);
 
 impl WriteQueue {
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<Job>>> {
-        self.0.lock()
+    /// Returns true if the queue was idle, and now needs a writer thread.
+    fn push(&self, job: Job) -> bool {
+        let mut jobs = self.0.lock();
+        let was_idle = jobs.is_none();
+        jobs.get_or_insert_default().push(job);
+        was_idle
+    }
+
+    /// Runs the queued writes. Returns true if more have arrived in the meantime.
+    fn run(&self) -> bool {
+        let jobs = self.0.lock().replace(Vec::new());
+        for job in jobs.into_iter().flatten() {
+            // A panic must not leave the queue without a thread.
+            catch_unwind(AssertUnwindSafe(task::report_panic("log writer", job))).ok();
+        }
+        self.0.lock().take_if(|jobs| jobs.is_empty()).is_none()
     }
 }
 
@@ -29,11 +43,7 @@ impl Partition {
     ) -> Pending<T> {
         let partition = self.clone();
         let queue = |job| {
-            let mut queue = self.queue.lock();
-            let was_idle = queue.is_none();
-            queue.get_or_insert_default().push(job);
-            drop(queue);
-            if was_idle {
+            if self.queue.push(job) {
                 self.schedule_writes();
             }
         };
@@ -53,20 +63,12 @@ impl Partition {
 
     fn schedule_writes(self: &Arc<Self>) {
         let partition = self.clone();
-        self.dir.load().io.write(Box::new(move || partition.run_writes()));
-    }
-
-    fn run_writes(self: &Arc<Self>) {
-        let jobs = self.queue.lock().replace(Vec::new());
-        for job in jobs.into_iter().flatten() {
-            // A panic must not leave the queue without a thread.
-            catch_unwind(AssertUnwindSafe(task::report_panic("log writer", job))).ok();
-        }
-        // Writes that arrived in the meantime wait behind the other partitions.
-        let is_idle = self.queue.lock().take_if(|jobs| jobs.is_empty()).is_some();
-        if !is_idle {
-            self.schedule_writes();
-        }
+        self.dir.load().io.write(Box::new(move || {
+            // Writes that arrived in the meantime wait behind the other partitions.
+            if partition.queue.run() {
+                partition.schedule_writes();
+            }
+        }));
     }
 }
 
@@ -93,7 +95,7 @@ mod tests {
     async fn second_batch_of_a_producer_does_not_overtake_a_first_one_that_failed_in_a_stall() {
         let partition = mk_partition(&MemDisk::new(), |_| {});
         // No thread starts for a queue that is not idle.
-        *partition.queue.lock() = Some(Vec::new());
+        *partition.queue.0.lock() = Some(Vec::new());
         assert!(queue_batch(&partition, 1, 0).is_some());
         partition.dir().io.set_status(DirStatus { is_slow: true, is_stalled: true, is_unstable: true });
         assert!(queue_batch(&partition, 2, 0).is_none());

@@ -71,21 +71,6 @@ impl Partition {
         self.config.load().leader_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
-    /// Reads for a follower whose log starts at `log_start`, and records its position.
-    #[cfg(test)]
-    pub(crate) fn read_for_follower(
-        &self,
-        request: &super::ReadRequest,
-        follower: FollowerId,
-        log_start: Offset,
-    ) -> Result<(Read, Option<IsrProposal>), ErrorCode> {
-        let (offset, leader_epoch) = (request.offset, self.progress().leader_epoch);
-        self.on_follower_read(
-            FollowerPosition { follower, log_start, offset, leader_epoch },
-            self.read(request)?,
-        )
-    }
-
     /// Records the position from which a follower has read, and updates the offsets in `read`. If the follower can now join the
     /// ISR, also returns the proposal to send to the controller.
     pub(crate) fn on_follower_read(
@@ -113,7 +98,7 @@ impl Partition {
         if !state.has_followers() || self.dir.load().health.is_stalled() {
             return None;
         }
-        self.apply_idle_fetches(&mut state);
+        self.subscriptions.lock().apply_idle_fetches(&mut state);
         state.shrink(now())
     }
 
@@ -135,16 +120,6 @@ impl Partition {
         let logs =
             state.follower_logs().filter(|(node, log)| log.contains(&offset) && state.isr().contains(node));
         logs.map(|(node, log)| Candidate { node, log_end: *log.end() }).collect()
-    }
-
-    /// Returns the ISR. It is empty if this replica is not the leader.
-    pub(crate) fn in_sync_replicas(&self) -> Vec<NodeId> {
-        self.lock().isr().to_vec()
-    }
-
-    /// Whether this replica leads and `node` is in sync with it.
-    pub(crate) fn is_in_sync(&self, node: NodeId) -> bool {
-        self.lock().isr().contains(&node)
     }
 
     /// Returns the ISR status of a partition that this replica leads.

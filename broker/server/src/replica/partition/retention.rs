@@ -65,11 +65,6 @@ impl Partition {
         (if can_delete { active } else { active.min(self.recovery_point()) }, flushed)
     }
 
-    /// `file.delete.delay.ms`.
-    pub(crate) fn file_delete_delay_ms(&self) -> i64 {
-        self.config.load().file_delete_delay_ms
-    }
-
     /// Removes the files of deleted segments after `file.delete.delay.ms`, or at once if the disk is full.
     pub(crate) fn sweep(&self) -> Result<(), Failure> {
         let is_full = self.dir().health.is_full();

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use milena_core::config::Properties;
 use milena_core::fetcher::{FetchedRecords, Position};
 use milena_core::metadata::MetadataImage;
-use milena_core::partition::{AppendOrigin, Leadership, LiveBroker, TransactionCheck};
+use milena_core::partition::{AppendOrigin, IsrProposal, Leadership, LiveBroker, TransactionCheck};
 use milena_protocol::messages::control_records::EndTxnMarker;
 use milena_protocol::records::{
     BatchBuilder, Compression, ControlRecordType, NewRecord, RecordBatch, batches,
@@ -32,6 +32,27 @@ pub(crate) const UNCHECKED: TransactionCheck =
     TransactionCheck { guard: None, is_unchecked: true, begins_at_zero: false };
 const ACKS_ALL: ProduceOptions =
     ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+
+impl Partition {
+    /// Returns true if an append would block on a lock.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.writes.try_lock().is_none() || self.state.try_lock().is_none() || self.log().is_locked()
+    }
+
+    /// Reads for a follower whose log starts at `log_start`, and records its position.
+    pub(crate) fn read_for_follower(
+        &self,
+        request: &ReadRequest,
+        follower: FollowerId,
+        log_start: Offset,
+    ) -> Result<(Read, Option<IsrProposal>), ErrorCode> {
+        let (offset, leader_epoch) = (request.offset, self.progress().leader_epoch);
+        self.on_follower_read(
+            FollowerPosition { follower, log_start, offset, leader_epoch },
+            self.read(request)?,
+        )
+    }
+}
 
 pub(crate) fn mk_partition(disk: &MemDisk, change: impl Fn(&mut TopicConfig)) -> Arc<Partition> {
     open(disk, change, LogOpenOptions::default())
@@ -459,7 +480,7 @@ fn nothing_is_compacted_from_the_first_open_transaction_on() {
         batch.push(NewRecord { timestamp: now(), key, value, headers: &[] });
         partition.append(&batch.build(), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     };
-    let planned = || partition.plan_cleaning(now()).unwrap().map(|plan| plan.dirty.end);
+    let planned = || partition.cleaner().plan(now()).unwrap().map(|plan| plan.dirty.end);
     (0..20).for_each(|_| plain("before"));
     let before = planned().unwrap();
     let open = partition

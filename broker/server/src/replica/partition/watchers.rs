@@ -159,6 +159,36 @@ impl Subscriptions {
         }
         self.open.push(subscription);
     }
+
+    /// Reports the publication of `state` to the watchers that it affects.
+    pub(super) fn report_change(
+        &mut self,
+        state: &Replica,
+        log_start: Offset,
+        before: &Progress,
+        after: &Progress,
+    ) {
+        let view = |it: &Progress| {
+            (it.high_watermark, it.last_stable_offset, it.leader_epoch, it.is_leader, it.is_follower)
+        };
+        let affects_all =
+            std::mem::replace(&mut self.log_start, log_start) != log_start || view(before) != view(after);
+        self.report_if(|it| {
+            let affects_follower = |id: FollowerId| {
+                before.log_end != after.log_end
+                    || it.is_idle && !state.is_follower_idle(id.node, id.broker_epoch)
+            };
+            affects_all || it.watcher.follower.is_some_and(affects_follower)
+        });
+    }
+
+    /// Passes the times of the skipped fetches to the replica state.
+    pub(super) fn apply_idle_fetches(&mut self, state: &mut Replica) {
+        let ended = std::mem::take(&mut self.idle_fetches);
+        for (node, at) in self.open.iter().filter_map(Subscription::idle_fetch).chain(ended) {
+            state.on_idle_fetch(node, at);
+        }
+    }
 }
 
 /// The partitions that have changed since their last [`Partition::watch_next_change`].
@@ -193,6 +223,15 @@ impl Read {
         };
         request.offset == end && self.records.is_empty() && self.diverged.is_none()
     }
+
+    fn is_current(&self, partition: &Partition, request: &ReadRequest) -> bool {
+        let now = partition.progress();
+        (now.high_watermark, now.last_stable_offset) == (self.high_watermark, self.last_stable_offset)
+            && (now.log_end, partition.log_start_offset()) == (self.log_end, self.log_start_offset)
+            && !now.has_failed
+            && partition.check_reader(request.current_leader_epoch, request.leader_only).is_ok()
+            && partition.dir.load().health.check_read().is_ok()
+    }
 }
 
 impl Partition {
@@ -209,7 +248,7 @@ impl Partition {
         let mut subscriptions = self.subscriptions.lock();
         subscriptions.remove(watcher);
         // Changes are published before they are reported under this lock, so none falls between the check and the subscription.
-        if !self.is_current(request, read) {
+        if !read.is_current(self, request) {
             watcher.shared.report(position);
             return false;
         }
@@ -219,35 +258,9 @@ impl Partition {
         is_idle
     }
 
-    fn is_current(&self, request: &ReadRequest, read: &Read) -> bool {
-        let now = self.progress();
-        (now.high_watermark, now.last_stable_offset) == (read.high_watermark, read.last_stable_offset)
-            && (now.log_end, self.log_start_offset()) == (read.log_end, read.log_start_offset)
-            && !now.has_failed
-            && self.check_reader(request.current_leader_epoch, request.leader_only).is_ok()
-            && self.dir.load().health.check_read().is_ok()
-    }
-
     /// Ends the subscription of `watcher` without a report.
     pub(crate) fn unsubscribe(&self, watcher: &Watcher) {
         self.subscriptions.lock().remove(watcher);
-    }
-
-    /// Reports the publication of `state` to the watchers that it affects.
-    pub(super) fn report_change(&self, state: &Replica, before: &Progress, after: &Progress) {
-        let view = |it: &Progress| {
-            (it.high_watermark, it.last_stable_offset, it.leader_epoch, it.is_leader, it.is_follower)
-        };
-        let (log_start, mut subscriptions) = (self.log_start_offset(), self.subscriptions.lock());
-        let affects_all = std::mem::replace(&mut subscriptions.log_start, log_start) != log_start
-            || view(before) != view(after);
-        subscriptions.report_if(|it| {
-            let affects_follower = |id: FollowerId| {
-                before.log_end != after.log_end
-                    || it.is_idle && !state.is_follower_idle(id.node, id.broker_epoch)
-            };
-            affects_all || it.watcher.follower.is_some_and(affects_follower)
-        });
     }
 
     /// Returns the published state. The next change adds this partition to `changed`, before any client can see that change.
@@ -261,15 +274,6 @@ impl Partition {
     pub(crate) fn report_unreadable(&self) {
         self.next_change.report(self.key());
         self.subscriptions.lock().report_if(|_| true);
-    }
-
-    /// Passes the times of the skipped fetches to the replica state.
-    pub(super) fn apply_idle_fetches(&self, state: &mut Replica) {
-        let mut subscriptions = self.subscriptions.lock();
-        let ended = std::mem::take(&mut subscriptions.idle_fetches);
-        for (node, at) in subscriptions.open.iter().filter_map(Subscription::idle_fetch).chain(ended) {
-            state.on_idle_fetch(node, at);
-        }
     }
 }
 

@@ -69,6 +69,6 @@ pub(super) fn store_offsets(checkpoints: &mut Checkpoints, files: &[File], parti
         File::RecoveryPoints => partition.recovery_point(),
         File::StartOffsets => partition.log_start_offset(),
         File::HighWatermarks => partition.high_watermark(),
-        File::CleanerOffsets => partition.cleaned_to(),
+        File::CleanerOffsets => partition.cleaner().cleaned_to(),
     });
 }

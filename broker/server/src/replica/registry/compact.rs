@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 use super::stalls::run_unless_stalled;
 use super::{LogDir, Partitions, maintain::millis};
 use crate::replica::log_dir::{Failure, File, Work};
-use crate::replica::partition::{CompactionStats, Partition, TableLimits};
+use crate::replica::partition::{CleanerGuard, CompactionStats, Partition, TableLimits};
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
@@ -76,7 +76,7 @@ impl Partitions {
         stop: &CancellationToken,
     ) -> bool {
         // Another cleaner thread may have locked this partition first.
-        let Some(_cleaner_guard) = partition.try_lock_for_cleaning() else { return true };
+        let Some(_cleaner_guard) = CleanerGuard::try_new(partition) else { return true };
         let properties = self.0.live.current();
         let limits = TableLimits {
             bytes_max: properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0).unsigned_abs()
@@ -87,12 +87,13 @@ impl Partitions {
             properties.real(&log::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND) / f64::from(threads.max(1));
         let mut throttle = Throttle { started: Instant::now(), bytes: 0.0, bytes_per_second };
         let started = Instant::now();
-        let prepared = partition.prepare_cleaning();
+        let prepared = partition.flush();
         let prepared = prepared.and_then(|()| {
             self.write_checkpoint_for(partition, File::RecoveryPoints).map_err(|_| Failure::Undone)
         });
-        let done =
-            prepared.and_then(|()| partition.compact(plan, limits, &mut |bytes| throttle.spend(bytes, stop)));
+        let done = prepared.and_then(|()| {
+            partition.cleaner().compact(plan, limits, &mut |bytes| throttle.spend(bytes, stop))
+        });
         partition.mark_changed();
         self.conclude(partition, plan, done, started.elapsed())
     }
@@ -115,7 +116,7 @@ impl Partitions {
                 self.write_checkpoint_for(partition, File::CleanerOffsets).ok();
             }
             Ok(Some(_)) => {
-                partition.mark_uncleanable();
+                partition.cleaner().mark_uncleanable();
                 tracing::error!(%topic, partition = index, from, "disabling compaction of this log: log.cleaner.dedupe.buffer.size is too small for the keys of one batch");
             }
             Ok(None) => {}
@@ -127,7 +128,7 @@ impl Partitions {
 
 /// Returns the partition with its cleaning plan, if it needs cleaning.
 fn planned(partition: Arc<Partition>) -> Option<(Arc<Partition>, CleaningPlan)> {
-    partition.plan_cleaning(now()).ok()?.map(|plan| (partition, plan))
+    partition.cleaner().plan(now()).ok()?.map(|plan| (partition, plan))
 }
 
 /// Enforces `log.cleaner.io.max.bytes.per.second`.

@@ -114,13 +114,13 @@ impl Inner {
             dir.decrement_log_count();
             let renamed = dir.path.join(partition.name().deleted_dir_name(Uuid::new_v4()));
             match partition.retire(|path| self.disk.rename(path, &renamed)) {
-                Ok(()) => self.pending_deletes.add(renamed, partition.file_delete_delay_ms()),
+                Ok(()) => self.pending_deletes.add(renamed, partition.config().file_delete_delay_ms),
                 Err(error) => {
                     tracing::error!(path = %renamed.display(), %error, "cannot rename deleted log; retrying");
                     self.pending_deletes.add_pending_rename(
                         &dir.path,
                         partition.name().clone(),
-                        partition.key().topic_id,
+                        partition.topic_id(),
                     );
                 }
             }

@@ -61,7 +61,7 @@ impl LogToOpen<'_> {
         let checkpoints = self.dir.checkpoints();
         let committed =
             [File::HighWatermarks, File::StartOffsets].map(|file| checkpoints.offset(file, partition.name()));
-        partition.has_lost_batches()
+        partition.log().has_lost_batches()
             || committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
     }
 
@@ -200,9 +200,9 @@ impl Inner {
             log_dir.created.add(disk, &log_dir.path, (topic.id, log.index))?;
         }
         let cleaned_to = log_dir.checkpoints().offset(File::CleanerOffsets, &key);
-        partition.resume_cleaning(
-            cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())),
-        );
+        partition
+            .cleaner()
+            .resume(cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())));
         if log.has_lost_records(&partition) {
             // The next startup must also detect the loss. The periodic checkpoint task retries a failed write.
             log_dir.write_checkpoints(disk, &[File::HighWatermarks]).ok();

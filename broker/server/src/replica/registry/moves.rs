@@ -184,8 +184,7 @@ impl Inner {
         dir: &Arc<LogDir>,
         path: &Path,
     ) -> Result<LogCopy, StorageError> {
-        partition
-            .open_copy(&self.disk, dir, path)
+        LogCopy::open(partition, &self.disk, dir, path)
             .inspect_err(|_| self.delete_copy(partition.name(), dir, path, 0))
     }
 
@@ -203,7 +202,7 @@ impl Inner {
         partition.end_move(|dir, path, is_usable| {
             dir.decrement_log_count();
             if is_usable {
-                self.delete_copy(partition.name(), dir, path, partition.file_delete_delay_ms());
+                self.delete_copy(partition.name(), dir, path, partition.config().file_delete_delay_ms);
             } else if dir.is_online() {
                 dir.has_stale_copy.store(true, Ordering::Relaxed);
                 self.pending_deletes.add(path.to_owned(), 0);
@@ -256,9 +255,7 @@ impl Inner {
 
     fn is_copy(&self, partition: &Arc<Partition>, dir: &LogDir, path: &Path) -> bool {
         let topic_id = dir::read_topic_id(&*self.disk, path).ok().flatten();
-        topic_id == Some(partition.key().topic_id)
-            && !partition.is_in(dir)
-            && partition.future_dir().is_none()
+        topic_id == Some(partition.topic_id()) && !partition.is_in(dir) && partition.future_dir().is_none()
     }
 
     fn resume_move(&self, partition: &Arc<Partition>, dir: &Arc<LogDir>, found: PathBuf) {

@@ -86,7 +86,7 @@ impl Inner {
         let failures = self.offline().remove(&id).map_or(0, |before| before.failures);
         let state = match opened {
             Ok(partition) if !log.has_lost_records(&partition) => {
-                partition.inherit_failures(failures);
+                partition.failures().inherit(failures);
                 return Some(Arc::new(partition));
             }
             Ok(partition) => {
@@ -158,13 +158,13 @@ impl Inner {
     pub(super) fn add_closed(&self, partition: &Partition) {
         let dir = partition.dir();
         store_offsets(&mut dir.checkpoints(), &File::ALL, partition);
-        let is_damaged = partition.close_cause().is_some_and(|cause| cause.is_damage);
+        let is_damaged = partition.failures().close_cause().is_some_and(|cause| cause.is_damage);
         let recovery = Some(Recovery {
             rebuilds_aborted_index: is_damaged,
             has_kept_writes: true,
             ..Recovery::default()
         });
-        let failures = partition.recent_failures().saturating_add(1);
+        let failures = partition.failures().recent().saturating_add(1);
         let replica = OfflineReplica::new(partition.name().clone(), dir, State::Closed, recovery, failures);
         self.offline().insert(partition.id(), replica);
     }

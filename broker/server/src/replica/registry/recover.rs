@@ -107,7 +107,7 @@ impl Inner {
                 // A follower needs this sync before it fetches, and here it runs in parallel. `follow` retries a failed one.
                 partition.flush_if_due().ok();
             }
-            progress.opened(partition.as_ref().map_or(0, |it| it.scanned_bytes()));
+            progress.opened(partition.as_ref().map_or(0, |it| it.log().scanned_bytes()));
             partition
         });
         let mut hosted = HostedPartitions { image: image.clone(), ..HostedPartitions::default() };

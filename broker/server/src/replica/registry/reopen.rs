@@ -28,7 +28,7 @@ impl Partitions {
         }
         if dir.has_closed_logs.swap(false, Ordering::Acquire) {
             let _changes = dir.changes.lock();
-            self.0.take_offline(dir, |partition| partition.close_cause().is_some());
+            self.0.take_offline(dir, |partition| partition.failures().close_cause().is_some());
         }
         if was_full || self.0.has_offline_in(dir) {
             self.0.change_hosted(|hosted| {
@@ -152,8 +152,8 @@ impl Inner {
                         self.add_closed(&partition);
                     }
                     None => {
-                        if hosted.image.topic_by_id(partition.key().topic_id).is_none() {
-                            self.traffic.remove(partition.key().topic_id);
+                        if hosted.image.topic_by_id(partition.topic_id()).is_none() {
+                            self.traffic.remove(partition.topic_id());
                         }
                         unassigned.push(partition);
                     }

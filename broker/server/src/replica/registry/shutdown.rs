@@ -35,7 +35,7 @@ impl Partitions {
         let _changes = is_recovered.then(|| inner.lock_for_shutdown());
         let logs =
             in_parallel(if is_recovered { self.all() } else { Vec::new() }, inner.threads(), |partition| {
-                if partition.close_future().is_err() {
+                if partition.future().is_some_and(|it| it.close().is_err()) {
                     inner.cancel_move(&partition);
                 }
                 (partition.close().is_ok(), partition)

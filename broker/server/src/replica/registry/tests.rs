@@ -145,18 +145,18 @@ async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
         for _ in 0..7 {
             crashes::append(&partition, 1).unwrap();
         }
-        let plan = partition.plan_cleaning(crate::runtime::clock::now()).unwrap().unwrap();
-        partition.prepare_cleaning().unwrap();
+        let plan = partition.cleaner().plan(crate::runtime::clock::now()).unwrap().unwrap();
+        partition.flush().unwrap();
         partitions.write_recovery_points().unwrap();
         let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
         let compact = || {
             disk.inject_error(call, Some(Errno::NOSPC.raw_os_error()));
-            let compacted = partition.compact(&plan, limits, &mut |_| true);
+            let compacted = partition.cleaner().compact(&plan, limits, &mut |_| true);
             disk.inject_error(call, None);
             compacted
         };
         compact().unwrap_err();
-        assert_eq!(partition.close_cause().is_some(), is_swap, "{call:?}");
+        assert_eq!(partition.failures().close_cause().is_some(), is_swap, "{call:?}");
         partitions.report_failures();
         partitions.reopen_logs();
         assert_eq!(partitions.by_name(TOPIC, PartitionIndex(0)).is_err(), is_swap, "{call:?}");

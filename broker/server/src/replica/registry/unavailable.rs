@@ -56,14 +56,14 @@ impl Reason {
         let dir = partition.dir();
         if !dir.is_online() {
             Some(Self::DirectoryFailed)
-        } else if partition.close_cause().is_some() {
+        } else if partition.failures().close_cause().is_some() {
             Some(Self::Closed)
         } else if dir.health.is_stalled() || is_reported_closed && dir.io.status().is_unstable {
             Some(Self::DirectoryStalled)
         } else if dir.health.is_full() {
             Some(Self::DirectoryFull)
         } else {
-            partition.keeps_failing().then_some(Self::CannotAppend)
+            partition.failures().keeps_failing().then_some(Self::CannotAppend)
         }
     }
 

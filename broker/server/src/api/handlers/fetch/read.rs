@@ -71,6 +71,6 @@ impl Fetch<'_> {
         let Some(follower) = self.watcher.scope.follower else { return false };
         partition.is_throttled_leader()
             && self.broker.throttles.leader.is_exceeded()
-            && !partition.is_in_sync(follower.node)
+            && !partition.with_state(|state| state.isr().contains(&follower.node))
     }
 }

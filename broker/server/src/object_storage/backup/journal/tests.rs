@@ -73,7 +73,7 @@ impl Node {
     /// Changes only the image.
     fn elect(&mut self, leader: i32) {
         let change = PartitionChangeRecord {
-            topic_id: self.partition.key().topic_id.0,
+            topic_id: self.partition.topic_id().0,
             partition_id: 0,
             leader,
             ..Default::default()

@@ -122,7 +122,7 @@ async fn full_disk_rejects_appends_keeps_acknowledged_records_and_recovers() {
                 break;
             }
         }
-        assert!(partition.dir().health.is_full() && partition.close_cause().is_none(), "{call:?}");
+        assert!(partition.dir().health.is_full() && partition.failures().close_cause().is_none(), "{call:?}");
         disk.inject_error(call, None);
         assert!(
             append(&partition, sequence, "early").is_err(),
@@ -211,7 +211,7 @@ fn failed_flush_of_a_deleted_partition_does_not_fail_the_directory() {
     partition.retire(|_| ());
     disk.inject_error(Call::Sync, Some(Errno::NOENT.raw_os_error()));
     partition.flush().unwrap_err();
-    assert!(partition.dir().is_online() && partition.close_cause().is_none());
+    assert!(partition.dir().is_online() && partition.failures().close_cause().is_none());
 }
 
 #[test]

@@ -70,7 +70,10 @@ fn failed_flush_closes_a_new_leader_only_if_its_records_are_not_durable() {
         disk.inject_error(call, Some(errno.raw_os_error()));
         lead(&partition, 3, &[1]);
         disk.inject_error(call, None);
-        assert_eq!((partition.progress().is_leader, partition.close_cause().is_none()), (leads, leads));
+        assert_eq!(
+            (partition.progress().is_leader, partition.failures().close_cause().is_none()),
+            (leads, leads)
+        );
         assert!(!leads || end_after_power_loss(&disk) == 6);
     }
 }

@@ -146,33 +146,25 @@ fn follower_removes_its_records_inside_a_gap_at_the_start_of_an_epoch() {
 async fn copy_has_the_start_and_the_end_of_the_source() {
     let (partition, epoch, base) = (mk_copy(&MemDisk::new()), LeaderEpoch(0), Offset(1 << 50));
     change(&partition, |config| config.flush_messages = 1);
-    assert_eq!(
-        MirroredLog(&partition).tail(epoch).await,
-        Ok(MirrorTail { end: Offset::ZERO, last_batch: None })
-    );
+    let log = MirroredLog(&partition);
+    assert_eq!(log.tail(epoch).await, Ok(MirrorTail { end: Offset::ZERO, last_batch: None }));
     let batch = data(base.0, 0, &["deleted", "a"]);
     let last_batch = Some(batch.stamped(base, epoch));
     let first = MirroredRecords { source_start: base + 1, ..fetched(&partition, &[batch]) };
-    assert_eq!(MirroredLog(&partition).append(first.clone(), epoch).await, Ok(base + 2));
-    assert_eq!(MirroredLog(&partition).append(first, epoch).await, Err(ErrorCode::OffsetOutOfRange));
+    assert_eq!(log.append(first.clone(), epoch).await, Ok(base + 2));
+    assert_eq!(log.append(first, epoch).await, Err(ErrorCode::OffsetOutOfRange));
     assert_eq!(partition.log_start_offset(), base + 1);
-    assert_eq!(MirroredLog(&partition).tail(epoch).await, Ok(MirrorTail { end: base + 2, last_batch }));
+    assert_eq!(log.tail(epoch).await, Ok(MirrorTail { end: base + 2, last_batch }));
     partition.watch().wait_for(|it| it.high_watermark == base + 2).await.unwrap();
     assert_eq!(partition.log().durable_end(), base + 2);
 
     lead(&partition, 1, &[1, 2]);
     let trimmed =
         MirroredRecords { source_start: base + 9, skip_to: Some(base + 9), ..fetched(&partition, &[]) };
-    assert_eq!(
-        MirroredLog(&partition).append(trimmed.clone(), epoch).await,
-        Err(ErrorCode::FencedLeaderEpoch)
-    );
-    assert_eq!(MirroredLog(&partition).append(trimmed, LeaderEpoch(1)).await, Ok(base + 9));
+    assert_eq!(log.append(trimmed.clone(), epoch).await, Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(log.append(trimmed, LeaderEpoch(1)).await, Ok(base + 9));
     assert_eq!(partition.log_start_offset(), base + 2, "the start does not pass the high watermark");
-    assert_eq!(
-        MirroredLog(&partition).tail(LeaderEpoch(1)).await,
-        Ok(MirrorTail { end: base + 9, last_batch: None })
-    );
+    assert_eq!(log.tail(LeaderEpoch(1)).await, Ok(MirrorTail { end: base + 9, last_batch: None }));
 }
 
 #[test]
@@ -197,15 +189,13 @@ async fn unusual_batches_are_copied_and_end_no_transaction() {
         Ok(5)
     );
     for partition in [mk_copy(&disk.crash(Survival::All)), partition] {
-        assert_eq!(MirroredLog(&partition).stop(LeaderEpoch(0)).await, Err(ErrorCode::PolicyViolation));
+        let log = MirroredLog(&partition);
+        assert_eq!(log.stop(LeaderEpoch(0)).await, Err(ErrorCode::PolicyViolation));
         change(&partition, mirrored(Stopped, 0));
-        assert_eq!(
-            (MirroredLog(&partition).open_transaction_count(), MirroredLog(&partition).final_end()),
-            (1, None)
-        );
+        assert_eq!((log.open_transaction_count(), log.final_end()), (1, None));
         for _ in 0..2 {
-            MirroredLog(&partition).stop(LeaderEpoch(0)).await.unwrap();
-            assert_eq!(MirroredLog(&partition).final_end(), Some(Offset(6)));
+            log.stop(LeaderEpoch(0)).await.unwrap();
+            assert_eq!(log.final_end(), Some(Offset(6)));
         }
         assert_eq!(aborted(&partition), [(2, 5)]);
     }

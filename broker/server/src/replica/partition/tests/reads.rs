@@ -24,7 +24,7 @@ async fn only_reads_of_uncached_records_need_a_reader_thread() {
 
     disk.set_cached(false);
     assert_eq!(partition.read_async(&FROM_START).await, Ok(expected));
-    assert!(partition.close_cause().is_none());
+    assert!(partition.failures().close_cause().is_none());
     let beyond = ReadRequest { offset: Offset(3), ..FROM_START };
     assert_eq!(partition.read_async(&beyond).now_or_never(), Some(Err(ErrorCode::OffsetOutOfRange)));
 

@@ -165,8 +165,8 @@ fn move_keeps_the_remote_part_unless_a_truncation_reaches_it() {
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let target = Arc::new(LogDir::new(Path::new("/other"), Uuid::max(), StorageMetrics::default()));
         disk.create_dir_all(&target.path).unwrap();
-        partition.begin_move(partition.open_copy(&disk, &target, Path::new("/other/copy")).unwrap());
-        while let Step::Copied(_) = partition.copy_some().unwrap() {}
+        partition.begin_move(LogCopy::open(&partition, &disk, &target, Path::new("/other/copy")).unwrap());
+        while let Step::Copied(_) = partition.future().unwrap().copy_some(&partition).unwrap() {}
         partition.follow(LeaderEpoch(1), 1);
         partition.truncate_as_follower(LeaderEpoch(1), TruncationTarget::At(Offset(end))).unwrap();
         let history = partition.history();
@@ -187,9 +187,10 @@ fn restored_log_keeps_its_remote_part_and_its_tombstones() {
         let mut builder = BatchBuilder::default();
         builder.push(NewRecord { timestamp: now(), key: Some(key.as_bytes()), ..NewRecord::default() });
         partition.produce(builder.build().into_bytes(), ACKS_ALL).unwrap();
-        partition.prepare_cleaning().unwrap();
-        let plan = partition.plan_cleaning(now()).unwrap().unwrap();
+        partition.flush().unwrap();
+        let plan = partition.cleaner().plan(now()).unwrap().unwrap();
         partition
+            .cleaner()
             .compact(&plan, TableLimits { bytes_max: 1 << 16, load_factor: 0.9 }, &mut |_| true)
             .unwrap();
     }

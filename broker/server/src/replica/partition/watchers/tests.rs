@@ -99,7 +99,7 @@ async fn idle_follower_is_caught_up_while_its_session_fetches_the_partition() {
     append(&partition);
     fetching.fetched(last);
     let mut state = partition.lock();
-    partition.apply_idle_fetches(&mut state);
+    partition.subscriptions.lock().apply_idle_fetches(&mut state);
     assert_eq!(state.clone().shrink(later).unwrap().isr, [(NodeId(1), -1), (NodeId(2), -1)]);
     assert_eq!(state.shrink(last).unwrap().isr, [(NodeId(1), -1)], "fetches after the append do not count");
 }

@@ -68,11 +68,12 @@ impl Partitions {
         let Some(target) = partition.future_dir().filter(|dir| dir.health.check_write().is_ok()) else {
             return false;
         };
-        if partition.is_future_closed() {
+        if partition.future().is_some_and(|it| it.is_closed()) {
             self.move_failed(partition, &target, &StorageError::Closed { path: target.path.clone() });
             return false;
         }
-        let stepped = partition.copy_some().and_then(|step| match step {
+        let step = partition.future().map_or(Ok(Step::Idle), |it| it.copy_some(partition));
+        let stepped = step.and_then(|step| match step {
             Step::Copied(bytes) => {
                 self.0.moves.throttle.record(bytes);
                 Ok(true)
@@ -91,7 +92,7 @@ impl Partitions {
         if !self.is_assigned_to(partition, target) {
             return self.report_target(partition, target);
         }
-        partition.flush_future()?;
+        partition.future().map_or(Ok(()), |it| it.flush())?;
         let source = partition.dir();
         // The hung disk of an idle directory is not detected until the first write. That write must not be under the locks below.
         if !source.probe_disk(&*self.0.disk) || !target.probe_disk(&*self.0.disk) {
@@ -165,7 +166,7 @@ impl Partitions {
         target.activity.add(partition.id());
         self.0.moves.moving().remove(&partition.id());
         former.decrement_log_count();
-        self.0.pending_deletes.add(former.path.join(renamed), partition.file_delete_delay_ms());
+        self.0.pending_deletes.add(former.path.join(renamed), partition.config().file_delete_delay_ms);
         let (from, to) = (former.path.display(), target.path.display());
         tracing::info!(topic = %partition.topic(), partition = partition.index().0, %from, %to, "replica moved");
         Ok(true)
@@ -184,7 +185,7 @@ impl Partitions {
         if let Some(dir) = dir {
             dir.health.report(error);
         }
-        if is_moving && (!error.is_transient() || partition.is_future_closed()) {
+        if is_moving && (!error.is_transient() || partition.future().is_some_and(|it| it.is_closed())) {
             tracing::error!(topic = %partition.topic(), partition = partition.index().0, %error, "cancelling the move to another log directory");
             self.0.while_hosted(partition, || self.0.cancel_move(partition));
         }

@@ -6,7 +6,7 @@ use milena_storage::disk::crash_everywhere;
 
 use super::dirs::{DIR_PATHS, IDS, mk_image, names, open, partition_at};
 use super::*;
-use crate::replica::partition::{Step, TruncationTarget};
+use crate::replica::partition::{CleanerGuard, Step, TruncationTarget};
 
 /// Advances the moves until nothing is left to copy.
 fn copy(partitions: &Partitions) {
@@ -32,15 +32,15 @@ async fn a_replica_moves_once_the_controller_knows_and_keeps_its_records() {
     fill(&partition, 5);
     let records = read(&partition);
     assert_eq!(begin(&partitions, DIR_PATHS[1]), Ok(()));
-    assert_eq!(partition.future_log().unwrap().lag, 5);
+    assert_eq!(partition.future().unwrap().lag(&partition), 5);
     copy(&partitions);
-    assert_eq!((partition.future_log().unwrap().lag, partition.dir().id), (0, IDS[0]));
+    assert_eq!((partition.future().unwrap().lag(&partition), partition.dir().id), (0, IDS[0]));
     assert_eq!(partitions.assignments().waiting().len(), 1);
     fill(&partition, 2);
     partitions.apply(&after);
     copy(&partitions);
     assert_eq!(partition.dir().id, IDS[1]);
-    assert!(partition.future_log().is_none());
+    assert!(partition.future().is_none());
     assert!(read(&partition).starts_with(&records));
     fill(&partition, 1);
     assert_eq!(names(&disk, DIR_PATHS[1]), [format!("{TOPIC}-0")]);
@@ -84,8 +84,8 @@ async fn a_replica_moves_while_its_records_are_deleted() {
                 partition.move_start(partition.log_end_offset()).unwrap();
             }
         });
-        while partition.future_log().unwrap().lag > 0 || partition.log_end_offset() < Offset(ROUNDS) {
-            partition.copy_some().unwrap();
+        while partition.future().unwrap().lag(&partition) > 0 || partition.log_end_offset() < Offset(ROUNDS) {
+            partition.future().unwrap().copy_some(&partition).unwrap();
         }
     });
 }
@@ -97,7 +97,9 @@ async fn a_replica_moves_while_records_keep_coming() {
     let partition = partition_at(&partitions, 0).unwrap();
     fill(&partition, 5);
     begin(&partitions, DIR_PATHS[1]).unwrap();
-    assert!(matches!(partition.copy_some().unwrap(), Step::CaughtUp(bytes) if bytes > 0));
+    assert!(
+        matches!(partition.future().unwrap().copy_some(&partition).unwrap(), Step::CaughtUp(bytes) if bytes > 0)
+    );
     fill(&partition, 2);
     assert!(partition.promote(&partitions.0.disk, "former-delete").unwrap().is_some());
     assert_eq!((partition.dir().id, partition.log_end_offset()), (IDS[1], Offset(7)));
@@ -112,14 +114,18 @@ async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
         (config.cleanup_compact, config.segment_bytes, config.min_cleanable_dirty_ratio) = (true, 250, 0.01);
     });
     (0..20).for_each(|offset| assert_eq!(crashes::append(&partition, 1), Ok(Offset(offset))));
-    let plan = partition.plan_cleaning(crate::runtime::clock::now()).unwrap().unwrap();
-    let cleaner_guard = partition.try_lock_for_cleaning();
+    let plan = partition.cleaner().plan(crate::runtime::clock::now()).unwrap().unwrap();
+    let cleaner_guard = CleanerGuard::try_new(&*partition);
     begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);
-    assert_eq!(partition.future_log().unwrap().lag, 20, "a cleaning is in progress");
+    assert_eq!(partition.future().unwrap().lag(&partition), 20, "a cleaning is in progress");
     drop(cleaner_guard);
     let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
-    assert_eq!(partition.compact(&plan, limits, &mut |_| true).unwrap(), None, "planned before the move");
+    assert_eq!(
+        partition.cleaner().compact(&plan, limits, &mut |_| true).unwrap(),
+        None,
+        "planned before the move"
+    );
     assert!(!partitions.compact_dirtiest(1, &Default::default()));
     copy(&partitions);
     partitions.apply(&after);
@@ -138,7 +144,7 @@ async fn follower_truncation_also_truncates_the_copy() {
     copy(&partitions);
     partition.follow(LeaderEpoch(1), 1);
     partition.truncate_as_follower(LeaderEpoch(1), TruncationTarget::At(Offset(2))).unwrap();
-    assert_eq!(partition.future_log().unwrap().lag, 0);
+    assert_eq!(partition.future().unwrap().lag(&partition), 0);
     partitions.apply(&after);
     copy(&partitions);
     assert_eq!((partition.dir().id, partition.log_end_offset()), (IDS[1], Offset(2)));
@@ -153,10 +159,10 @@ async fn moving_a_replica_back_cancels_the_move_and_is_reported_to_the_controlle
     begin(&partitions, DIR_PATHS[1]).unwrap();
     copy(&partitions);
     assert_eq!(begin(&partitions, DIR_PATHS[0]), Ok(()));
-    assert!(partition.future_log().is_none());
+    assert!(partition.future().is_none());
     assert_eq!(
         partitions.assignments().waiting(),
-        BTreeMap::from([((partition.key().topic_id, PartitionIndex(0)), IDS[0])])
+        BTreeMap::from([((partition.topic_id(), PartitionIndex(0)), IDS[0])])
     );
     assert!(names(&disk, DIR_PATHS[1]).iter().all(|name| name.ends_with("-delete")));
     assert_eq!(begin(&partitions, "/nowhere"), Err(ErrorCode::LogDirNotFound));
@@ -198,7 +204,7 @@ fn a_move_interrupted_at_any_write_loses_nothing() {
                 for _ in 0..3 {
                     crashes::append(&partition, 1).map_err(|code| anyhow::anyhow!("{code}"))?;
                 }
-                partition.prepare_cleaning()?;
+                partition.flush()?;
                 durable_end = partition.log_end_offset();
                 match round {
                     0 => begin(&partitions, DIR_PATHS[1]).map_err(|code| anyhow::anyhow!("{code}"))?,

@@ -290,6 +290,6 @@ async fn marker_of_a_killed_run_does_not_truncate_the_logs_of_kafka() {
         let case = format!("clean {is_clean}, {survival:?}, power loss {has_power_loss}");
         assert_eq!(next.last_run() == Some(run(9)), is_clean, "{case}");
         assert_eq!(only_partition(&next).log_end_offset(), Offset(3), "{case}");
-        assert!(!only_partition(&next).has_lost_batches(), "{case}");
+        assert!(!only_partition(&next).log().has_lost_batches(), "{case}");
     }
 }

@@ -100,7 +100,10 @@ impl Run {
     }
 
     fn is_open(&self) -> bool {
-        self.node.borrow().partition().is_some_and(|it| it.close_cause().is_none() && it.dir().is_online())
+        self.node
+            .borrow()
+            .partition()
+            .is_some_and(|it| it.failures().close_cause().is_none() && it.dir().is_online())
     }
 
     fn step(&self, Step { operation, disturbance }: &Step) {

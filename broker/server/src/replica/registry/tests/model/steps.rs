@@ -79,7 +79,7 @@ pub(super) enum Operation {
     LoseCheckpoint {
         loses_remote_file: bool,
     },
-    /// The backup's job uploads chunks and compacted copies, collects, and raises the retention limit. A round uploads one object of each kind.
+    /// The backup's job uploads, collects, and raises the retention limit. A round uploads one chunk and one part of a compacted copy.
     BackUp {
         rounds: u16,
         /// Short chunks are due.

@@ -218,7 +218,7 @@ impl Run {
         }
         let partition = self.partition();
         let mut segments = self.node.borrow().segments(&partition.dir().path);
-        let listed = partition.segment_count();
+        let listed = partition.log().segment_count();
         segments.drain(..segments.len().saturating_sub(listed));
         let size =
             |segment: &SegmentFile| segment.batches.iter().map(|it| it.size_bytes() as u64).sum::<u64>();
