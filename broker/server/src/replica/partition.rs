@@ -230,7 +230,7 @@ impl Partition {
 
     /// `min.insync.replicas`.
     pub(crate) fn min_insync_replicas(&self) -> usize {
-        replica_rules(&self.config.load(), self.index, self.lag_ms_max).min_insync_replicas
+        self.settings().min_insync_replicas
     }
 
     /// Checks that this replica is the leader in the epoch that the caller expects. An epoch of -1 skips the epoch comparison.
@@ -257,6 +257,10 @@ impl Partition {
         drop(state);
         Promotion(self).complete_log();
         self.publish(&self.lock());
+    }
+
+    fn settings(&self) -> ReplicaSettings {
+        replica_rules(&self.config.load(), self.index, self.lag_ms_max)
     }
 
     fn publish(&self, state: &Replica) {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use milena_storage::{Log, StorageError, Wal};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::{Failure, LogDir};
@@ -73,13 +73,9 @@ impl Flusher {
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Option<Vec<SyncRequest>>> {
-        self.waiting.lock()
-    }
-
     /// Takes the waiting requests. If there are none, the calling thread must stop committing.
     fn next_group(&self) -> Option<Vec<SyncRequest>> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let group = waiting.take().filter(|group| !group.is_empty())?;
         *waiting = Some(Vec::new());
         Some(group)
@@ -95,7 +91,7 @@ impl fmt::Debug for Flusher {
 impl LogDir {
     /// Queues a sync of all earlier appends to `partition`. Never blocks.
     pub(crate) fn request_sync(self: Arc<Self>, partition: Arc<dyn SyncTarget>, waiter: Waiter) {
-        let mut waiting = self.flusher.waiting();
+        let mut waiting = self.flusher.waiting.lock();
         let was_idle = waiting.is_none();
         waiting.get_or_insert_default().push(SyncRequest { partition, waiter });
         drop(waiting);
@@ -121,7 +117,7 @@ fn commit_waiting(dir: &Arc<LogDir>) {
         let logs: Vec<_> = group.iter().map(|request| request.partition.current_log()).collect();
         let are_durable = commit(dir, &logs);
         let delays_next = are_durable.contains(&true)
-            && flusher.waiting().as_ref().is_some_and(|waiting| !waiting.is_empty());
+            && flusher.waiting.lock().as_ref().is_some_and(|waiting| !waiting.is_empty());
         for (SyncRequest { partition, waiter }, is_durable) in group.into_iter().zip(are_durable) {
             if is_durable {
                 partition.end_sync(waiter, Ok(()));

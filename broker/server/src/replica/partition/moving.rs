@@ -31,9 +31,7 @@ use milena_sync::{Mutex, MutexGuard};
 
 use super::follow::{groups, placed};
 use super::tier::remote_part;
-use super::{
-    CleanerGuard, DeferredProducers, Partition, ReplicaProducers, log_config, producers, replica_rules,
-};
+use super::{CleanerGuard, DeferredProducers, Partition, ReplicaProducers, log_config, producers};
 use crate::replica::log_dir::LogDir;
 use crate::runtime::clock::now;
 
@@ -155,8 +153,7 @@ impl LogCopy {
             rebuilds_aborted_index: is_resumed,
             ..LogOpenOptions::default()
         };
-        let config = partition.config.load();
-        let log = Log::open(disk.clone(), path, log_config(&config), opening)?;
+        let log = Log::open(disk.clone(), path, log_config(&partition.config()), opening)?;
         if !is_resumed {
             dir::write_topic_id(&**disk, path, partition.topic_id)?;
             // Sync the topic id now. Without the id, another topic with the same name could inherit the copy's start offset,
@@ -166,11 +163,7 @@ impl LogCopy {
         if log.end_offset() > partition.log().end_offset() {
             log.truncate_fully(partition.log().start_offset())?;
         }
-        let state = Replica::new(
-            partition.node_id,
-            log.end_offset(),
-            replica_rules(&config, partition.index, partition.lag_ms_max),
-        );
+        let state = Replica::new(partition.node_id, log.end_offset(), partition.settings());
         let copy = Self {
             log,
             dir: log_dir.clone(),
@@ -220,10 +213,7 @@ impl LogCopy {
         if self.is_discarded() || partition.cleaner().is_busy() || !partition.log().is_start_confirmed() {
             return Ok(Step::Idle);
         }
-        state.set_settings(
-            replica_rules(&partition.config.load(), partition.index, partition.lag_ms_max),
-            now(),
-        );
+        state.set_settings(partition.settings(), now());
         let log = partition.log();
         let (end, segment_bytes) = (log.end_offset(), partition.segment_bytes());
         if self.must_restart(&log) && !self.restart(partition, &mut state, &log)? {

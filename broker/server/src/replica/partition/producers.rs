@@ -6,7 +6,7 @@ use milena_protocol::{Offset, ProducerId, Timestamp};
 use milena_storage::log::ProducersAt;
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
-use super::{Partition, replica_rules};
+use super::Partition;
 use crate::runtime::clock::now;
 
 /// Number of offsets to scan at the end of a log. The scan finds the batches and transaction markers that a producer snapshot
@@ -89,8 +89,7 @@ impl Partition {
         offset: Offset,
         seed: Option<&ProducersAt>,
     ) -> Result<ProducersAt, StorageError> {
-        let settings = replica_rules(&self.config.load(), self.index, self.lag_ms_max);
-        let mut scratch = Replica::new(self.node_id, offset, settings);
+        let mut scratch = Replica::new(self.node_id, offset, self.settings());
         scratch.restore_high_watermark(offset);
         log.producers_at(offset, seed, &mut ReplicaProducers::new(&mut scratch, now()))
     }

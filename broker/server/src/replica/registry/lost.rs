@@ -25,7 +25,7 @@ use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST, is_reserved};
 use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::PartitionKey;
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 
 use super::{Inner, Partitions, key};
 use crate::quorum::QuorumHandle;
@@ -43,20 +43,10 @@ pub(super) struct LostLogs {
     reported: Mutex<BTreeSet<Key>>,
 }
 
-impl LostLogs {
-    fn all(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.all.lock()
-    }
-
-    fn reported(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.reported.lock()
-    }
-}
-
 impl Partitions {
     /// Waits until the metadata contains all of this broker's reports of lost and offline logs. The broker may then be unfenced.
     pub(crate) async fn await_loss_reports(&self, quorum: &QuorumHandle) {
-        let reported = self.0.lost.reported().clone();
+        let reported = self.0.lost.reported.lock().clone();
         if !reported.is_empty() {
             tracing::warn!(
                 logs = reported.len(),
@@ -106,7 +96,7 @@ impl Inner {
             }
             return;
         }
-        self.lost.all().insert((topic, index));
+        self.lost.all.lock().insert((topic, index));
         if let Some(log_dir) = log_dir {
             // Keep a checkpoint line for the log. Until the metadata records the loss, the next startup needs that line to know
             // that the log existed.
@@ -115,18 +105,18 @@ impl Inner {
             checkpoints.set(File::HighWatermarks, &key, committed.max(HAD_RECORDS));
         }
         if (log_dir.is_some() || was_offline) && !may_start_empty(self.node_id, assigned) {
-            self.lost.reported().insert((topic, index));
+            self.lost.reported.lock().insert((topic, index));
             self.assignments.submit((topic, index), LOST);
         }
     }
 
     pub(super) fn is_missing(&self, key: &Key) -> bool {
-        self.lost.all().contains(key)
+        self.lost.all.lock().contains(key)
     }
 
     /// Finds all lost logs that may now be recreated empty. Removes their checkpoint lines and stops tracking them as lost.
     pub(super) fn clear_lost_logs(&self, image: &MetadataImage) {
-        self.lost.all().retain(|id| {
+        self.lost.all.lock().retain(|id| {
             let Some((topic, assigned)) = self.assignment(image, id) else { return false };
             let may_begin = may_start_empty(self.node_id, assigned);
             if may_begin {
@@ -138,7 +128,7 @@ impl Inner {
 
     /// Returns true if the log may be created on this broker now.
     pub(super) fn may_create(&self, key: &Key, assigned: &PartitionImage) -> bool {
-        !self.lost.all().contains(key) || may_start_empty(self.node_id, assigned)
+        !self.lost.all.lock().contains(key) || may_start_empty(self.node_id, assigned)
     }
 
     pub(super) fn is_known(&self, image: &MetadataImage, (topic, index): &Key) -> bool {

@@ -14,15 +14,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_protocol::{ErrorCode, PartitionIndex, TopicId, Uuid};
+use milena_protocol::{ErrorCode, PartitionIndex, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 
 use super::stalls::run_unless_stalled;
 use super::{HostedPartitions, Inner, LogDir, Partitions};
 use crate::replica::log_dir::absolute;
 use crate::replica::partition::{LogCopy, Partition, future_dir_name};
 use crate::replica::throttle::Throttle;
+use crate::rpc::update_queue::Key;
 
 mod mover;
 
@@ -30,8 +31,6 @@ mod mover;
 const PREFERRED_DIRS_MAX: usize = 10_000;
 /// Maximum length of a directory name, in bytes.
 const DIR_NAME_BYTES_MAX: usize = 255;
-
-type Key = (TopicId, PartitionIndex);
 
 /// The moves in progress.
 pub(super) struct Moves {
@@ -54,13 +53,13 @@ impl Moves {
 
     /// Removes and returns the preferred directory of a replica, if that directory is online and not stalled.
     pub(super) fn take_preferred_dir(&self, key: &PartitionKey) -> Option<Arc<LogDir>> {
-        self.preferred_dirs().remove(key).filter(|dir| dir.health.check_read().is_ok())
+        self.preferred_dirs.lock().remove(key).filter(|dir| dir.health.check_read().is_ok())
     }
 
     /// Returns true if the target directory of a move may have been reported to the controller. `is_stored` is true if the
     /// metadata already assigns the replica to the target directory.
     pub(super) fn has_reported(&self, key: &Key, is_stored: bool) -> bool {
-        self.moving().get_mut(key).is_some_and(|moving| {
+        self.moving.lock().get_mut(key).is_some_and(|moving| {
             moving.is_reported |= is_stored;
             moving.is_reported
         })
@@ -68,15 +67,7 @@ impl Moves {
 
     /// Returns the partitions that are being moved.
     pub(super) fn partitions(&self) -> Vec<Arc<Partition>> {
-        self.moving().values().map(|it| it.partition.clone()).collect()
-    }
-
-    fn moving(&self) -> MutexGuard<'_, BTreeMap<Key, Move>> {
-        self.moving.lock()
-    }
-
-    fn preferred_dirs(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, Arc<LogDir>>> {
-        self.preferred_dirs.lock()
+        self.moving.lock().values().map(|it| it.partition.clone()).collect()
     }
 }
 
@@ -121,13 +112,13 @@ impl Partitions {
         let changes = self.0.lock_changes();
         match self.by_name(topic, index) {
             Ok(partition) => {
-                self.0.moves.preferred_dirs().remove(&key);
+                self.0.moves.preferred_dirs.lock().remove(&key);
                 drop(changes);
                 self.0.move_to(&partition, dir)
             }
             Err(ErrorCode::KafkaStorageError) => Err(ErrorCode::KafkaStorageError),
             Err(_) => {
-                let mut preferred_dirs = self.0.moves.preferred_dirs();
+                let mut preferred_dirs = self.0.moves.preferred_dirs.lock();
                 if preferred_dirs.len() < PREFERRED_DIRS_MAX || preferred_dirs.contains_key(&key) {
                     preferred_dirs.insert(key, dir.clone());
                 }
@@ -192,13 +183,13 @@ impl Inner {
         partition.begin_move(copy);
         dir.increment_log_count();
         let moving = Move { partition: partition.clone(), is_reported: false };
-        self.moves.moving().insert(partition.id(), moving);
+        self.moves.moving.lock().insert(partition.id(), moving);
     }
 
     /// Cancels a move and deletes the copy. If the target was already reported, reports the log's current directory again.
     pub(super) fn cancel_move(&self, partition: &Partition) {
         let key = partition.id();
-        let moving = self.moves.moving().remove(&key);
+        let moving = self.moves.moving.lock().remove(&key);
         partition.end_move(|dir, path, is_usable| {
             dir.decrement_log_count();
             if is_usable {

@@ -128,7 +128,8 @@ impl Partitions {
         let failed =
             |source| StorageError::Io { action: "sync directory", path: target.path.clone(), source };
         self.0.disk.sync_dir(&target.path).map_err(failed)?;
-        if let Some(moving) = self.0.moves.moving().get_mut(&key).filter(|_| is_moving_to(partition, target))
+        if let Some(moving) =
+            self.0.moves.moving.lock().get_mut(&key).filter(|_| is_moving_to(partition, target))
         {
             moving.is_reported = true;
             self.0.assignments.submit(key, target.id);
@@ -164,7 +165,7 @@ impl Partitions {
         former.checkpoints().remove(partition.name());
         former.activity.add(partition.id());
         target.activity.add(partition.id());
-        self.0.moves.moving().remove(&partition.id());
+        self.0.moves.moving.lock().remove(&partition.id());
         former.decrement_log_count();
         self.0.pending_deletes.add(former.path.join(renamed), partition.config().file_delete_delay_ms);
         let (from, to) = (former.path.display(), target.path.display());
