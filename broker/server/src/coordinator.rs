@@ -382,6 +382,7 @@ async fn remove_state<K: Kind>(calls: mpsc::Sender<Call<K>>, pending: DeletedTop
     while !calls.is_closed() {
         let topics = lock().clone();
         let count = topics.len();
+        debug_assert!(count > 0, "a cleanup task runs only while topics are pending");
         if let Some(request) = K::topics_deleted(topics)
             && let Err(code) = send_request(&calls, request).await
         {

@@ -22,6 +22,11 @@ impl<T> Mutex<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns true if any thread holds the lock. For assertions.
+    pub fn is_locked(&self) -> bool {
+        self.try_lock().is_none()
+    }
+
     /// Returns `None` if [`Self::lock`] would block.
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         match self.0.try_lock() {

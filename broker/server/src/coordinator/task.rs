@@ -222,7 +222,8 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
     async fn handle_call(&mut self, call: Call<K>) -> Result<(), Resigned> {
         let call_id = CallId(self.next_call_id);
         self.next_call_id += 1;
-        self.waiting.insert(call_id, call.reply_sender);
+        let replaced = self.waiting.insert(call_id, call.reply_sender);
+        debug_assert!(replaced.is_none(), "call ids are unique");
         let now = self.now();
         let outcome = self.machine.handle(now, call_id, call.request);
         self.step(outcome).await
@@ -265,10 +266,13 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
             let count = clamp::count(batch.header().count);
             let (batched, rest) = records.split_at(count.min(records.len()));
             records = rest;
+            debug_assert!(!batched.is_empty(), "each batch has records to replay");
             match self.log.append(batch, origin).await {
                 Err(ErrorCode::MessageTooLarge) => Box::pin(self.append_halves(batched)).await?,
                 appended => {
-                    self.end = appended?;
+                    let end = appended?;
+                    debug_assert!(end > self.end, "the log only grows during a term");
+                    self.end = end;
                     batched.iter().for_each(|record| self.machine.replay(record));
                 }
             }
@@ -287,6 +291,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
 
     /// Sends the oldest pending responses, after their records are committed or the wait has failed.
     fn release(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
+        debug_assert!(self.pending_replies.iter().take(2).is_sorted_by_key(|it| it.end), "oldest is first");
         let Some(pending) = self.pending_replies.pop_front() else { return Ok(()) };
         for (call_id, reply) in pending.replies {
             self.respond(call_id, committed.map(|()| reply).map_err(client_error_code));
@@ -298,6 +303,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
     }
 
     fn execute_effects(&mut self, committed: Result<(), ErrorCode>) -> Result<(), Resigned> {
+        debug_assert!(self.pending_effects.iter().take(2).is_sorted_by_key(|it| it.end), "oldest is first");
         committed.map_err(|_| Resigned)?;
         let effects = self.pending_effects.pop_front().map(|due| due.effects).unwrap_or_default();
         effects.into_iter().for_each(|effect| (self.effects)(effect, self.stop.clone()));

@@ -190,6 +190,7 @@ impl MetadataLog {
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> anyhow::Result<Option<VoterSets>> {
+        debug_assert!(!self.is_dirty(), "fetched batches follow only flushed records");
         let Some((batches, voter_sets)) = self.check_fetched(bytes, epoch) else { return Ok(None) };
         let place = |batch| {
             let header = RecordBatch::header(batch);
@@ -238,6 +239,7 @@ impl MetadataLog {
     /// Truncates the log where it diverges from the leader's log. In the leader's log, `end.epoch` ends at `end.offset`. Returns
     /// the new end.
     pub(super) fn truncate(&mut self, end: LogEnd) -> anyhow::Result<LogEnd> {
+        debug_assert!(!self.is_dirty(), "no pending record survives a truncation");
         let own = self.end_of_epoch(end.epoch);
         self.log.truncate_to(own.offset.min(end.offset))?;
         Ok(self.end())
@@ -316,6 +318,7 @@ impl MetadataLog {
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> anyhow::Result<()> {
+        debug_assert!(self.pending.is_empty() || self.pending_epoch == epoch, "a batch has one epoch");
         if self.pending.is_empty() {
             self.pending_since = now;
         }

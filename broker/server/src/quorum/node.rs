@@ -219,6 +219,7 @@ impl Node {
             None => self.append(&outcome.records, now)?,
         }
         let end = self.log.end().offset;
+        debug_assert!(self.pending_replies.back().is_none_or(|last| last.end <= end), "replies are in order");
         let pending =
             outcome.replies.into_iter().map(|(call_id, reply)| PendingReply { end, call_id, reply });
         self.pending_replies.extend(pending);
@@ -272,6 +273,7 @@ impl Node {
 
     fn step_through(&mut self, now: Timestamp, mut inputs: VecDeque<Input>) -> anyhow::Result<()> {
         while let Some(input) = inputs.pop_front() {
+            debug_assert!(!self.log.is_dirty(), "Raft sees only flushed records");
             for output in self.raft.step(now, &self.log, input) {
                 self.execute(now, output, &mut inputs)?;
             }
@@ -293,6 +295,7 @@ impl Node {
                 self.actions.push(Action::Respond { call_id, response });
             }
             Output::Lead { epoch, voters, granting } => {
+                debug_assert!(self.pending_replies.is_empty(), "no response waits from an earlier epoch");
                 let current = self.raft.voters();
                 let is_recorded = self.log.end().offset > Offset(0);
                 let recorded = Some(current).filter(|set| set.kraft_version > 0 && !is_recorded).cloned();
@@ -325,6 +328,7 @@ impl Node {
                 None => inputs.push_back(Input::Rejected),
             },
             Output::Truncate(end) => {
+                debug_assert!(self.controller.is_none(), "an active controller does not truncate");
                 let end = self.log.truncate(end)?;
                 tracing::info!(offset = end.offset.0, "truncated the metadata log to the divergence offset");
                 inputs.push_back(Input::Truncated { end });
@@ -386,6 +390,7 @@ impl Node {
         now: Timestamp,
         restored: Option<Vec<MetadataRecord>>,
     ) -> anyhow::Result<()> {
+        debug_assert!(self.controller.is_none(), "the controller is activated once in an epoch");
         registration::warn_of_unserved(self.loader.published());
         let settings = registration::settings(&self.config, &self.dir.meta.cluster_id, self.raft.voters());
         let mut controller = Controller::new(settings, self.loader.published().clone(), now, self.seed);

@@ -180,6 +180,7 @@ impl Snapshots {
             }
             log.advance_start(next)?;
             self.delete_before(next)?;
+            debug_assert!(!self.files.is_empty(), "the latest snapshot is never deleted");
         }
         Ok(())
     }

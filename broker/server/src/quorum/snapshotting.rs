@@ -23,6 +23,7 @@ impl Snapshotting {
 
     /// Starts writing a snapshot on a blocking thread.
     pub(super) fn begin(&mut self, disk: Arc<dyn Disk>, dir: PathBuf, contents: Contents) {
+        debug_assert!(!self.is_running(), "one snapshot is written at a time");
         self.0 = Some(task::spawn_blocking(move || {
             let (id, last_contained) = (contents.id, contents.last_contained);
             let name = snapshot::file_name(id);

@@ -183,6 +183,7 @@ impl Worker {
         request: ControllerRequest,
         reply: oneshot::Sender<(ControllerReply, Offset)>,
     ) -> anyhow::Result<()> {
+        debug_assert!(call_id != CallId::default(), "the default id is reserved for the node's own request");
         self.callers.insert(call_id, reply);
         self.node.submit(now(), call_id, request)
     }

@@ -264,6 +264,7 @@ impl Partition {
     }
 
     fn publish(&self, state: &Replica) {
+        debug_assert!(self.state.is_locked(), "only the current state is published");
         self.next_change.report(self.key());
         self.producer_count.store(state.producers().len(), Ordering::Relaxed);
         let mut progress = Progress {
@@ -279,6 +280,11 @@ impl Partition {
             unsynced_from: state.unsynced_from(),
             has_failed: false,
         };
+        debug_assert!(progress.high_watermark <= progress.log_end, "committed records are in the log");
+        debug_assert!(progress.last_stable_offset <= progress.high_watermark, "stable records are committed");
+        debug_assert!(progress.unsynced_from <= Some(progress.log_end), "unsynced records are in the log");
+        debug_assert!(progress.epoch_start <= Some(progress.log_end), "the epoch starts within the log");
+        debug_assert!(!(progress.is_leader && progress.is_follower), "a replica has one role");
         // Notify only if there are subscribers. A later subscriber misses nothing, because it reads the current value before it
         // waits.
         let is_watched = || self.progress.receiver_count() > 0;

@@ -153,6 +153,7 @@ impl Followers {
     }
 
     fn update(&self, key: Key, assigned: &PartitionImage) {
+        debug_assert!(self.0.image.is_locked(), "images are applied one at a time");
         let node_id = self.0.settings.node_id;
         let is_followed = assigned.leader != NodeId::NONE
             && assigned.leader != node_id
@@ -185,7 +186,8 @@ impl Followers {
             self.release(key);
         }
         let mut table = self.0.table.lock();
-        table.assigned.insert(key, id);
+        let before = table.assigned.insert(key, id);
+        debug_assert!(before.is_none_or(|it| it == id), "a partition has one fetcher");
         if let Some(fetching) = table.fetchers.get(&id).filter(|fetching| !fetching.is_over()) {
             fetching.follow(key, partition.clone(), epoch);
             return;

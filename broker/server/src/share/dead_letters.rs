@@ -236,6 +236,7 @@ impl<'a> Writer<'a> {
                 bytes_max,
             );
             let sent = &mut letters[next..next + clamp::count(batch.count())];
+            debug_assert!(!sent.is_empty(), "each batch has at least one dead letter");
             match dead_letters.produce(target, batch.build().into_bytes()).await? {
                 ErrorCode::None => {
                     self.archive(sent, &dead_letters.written);

@@ -150,7 +150,8 @@ impl LeaderSharePartition {
         }
         let end = Some(served.err().unwrap_or(ErrorCode::NotLeaderOrFollower));
         self.set_state(None);
-        shares.table().share_partitions.remove(&self.key);
+        let removed = shares.table().share_partitions.remove(&self.key);
+        debug_assert!(removed.is_some_and(|it| Arc::ptr_eq(&it, &self)), "a task removes its own entry");
         self.stored.send_modify(|stored| stored.1 = end);
         self.availability.send_replace(Availability { next_available: None, end });
     }
@@ -189,6 +190,7 @@ impl LeaderSharePartition {
                 (state.changes(), state.take_changes(), Duration::from_millis(pause_ms.unsigned_abs()))
             });
             let Some((changes, update, pause)) = step else { return Ok(()) };
+            debug_assert!(changes >= self.stored.borrow().0, "only applied changes are stored");
             if changes > self.stored.borrow().0 {
                 // A group that was created again can have the same or a lower state epoch, so the coordinator fences this
                 // write only until the new state is read.

@@ -74,6 +74,7 @@ impl CreatedLogs {
     /// Removes the file if `replication-offset-checkpoint` lists every log. It lists the first `listed` logs that were added.
     pub(crate) fn clear(&self, disk: &dyn Disk, dir_path: &Path, listed: u64) {
         let mut opened = self.file.lock();
+        debug_assert!(listed <= self.added(), "a checkpoint lists only logs that were added");
         if self.added() != listed {
             return;
         }

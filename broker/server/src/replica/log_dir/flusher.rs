@@ -76,6 +76,7 @@ impl Flusher {
     /// Takes the waiting requests. If there are none, the calling thread must stop committing.
     fn next_group(&self) -> Option<Vec<SyncRequest>> {
         let mut waiting = self.waiting.lock();
+        debug_assert!(waiting.is_some(), "only the committing thread takes requests");
         let group = waiting.take().filter(|group| !group.is_empty())?;
         *waiting = Some(Vec::new());
         Some(group)
@@ -116,6 +117,7 @@ fn commit_waiting(dir: &Arc<LogDir>) {
         let started_at = Instant::now();
         let logs: Vec<_> = group.iter().map(|request| request.partition.current_log()).collect();
         let are_durable = commit(dir, &logs);
+        debug_assert!(are_durable.len() == group.len(), "each request gets a result");
         let delays_next = are_durable.contains(&true)
             && flusher.waiting.lock().as_ref().is_some_and(|waiting| !waiting.is_empty());
         for (SyncRequest { partition, waiter }, is_durable) in group.into_iter().zip(are_durable) {

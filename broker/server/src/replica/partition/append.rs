@@ -229,6 +229,8 @@ impl Partition {
             self.begin_flush(&state);
         }
         appended?;
+        debug_assert!(state.log_end() == last_offset + 1, "the batch is at its planned offsets");
+        debug_assert!(state.check_leader(leader_epoch).is_ok(), "the role stays during an append");
         self.traffic.appended(batch.size_bytes(), header.count);
         Ok(Appended {
             base_offset,

@@ -63,6 +63,7 @@ impl OffsetWriter<'_> {
 
     /// Appends the batches at their own offsets, with this leader's epoch. Pads the log to end at `skip_to` or later.
     pub(crate) fn append(&self, batches: Vec<RecordBatch>, skip_to: Option<Offset>) -> Result<(), ErrorCode> {
+        debug_assert!(self.partition.lock().is_leader(), "only a leader appends with its own epoch");
         let (partition, log, epoch) = (self.partition, self.partition.log(), self.epoch);
         let position = padding::Position {
             end: log.end_offset(),

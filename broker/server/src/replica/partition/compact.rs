@@ -58,7 +58,8 @@ impl<P: Deref<Target = Partition>> CleanerGuard<P> {
 
 impl<P: Deref<Target = Partition>> Drop for CleanerGuard<P> {
     fn drop(&mut self) {
-        self.0.compaction.is_busy.store(false, Ordering::Release);
+        let was_busy = self.0.compaction.is_busy.swap(false, Ordering::Release);
+        debug_assert!(was_busy, "a partition has one cleaner guard");
     }
 }
 
@@ -128,6 +129,7 @@ impl Cleaner<'_> {
             cleaned_to: Some(self.cleaned_to()).filter(|offset| offset.0 >= 0),
         };
         let plan = plan_cleaning(&facts, &policy, now);
+        debug_assert!(plan.iter().all(|it| it.dirty.end <= facts.stable_offset), "cleaning ends by the LSO");
         let Some(wanted) = plan.as_ref().filter(|plan| plan.is_due).map(|plan| plan.dirty.end) else {
             return Ok(plan);
         };

@@ -75,6 +75,7 @@ impl Partition {
     /// Starts a background flush unless one is running. A running flush repeats until no append waits for a sync. The caller must
     /// hold the state lock.
     pub(super) fn begin_flush(self: &Arc<Self>, _state: &Replica) {
+        debug_assert!(self.state.is_locked(), "`is_flushing` changes under the `state` lock");
         if !self.is_flushing.swap(true, Ordering::Relaxed) {
             self.dir().request_sync(self.clone(), Waiter::Appends);
         }
@@ -127,6 +128,7 @@ impl SyncTarget for Partition {
         match waiter {
             Waiter::Appends => {
                 let state = self.lock();
+                debug_assert!(self.is_flushing.load(Ordering::Relaxed), "each flush ends once");
                 self.is_flushing.store(false, Ordering::Relaxed);
                 if synced.is_ok() && state.unsynced_from().is_some() {
                     self.begin_flush(&state);

@@ -179,6 +179,7 @@ impl Partition {
         // The high watermark waits for the sync, because `position` may report it to the leader.
         let reportable_end = if self.is_sync_due() { fetched.offset } else { validated_end };
         let mut state = self.lock();
+        debug_assert!(state.check_follower(epoch).is_ok(), "the role stays during an append");
         state.update_high_watermark(fetched.high_watermark.min(reportable_end));
         let start = fetched.log_start.min(state.high_watermark());
         self.publish(&state);
@@ -246,6 +247,8 @@ impl Partition {
     }
 
     pub(super) fn truncate(&self, log: &Log, target: TruncationTarget) -> Result<(), StorageError> {
+        debug_assert!(self.is_retired.is_locked() && self.writes.is_locked(), "the caller holds both locks");
+        debug_assert!(!self.progress().is_leader, "a leader does not truncate");
         let (from, offset) = (log.end_offset(), self.truncation_offset(&target, self.high_watermark()));
         let remote = || Some(remote_part(log)).filter(|part| !part.is_empty());
         let remote_before = remote();

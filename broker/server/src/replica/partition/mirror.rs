@@ -75,6 +75,7 @@ impl Promotion<'_> {
 
     /// Completes the log of a promoted leader up to the mirror end, or closes the replica. The caller holds the `writes` lock.
     pub(super) fn complete_log(&self) {
+        debug_assert!(self.0.writes.is_locked(), "the caller holds the `writes` lock");
         if mirror_state(&self.0.config.load()) != Some(TopicState::Promoted) || !self.0.lock().is_leader() {
             return;
         }

@@ -62,6 +62,8 @@ pub(crate) enum Step {
 impl Partition {
     /// Starts to move the log. No truncation may run concurrently.
     pub(crate) fn begin_move(&self, copy: LogCopy) {
+        debug_assert!(self.future().is_none(), "a log has at most one copy");
+        debug_assert!(!self.is_in(&copy.dir), "a log moves to another directory");
         *self.future.lock() = Some(Arc::new(copy));
     }
 
@@ -249,6 +251,7 @@ impl LogCopy {
 
     /// Truncates the copy to match the log. The caller has truncated the log and still holds its lock.
     pub(super) fn truncate(&self, partition: &Partition, has_remote_changed: bool) {
+        debug_assert!(partition.writes.is_locked(), "the caller holds the `writes` lock");
         if self.dir.health.check_read().is_err() {
             return self.discard();
         }

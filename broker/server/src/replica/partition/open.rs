@@ -144,6 +144,7 @@ impl Partition {
 
     /// Records that the disk was synced after [`Partition::close`].
     pub(crate) fn closed(&self) {
+        debug_assert!(!self.progress().is_leader, "a closed replica does not lead again");
         self.log().mark_durable();
     }
 

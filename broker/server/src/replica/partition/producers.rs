@@ -58,6 +58,7 @@ pub(super) struct DeferredProducers<'a> {
 
 impl<'a> DeferredProducers<'a> {
     pub(super) fn new(partition: &'a Partition) -> Self {
+        debug_assert!(partition.writes.is_locked(), "the caller holds the `writes` lock");
         Self { partition, appended: Vec::new() }
     }
 

@@ -27,6 +27,7 @@ impl WriteQueue {
     /// Runs the queued writes. Returns true if more have arrived in the meantime.
     fn run(&self) -> bool {
         let jobs = self.0.lock().replace(Vec::new());
+        debug_assert!(jobs.is_some(), "an idle queue has no writer thread");
         for job in jobs.into_iter().flatten() {
             // A panic must not leave the queue without a thread.
             catch_unwind(AssertUnwindSafe(task::report_panic("log writer", job))).ok();

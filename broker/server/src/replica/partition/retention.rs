@@ -57,6 +57,7 @@ impl Partition {
         &self,
         flush: impl FnOnce() -> Result<(), Failure>,
     ) -> (Offset, Result<(), Failure>) {
+        debug_assert!(self.is_retired.is_locked(), "the caller holds the directory lock");
         // Read this offset before the flush. If a segment rolls concurrently, the flush does not sync the new producer snapshot.
         let active = self.log().active_base_offset();
         let flushed = flush();

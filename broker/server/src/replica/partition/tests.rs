@@ -36,7 +36,7 @@ const ACKS_ALL: ProduceOptions =
 impl Partition {
     /// Returns true if an append would block on a lock.
     pub(crate) fn is_locked(&self) -> bool {
-        self.writes.try_lock().is_none() || self.state.try_lock().is_none() || self.log().is_locked()
+        self.writes.is_locked() || self.state.is_locked() || self.log().is_locked()
     }
 
     /// Reads for a follower whose log starts at `log_start`, and records its position.

@@ -114,6 +114,7 @@ impl RemotePart<'_> {
 
     /// The caller holds the directory lock.
     pub(super) fn discard_unless_tiered(&self) -> Result<(), Failure> {
+        debug_assert!(self.0.is_retired.is_locked(), "the caller holds the directory lock");
         let TierState { remote, keeps_remote, .. } = TierState::of(self.0);
         if keeps_remote || remote.is_empty() {
             return Ok(());

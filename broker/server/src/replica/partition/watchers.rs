@@ -157,6 +157,8 @@ impl Subscriptions {
             self.end_if(|it| it.watcher.is_dropped.load(Ordering::Relaxed), |_| ());
             self.open.reserve_exact(self.open.len().max(1));
         }
+        let is_same = |it: &Subscription| Arc::ptr_eq(&it.watcher, &subscription.watcher);
+        debug_assert!(!self.open.iter().any(is_same), "a watcher has one subscription to a partition");
         self.open.push(subscription);
     }
 

@@ -100,6 +100,7 @@ impl Partitions {
 impl Inner {
     /// Deletes the logs in `dir` of partitions that are no longer hosted. The caller must hold the directory's `changes` lock.
     pub(super) fn delete(&self, dir: &LogDir, mut removed: Vec<Arc<Partition>>) {
+        debug_assert!(dir.changes.is_locked(), "the caller holds the directory's `changes` lock");
         removed.retain(|partition| partition.is_in(dir));
         removed.iter().for_each(|partition| dir.checkpoints().remove(partition.name()));
         if !removed.is_empty() {
@@ -129,6 +130,7 @@ impl Inner {
 
     /// Retries renaming the deleted logs of `dir`. The caller must hold the directory's `changes` lock.
     pub(super) fn rename_deleted(&self, dir: &LogDir) {
+        debug_assert!(dir.changes.is_locked(), "the caller holds the directory's `changes` lock");
         let changes = self.lock_changes();
         let (hosted, pending) = (self.hosted.load_full(), &self.pending_deletes.pending_renames);
         let mut logs: Vec<_> = pending.lock().extract_if(.., |log| log.log_dir == dir.path).collect();

@@ -94,6 +94,7 @@ impl RunningJob {
     fn next_round(&mut self) -> bool {
         let job = self.partitions.0.job(&self.dir);
         let mut state = job.state.lock();
+        debug_assert!(state.is_running, "only the running job starts a round");
         if mem::take(&mut state.needs_round) {
             return true;
         }

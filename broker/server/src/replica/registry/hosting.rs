@@ -214,6 +214,7 @@ impl Inner {
 
     /// Lowers the checkpoints to the offsets that recovery found. Must run before the log accepts appends.
     pub(super) fn lower_checkpoints(&self, partition: &Partition) -> Result<(), StorageError> {
+        debug_assert!(partition.progress().leader_epoch.0 < 0, "the replica has had no role");
         let (dir, key) = (partition.dir(), partition.name());
         {
             let mut checkpoints = dir.checkpoints();

@@ -136,6 +136,7 @@ impl Inner {
     /// Takes the selected partitions of `dir` out of service, and returns their number. The caller must hold the directory's
     /// `changes` lock. Blocks.
     pub(super) fn take_offline(&self, dir: &LogDir, is_selected: impl Fn(&Partition) -> bool) -> usize {
+        debug_assert!(dir.changes.is_locked(), "the caller holds the directory's `changes` lock");
         let before = self.hosted.load_full();
         let selected: Vec<_> = before.partitions().filter(|it| it.is_in(dir) && is_selected(it)).collect();
         for partition in &selected {
@@ -156,6 +157,7 @@ impl Inner {
 
     /// Records an abandoned partition as offline.
     pub(super) fn add_closed(&self, partition: &Partition) {
+        debug_assert!(partition.progress().has_failed, "an offline replica was abandoned first");
         let dir = partition.dir();
         store_offsets(&mut dir.checkpoints(), &File::ALL, partition);
         let is_damaged = partition.failures().close_cause().is_some_and(|cause| cause.is_damage);

@@ -98,6 +98,7 @@ impl Inner {
     }
 
     pub(super) fn recover(&self, image: &MetadataImage) -> anyhow::Result<()> {
+        debug_assert!(!self.is_recovered.load(Ordering::Acquire), "logs are recovered once");
         let started = Instant::now();
         let logs = self.logs_to_open(image)?;
         let progress = Progress::new(&self.metrics, logs.len());

@@ -93,6 +93,7 @@ impl Inner {
                 && self.may_return(assigned, replica)
             {
                 dir.checkpoints().lower(&replica.key, partition.log_end_offset());
+                debug_assert!(!replica.is_opening, "one task at a time opens a replica");
                 accepted.push(partition.clone());
                 replica.is_opening = true;
             }
@@ -137,6 +138,7 @@ impl Inner {
         dir: &LogDir,
         opened: impl FnOnce(&MetadataImage) -> Vec<Arc<Partition>>,
     ) -> bool {
+        debug_assert!(dir.changes.is_locked(), "the caller holds the directory's `changes` lock");
         let (mut serving, mut unassigned) = (Vec::new(), Vec::new());
         self.change_hosted(|hosted| {
             // No other thread uses these partitions, so their locks are free.

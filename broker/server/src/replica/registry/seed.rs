@@ -103,6 +103,7 @@ impl Partitions {
 
     /// Makes the logs durable and gives them their names. Recovery then treats all their records as committed.
     pub(crate) fn install_seeded(&self, image: &MetadataImage, logs: &[SeededLog]) -> anyhow::Result<()> {
+        debug_assert!(self.all().is_empty(), "seeded logs are installed before recovery");
         let disk = &*self.0.disk;
         for dir in self.dirs() {
             let logs: Vec<_> = logs.iter().filter(|log| Arc::ptr_eq(&log.seed.dir, dir)).collect();

@@ -76,6 +76,7 @@ impl Inner {
         image: &MetadataImage,
         is_selected: impl Fn(&PartitionImage) -> bool,
     ) {
+        debug_assert!(self.changes.is_locked(), "the caller holds the registry's lock");
         let selected = |id: Key| self.assignment(image, &id).map(|(_, it)| it).filter(|it| is_selected(it));
         for partition in hosted.partitions().filter(|it| it.is_in(dir)) {
             let id = partition.id();

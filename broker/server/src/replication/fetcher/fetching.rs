@@ -109,6 +109,7 @@ impl FetcherTask {
     }
 
     pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
+        debug_assert!(key == partition.key(), "results return under the key of their partition");
         let mut state = self.state();
         if state.targets.partitions.get(&key).is_some_and(|before| !Arc::ptr_eq(before, &partition)) {
             // The log was closed and reopened. Discard the fetch position and the failure state of the closed log.
@@ -264,6 +265,7 @@ impl FetcherTask {
         let requested = self.state().fetcher.moved(now());
         if !requested.is_empty() {
             let tiers = link.tiers(&requested).await?;
+            debug_assert!(tiers.len() == requested.len(), "each requested partition gets a result");
             for ((key, _, epoch), leader) in requested.into_iter().zip(tiers) {
                 self.on_leader_tier(key, epoch, leader);
             }

@@ -54,6 +54,7 @@ pub(super) fn pad(
             padded.push(padding_at(end + GROUP_OFFSETS_MAX));
             end += GROUP_OFFSETS_MAX + 1;
         }
+        debug_assert!(end <= header.base_offset || is_first && position.is_empty, "batches are disjoint");
         padded.push(batch);
         end = header.next_offset();
     }

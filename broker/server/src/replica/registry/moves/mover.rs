@@ -148,6 +148,7 @@ impl Partitions {
 
     /// Returns true if the copy has replaced the log.
     fn promote(&self, partition: &Partition, target: &LogDir) -> Result<bool, StorageError> {
+        debug_assert!(target.changes.is_locked(), "no log is created in the target during the rename");
         let renamed = partition.name().deleted_dir_name(Uuid::new_v4());
         // After a crash, the checkpoint lines must describe the copy and not an earlier log with the same name.
         let mut checkpoints = target.checkpoints();
