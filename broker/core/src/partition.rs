@@ -437,6 +437,7 @@ impl Replica {
     }
 
     fn move_high_watermark(&mut self, now: Timestamp) {
+        self.check_invariants();
         let Some(leadership) = &self.leadership else { return };
         if !self.has_enough(leadership, leadership.isr.len()) {
             return;

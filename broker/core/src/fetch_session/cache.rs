@@ -54,6 +54,15 @@ impl<W> Cache<W> {
         }
     }
 
+    fn check_invariants(&self) {
+        let (len, evictable) = (self.len(), self.evictable_by_followers.len());
+        debug_assert!(len <= self.slots, "each session has a slot");
+        debug_assert_eq!(self.by_last_use.len(), len, "each session has one time of last use");
+        debug_assert!(evictable <= len, "only open sessions can be evicted");
+        debug_assert!(self.evictable_by_all.len() <= evictable, "a follower may evict what a consumer may");
+        debug_assert!(len > 0 || self.partitions == 0, "only the partitions of open sessions are counted");
+    }
+
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -124,6 +133,7 @@ impl<W> Cache<W> {
         if is_old {
             self.evictable_by_all.insert(entry.rank(id));
         }
+        self.check_invariants();
     }
 
     pub(super) fn remove(&mut self, id: i32) {
@@ -132,6 +142,7 @@ impl<W> Cache<W> {
         self.evictable_by_all.remove(&entry.rank(id));
         self.evictable_by_followers.remove(&entry.rank(id));
         self.partitions -= entry.size;
+        self.check_invariants();
     }
 }
 

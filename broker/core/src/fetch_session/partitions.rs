@@ -59,6 +59,7 @@ impl CachedPartitions {
     pub(super) fn upsert(&mut self, key: &PartitionKey, requested: &FetchPartition) {
         match self.positions.get(key).and_then(|position| self.in_order.get_mut(position)) {
             Some(cached) => {
+                debug_assert_eq!(cached.target.key, *key, "a position belongs to one partition");
                 // If the client's leader epoch changed, the client ignored the last response. Send the high watermark again.
                 if cached.target.params.current_leader_epoch != requested.current_leader_epoch {
                     cached.high_watermark = NOT_SENT;
@@ -88,6 +89,7 @@ impl CachedPartitions {
 
     /// Returns the active partitions, in order. Retries the lookup of topic names that were unknown.
     pub(super) fn targets(&mut self, name_of: impl Fn(TopicId) -> Option<ByteString>) -> Vec<FetchTarget> {
+        debug_assert_eq!(self.positions.len(), self.len(), "each partition has one position");
         let with_name = |position: &u64| {
             let target = &mut self.in_order.get_mut(position)?.target;
             if target.name.is_none() {
@@ -95,7 +97,9 @@ impl CachedPartitions {
             }
             Some(target.clone())
         };
-        self.active.iter().filter_map(with_name).collect()
+        let targets: Vec<_> = self.active.iter().filter_map(with_name).collect();
+        debug_assert_eq!(targets.len(), self.active.len(), "each active position has a partition");
+        targets
     }
 
     /// Activates the idle partitions at `positions` and returns them. Ignores other positions.

@@ -77,9 +77,12 @@ impl Fetcher {
     /// Returns when the partition was last served and its fetch parameters, or `None` if it must not be fetched now.
     fn params(&mut self, now: Timestamp, key: Key, logs: &dyn Logs) -> Option<(u64, FetchPartition)> {
         let followed = self.partitions.get(&key);
-        if followed.is_none_or(|it| !matches!(it.state, FetchState::Resetting | FetchState::Moved)) {
+        let awaits_offsets =
+            followed.is_some_and(|it| matches!(it.state, FetchState::Resetting | FetchState::Moved));
+        if !awaits_offsets {
             self.resetting.remove(&key);
         }
+        debug_assert!(!awaits_offsets || self.resetting.contains(&key), "a reset is not forgotten");
         let followed = followed.filter(|followed| followed.is_due(FetchState::Fetching, now))?;
         let log_start = logs.log_start(key)?;
         if !followed.is_in_sync() {

@@ -56,6 +56,7 @@ impl Session {
         mut partitions: Vec<(Key, FetchPartition)>,
         mut gone: Vec<Key>,
     ) -> Option<SessionFields> {
+        debug_assert!(self.is_full() || self.id != ID_NONE, "an incremental fetch has a session id");
         if self.is_full() {
             self.requested.clear();
         }

@@ -78,6 +78,8 @@ pub fn plan_cleaning(log: &LogFacts<'_>, policy: &CleaningPolicy, now: Timestamp
     if end <= from {
         return None;
     }
+    debug_assert!(end <= log.stable_offset, "only stable records are cleaned");
+    debug_assert!(end <= active.base_offset, "the active segment is not cleaned");
     let bytes = |segments: &[SegmentFacts]| segments.iter().map(|segment| segment.size_bytes).sum::<u64>();
     let cleanable = bytes(&dirty[..dirty.partition_point(|segment| segment.base_offset < end)]);
     let clean = bytes(&finished[..finished.partition_point(|segment| segment.base_offset < from)]);

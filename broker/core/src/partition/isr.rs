@@ -130,6 +130,10 @@ impl Replica {
     }
 
     fn propose(&mut self, isr: Vec<NodeId>, added: Option<NodeId>) -> IsrProposal {
+        debug_assert!(self.pending.is_none(), "only one ISR change is pending at a time");
+        debug_assert_eq!(isr.contains(&self.node_id), self.isr().contains(&self.node_id), "the leader stays");
+        let joining = added.and_then(|node| self.follower(node));
+        debug_assert!(joining.is_none_or(|it| it.log_end >= self.high_watermark), "the ISR has all commits");
         let epoch_of = |node| self.follower(node).and_then(|follower| follower.broker_epoch).unwrap_or(-1);
         let proposal = IsrProposal {
             leader_epoch: self.leader_epoch,

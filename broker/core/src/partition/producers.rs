@@ -421,11 +421,13 @@ impl Producers {
         producer.last_timestamp = header.max_timestamp;
         if header.attributes.is_control() {
             if let Some(start) = producer.transaction_start.take() {
-                self.open.remove(&(start, header.producer_id));
+                let was_open = self.open.remove(&(start, header.producer_id));
+                debug_assert!(was_open, "an open transaction holds back the last stable offset");
                 self.ending.insert((start, base_offset));
             }
             return self.enforce_limit();
         }
+        debug_assert!(producer.batches.len() <= BATCHES_KEPT_MAX, "the cache of batches is bounded");
         if producer.batches.len() == BATCHES_KEPT_MAX {
             producer.batches.pop_front();
         }

@@ -17,6 +17,26 @@ use super::followers::Follower;
 use super::{Leadership, LiveBroker, Producers, Replica, ReplicaSettings};
 
 impl Replica {
+    pub(super) fn check_invariants(&self) {
+        // A restore takes the log end from an object, so it may be negative.
+        let end = self.log_end.max(Offset::ZERO);
+        debug_assert!(self.high_watermark <= end, "the high watermark is within the log");
+        debug_assert!(self.epoch_start <= end, "the leader epoch starts within the log");
+        debug_assert!(self.unsynced_from <= Some(end), "the unsynced records start within the log");
+        let Some(leadership) = &self.leadership else {
+            debug_assert!(self.followers.is_empty(), "only a leader tracks followers");
+            debug_assert!(self.pending.is_none(), "only a leader changes the ISR");
+            return;
+        };
+        debug_assert!(!self.is_follower, "a leader is not also a follower");
+        debug_assert_eq!(leadership.epoch, self.leader_epoch, "a leader appends in its current epoch");
+        let is_other = |it: &Follower| it.node != self.node_id && leadership.replicas.contains(&it.node);
+        debug_assert!(self.followers.iter().all(is_other), "the followers are the other replicas");
+        let base = self.pending.as_ref().map(|it| (it.proposal.leader_epoch, it.proposal.partition_epoch));
+        let epochs = (self.leader_epoch, self.partition_epoch);
+        debug_assert!(base.is_none_or(|base| base == epochs), "a pending ISR change has the current epochs");
+    }
+
     /// Applies changed settings.
     pub fn set_settings(&mut self, settings: ReplicaSettings, now: Timestamp) {
         self.settings = settings;
@@ -86,6 +106,7 @@ impl Replica {
         self.is_follower = false;
         self.followers.clear();
         self.pending = None;
+        self.check_invariants();
     }
 
     /// Updates which followers are alive.
@@ -101,12 +122,14 @@ impl Replica {
         self.epoch_start = self.epoch_start.min(log_end);
         self.unsynced_from = self.unsynced_from.filter(|from| *from < log_end);
         self.producers = Producers::new(self.settings.mirror_end);
+        self.check_invariants();
     }
 
     /// Updates a follower's high watermark from the leader's, capped at the follower's log end offset.
     pub fn update_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = self.high_watermark.max(offset.min(self.log_end));
         self.producers.on_high_watermark(self.high_watermark);
+        self.check_invariants();
     }
 
     /// Checks that this replica is a follower in `epoch`.
