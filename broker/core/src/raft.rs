@@ -292,6 +292,7 @@ impl Raft {
     pub fn step(&mut self, now: Timestamp, log: &dyn LogView, input: Input) -> Vec<Output> {
         let mut context = StepContext { now, log, outputs: Vec::new() };
         let before = (self.election.leader, self.election.epoch, self.leader_address());
+        let (election, committed) = (self.election, self.committed);
         match input {
             Input::Start => self.start(&mut context),
             Input::Deadline => {}
@@ -311,7 +312,48 @@ impl Raft {
         if before != (self.election.leader, self.election.epoch, self.leader_address()) {
             context.outputs.push(Output::LeaderChanged);
         }
+        self.check_step(election, committed, &context);
+        self.check_invariants();
         context.outputs
+    }
+
+    /// Compares the state after a step with the election state and the commit offset before it.
+    fn check_step(&self, before: ElectionState, committed: Offset, context: &StepContext<'_>) {
+        let ElectionState { epoch, leader, voted } = self.election;
+        if epoch == before.epoch {
+            // A candidate clears its vote when it wins. The known leader then prevents another vote.
+            let keeps_vote = voted == before.voted || voted.is_none() && leader.is_some();
+            assert!(before.voted.is_none() || keeps_vote, "a node votes once per epoch");
+            debug_assert!(before.leader.is_none() || leader.is_some(), "the leader of an epoch stays known");
+        }
+        let reports = |output: Output| context.outputs.contains(&output);
+        assert!(self.election == before || reports(Output::Persist(self.election)), "votes are persisted");
+        assert!(self.committed >= committed, "the commit offset does not decrease");
+        debug_assert!(
+            self.committed == committed || reports(Output::Commit(self.committed)),
+            "commits are reported"
+        );
+        debug_assert!(self.deadline.is_none_or(|at| at > context.now), "a step leaves no timer due");
+    }
+
+    fn check_invariants(&self) {
+        let (local, ElectionState { leader, voted, .. }) = (self.settings.local, self.election);
+        match &self.role {
+            Role::Leader(leadership) => {
+                debug_assert_eq!(leader, Some(local.id), "a leader is the leader of its epoch");
+                debug_assert!(self.recovering.is_none(), "a leader has ended its recovery");
+                let (reached, start) = (leadership.high_watermark, leadership.epoch_start);
+                debug_assert!(reached.is_none_or(|it| it > start), "a leader first commits in its own epoch");
+                debug_assert!(reached <= Some(self.committed), "the high watermark is committed");
+            }
+            Role::Resigned { .. } => debug_assert_eq!(leader, Some(local.id), "only a leader resigns"),
+            Role::Candidate { .. } => {
+                debug_assert_eq!(voted, Some(local), "a candidate has voted for itself");
+                debug_assert_eq!(leader, None, "a candidate knows no leader of its epoch");
+            }
+            Role::Follower(_) => debug_assert!(leader.is_some_and(|id| id != local.id), "another node leads"),
+            Role::Unattached { .. } | Role::Prospective { .. } => {}
+        }
     }
 
     fn start(&mut self, context: &mut StepContext<'_>) {

@@ -38,6 +38,7 @@ impl Ballot {
     }
 
     pub(super) fn is_won(&self, voters: &VoterSet) -> bool {
+        debug_assert!(self.granting.is_disjoint(&self.rejecting), "each voter is counted once");
         count(&self.granting, voters) >= voters.majority()
     }
 

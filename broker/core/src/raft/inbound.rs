@@ -63,6 +63,8 @@ impl Raft {
         }
         let granted = self.may_grant(context.now, request);
         if granted && !request.pre_vote && self.election.voted.is_none() {
+            assert!(log_end.is_up_to_date_with(self.log_end), "a vote goes to a log that is up to date");
+            debug_assert_eq!(epoch, self.election.epoch, "a vote is stored in the epoch of its request");
             self.election.voted = Some(request.candidate);
             self.record_own_vote(request);
             self.persist(context);
@@ -74,6 +76,8 @@ impl Raft {
                 _ => {}
             }
         }
+        let is_stored = self.election.voted.is_some_and(|voted| voted.matches(&request.candidate));
+        assert!(!granted || request.pre_vote || is_stored, "only the stored vote is granted");
         PeerResponse::Vote(self.status(ErrorCode::None), granted)
     }
 

@@ -116,12 +116,13 @@ impl Raft {
     pub(super) fn become_leader(&mut self, context: &mut StepContext<'_>) {
         assert!(!self.is_leader(), "a leader must not win a second election in its epoch");
         let epoch = self.election.epoch;
-        let granting = match &self.role {
+        let granting: Vec<_> = match &self.role {
             Role::Candidate { ballot, .. } => {
                 self.voters.current().keys().filter(|key| ballot.has_granted(key.id)).collect()
             }
             _ => Vec::new(),
         };
+        assert!(granting.len() >= self.voters.current().majority(), "a leader has a majority of the votes");
         self.election = ElectionState { epoch, leader: Some(self.settings.local.id), voted: None };
         self.persist(context);
         self.end_recovery(context);
@@ -173,6 +174,8 @@ impl Raft {
         }
         let unaware: Vec<_> =
             others.iter().filter(|(key, _)| !leadership.acknowledged.contains(&key.id)).cloned().collect();
+        debug_assert!(leadership.replicas.len() <= OBSERVERS_MAX, "the tracked replicas are bounded");
+        debug_assert!(leadership.pending_fetches.len() <= PENDING_FETCHES_MAX, "waiting fetches are bounded");
         let mut due = vec![leadership.resend_begin_epoch_at];
         due.extend((!others.is_empty()).then_some(leadership.check_quorum_deadline));
         for (key, to) in unaware {

@@ -69,6 +69,7 @@ impl Raft {
                 let deadline =
                     context.now.plus_ms(timeout_ms.clamp(1, self.settings.fetch_timeout_ms.max(1) * 30));
                 if let Role::Leader(leadership) = &mut self.role {
+                    assert!(leadership.change.is_none(), "voters change one at a time");
                     leadership.change = Some(Change { call_id: Some(call_id), is_update, state, deadline });
                 }
             }

@@ -76,6 +76,7 @@ impl Peers {
     pub(super) fn complete(&mut self, id: RequestId) -> Option<InFlightRequest> {
         let sent = self.sent.remove(&id)?;
         if let Some(peer) = self.peers.get_mut(&sent.to) {
+            debug_assert_eq!(peer.in_flight, Some(id), "an address has one request in flight");
             peer.in_flight = None;
         }
         Some(sent)
