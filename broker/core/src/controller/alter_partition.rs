@@ -89,6 +89,10 @@ impl Controller {
             alterations.records.push(record.into());
             alterations.changed.insert((topic.id, index));
         }
+        debug_assert!(
+            after.isr.iter().all(|node| after.replicas.contains(node)),
+            "the ISR is within the replicas"
+        );
         if after.leader == broker { Ok(after) } else { Err(ErrorCode::NewLeaderElected) }
     }
 

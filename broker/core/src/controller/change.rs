@@ -119,7 +119,24 @@ impl<'a> Change<'a> {
         self.set_isr(&mut record);
         self.set_last_known_leader(&mut record);
         self.set_assignment(&mut record);
+        self.check_record(&record);
         (record != unchanged).then_some(record)
+    }
+
+    /// These invariants hold for any earlier state, because other controllers may have written that state.
+    fn check_record(&self, record: &PartitionChangeRecord) {
+        let leader = NodeId(record.leader);
+        let in_isr =
+            record.isr.as_ref().map_or(self.before.isr.contains(&leader), |it| it.contains(&leader.0));
+        debug_assert!(leader.0 < 0 || leader == self.before.leader || in_isr, "a new leader is in the ISR");
+        debug_assert!(
+            self.view.has_elr() || record.isr != Some(Vec::new()),
+            "the ISR is empty only with ELR"
+        );
+        for node in &self.eligible {
+            debug_assert!(self.replicas.contains(node), "the ELR is within the replicas");
+            debug_assert!(!self.isr.contains(node), "the ELR and the ISR have no common member");
+        }
     }
 
     /// Completes a reassignment if all added replicas are in the ISR and the resulting ISR is not empty.
@@ -221,6 +238,16 @@ impl<'a> Change<'a> {
 
     fn set_leader(&mut self, record: &mut PartitionChangeRecord) {
         let ElectionResult { leader, is_clean } = self.elect();
+        if leader != NO_LEADER {
+            debug_assert!(self.view.may_lead(self.transition, leader), "a leader is a live broker");
+            let has_all = self.isr.contains(&leader) || self.eligible.contains(&leader);
+            debug_assert!(!is_clean || has_all, "a clean election chooses from the ISR or the ELR");
+            let may_lose = matches!(self.election, Election::Unclean | Election::UncleanAllowEmpty);
+            debug_assert!(
+                is_clean || may_lose || self.isr.is_empty(),
+                "only an unclean election skips the ISR"
+            );
+        }
         if leader != self.before.leader {
             record.leader = leader.0;
             if self.eligible.contains(&leader) {

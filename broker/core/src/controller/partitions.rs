@@ -170,6 +170,8 @@ pub(super) fn new_partition(
     index: PartitionIndex,
     replicas: Vec<NodeId>,
 ) -> Result<PartitionRecord, Rejection> {
+    debug_assert_eq!(BTreeSet::from_iter(&replicas).len(), replicas.len(), "a broker has one replica");
+    debug_assert!(replicas.iter().all(|node| image.broker(*node).is_some()), "replicas are on known brokers");
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
     let Some(leader) = isr.first().copied() else {
         let message = format!(

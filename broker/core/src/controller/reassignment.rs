@@ -86,6 +86,14 @@ impl Controller {
         change.adding = sorted(target.iter().copied().filter(is_new));
         change.replicas = target;
         change.replicas.extend(&change.removing);
+        debug_assert!(
+            partition.replicas.iter().all(|it| change.replicas.contains(it)),
+            "a reassignment starts with all old replicas"
+        );
+        debug_assert!(
+            !change.adding.iter().any(|it| change.removing.contains(it)),
+            "no replica is added and removed"
+        );
         change.build()
     }
 
