@@ -108,6 +108,7 @@ impl Transactions {
     }
 
     fn markers(&self, id: &ByteString, transaction: &Transaction) -> Effect {
+        assert!(transaction.state.is_decided(), "markers follow a decision");
         Effect::WriteMarkers(Markers {
             id: id.clone(),
             producer_id: transaction.producer_id,
@@ -242,6 +243,10 @@ impl Machine for Transactions {
             }
         };
         if let Some(mut next) = step.next {
+            match self.ids.get(&id) {
+                Some(known) => known.check_transition(&next),
+                None => debug_assert_eq!(next.state, State::Empty, "a new id has no transaction"),
+            }
             if self.settings.backs_up {
                 self.keep_order(now, &id, &mut next);
             }

@@ -61,6 +61,7 @@ impl Deadlines {
 
     /// Returns the earliest deadline.
     pub(super) fn next(&self) -> Option<Timestamp> {
+        debug_assert_eq!(self.by_time.len(), self.by_timer.len(), "each timer has one deadline");
         self.by_time.first().map(|(at, _)| at.plus_ms(self.ahead_ms))
     }
 

@@ -276,6 +276,7 @@ impl ModernGroup {
                 self.instances.remove(instance);
             }
             for partition in before.current.held() {
+                debug_assert!(self.holders.contains_key(&partition), "each held partition is counted");
                 match self.holders.get_mut(&partition) {
                     Some(count) if *count > 1 => *count -= 1,
                     _ => drop(self.holders.remove(&partition)),
@@ -289,6 +290,8 @@ impl ModernGroup {
             member.current.held().for_each(|partition| *self.holders.entry(partition).or_default() += 1);
         }
         put(&mut self.members, id, member);
+        debug_assert!(self.instances.len() <= self.len(), "each instance id belongs to a member");
+        debug_assert!(!self.is_empty() || self.holders.is_empty(), "only members hold partitions");
     }
 }
 

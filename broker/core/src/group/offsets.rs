@@ -145,7 +145,9 @@ impl Offsets {
             Some(partitions) => partitions,
             None => topics.entry(owned(&key.topic)).or_default(),
         };
-        partitions.insert(key.partition, committed);
+        let order = committed.order;
+        let replaced = partitions.insert(key.partition, committed);
+        debug_assert!(replaced.is_none_or(|it| it.order < order), "only a later record replaces an offset");
     }
 
     pub(super) fn remove(&mut self, key: &OffsetCommitKey) {

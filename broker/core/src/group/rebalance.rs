@@ -107,6 +107,7 @@ impl ClassicGroup {
     /// Completes the join phase. Dynamic members that have not joined are removed. Static members stay until their session
     /// expires.
     pub(super) fn complete_join(&mut self, context: &mut StepContext<'_>) {
+        debug_assert_eq!(self.state, State::PreparingRebalance, "only a rebalance has a join phase");
         context.deadlines.cancel(&Timer::Join(self.id.clone()));
         let missing = |member: &&Member| member.awaiting_join.is_none() && !member.is_static();
         let missing: Vec<_> = self.members.values().filter(missing).map(|member| member.id.clone()).collect();
@@ -132,6 +133,15 @@ impl ClassicGroup {
     }
 
     fn begin_generation(&mut self, context: &mut StepContext<'_>) {
+        let has_joined = |member: &Member| member.awaiting_join.is_some();
+        debug_assert!(
+            self.leader.as_ref().and_then(|id| self.members.get(id)).is_some_and(has_joined),
+            "the leader of a generation has joined it"
+        );
+        debug_assert!(
+            self.members.values().all(|it| it.is_static() || has_joined(it)),
+            "each dynamic member of a generation has joined it"
+        );
         self.generation = self.generation.saturating_add(1);
         self.protocol = Self::vote(self.members.values());
         self.update_subscriptions();
@@ -148,6 +158,7 @@ impl ClassicGroup {
             }
             self.renew_session(context, &id);
         }
+        debug_assert_eq!(self.awaiting_join(), 0, "each waiting JoinGroup has a response");
         context.deadlines.set(Timer::Sync(self.id.clone()), context.after_ms(self.rebalance_timeout_ms()));
     }
 

@@ -73,6 +73,7 @@ fn write_generation(
     context: &mut StepContext<'_>,
     assignments: Vec<(ByteString, Bytes)>,
 ) {
+    debug_assert_eq!(group.state, State::CompletingRebalance, "assignments follow the join phase");
     let assignments: BTreeMap<_, _> = assignments.into_iter().collect();
     let assigned = |id: &ByteString| assignments.get(id).cloned().unwrap_or_default();
     context.out.records.extend(group.conversion_tombstones());

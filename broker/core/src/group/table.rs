@@ -145,6 +145,7 @@ impl Groups {
         self.classic(id)?;
         let Some(Group::Classic(mut group)) = self.by_id.remove(id) else { return None };
         if let Some(replaced) = group.replaces.take() {
+            debug_assert!(as_classic(&replaced).is_none(), "a classic group replaces only another type");
             self.by_id.insert(id.clone(), *replaced);
         }
         Some(group)

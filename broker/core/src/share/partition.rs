@@ -157,6 +157,20 @@ impl SharePartition {
         partition
     }
 
+    fn check_invariants(&self) {
+        let is_kept = |offsets: &Range<i64>| offsets.start >= self.start;
+        debug_assert!(
+            self.deliveries.iter().take(1).all(|it| is_kept(it.0)),
+            "no delivery is below the start"
+        );
+        debug_assert!(self.unstored.iter().take(1).all(|it| is_kept(it.0)), "no change is below the start");
+        let first = self.deliveries.get(&self.start);
+        debug_assert!(
+            !first.is_some_and(Delivery::is_finished),
+            "the start offset has passed finished records"
+        );
+    }
+
     /// Returns a counter that increases with every change that must be stored.
     pub fn changes(&self) -> u64 {
         self.changes
@@ -164,6 +178,7 @@ impl SharePartition {
 
     /// Returns the start offset and the ranges that changed since the last call. The caller fills in the epochs.
     pub fn take_changes(&mut self) -> Stored {
+        self.check_invariants();
         let unstored = std::mem::take(&mut self.unstored);
         Stored {
             start_offset: self.start,
@@ -241,7 +256,8 @@ impl SharePartition {
         if log_start.0 <= self.start {
             return;
         }
-        let Offset(start) = self.first_archiving().map_or(log_start, |first| first.min(log_start));
+        let archiving = self.first_archiving();
+        let Offset(start) = archiving.map_or(log_start, |first| first.min(log_start));
         self.archive(start..log_start.0);
         if start > self.start {
             self.start = start;
@@ -249,6 +265,7 @@ impl SharePartition {
             remove_below(&mut self.deliveries, self.start);
             self.advance();
         }
+        debug_assert_eq!(self.first_archiving(), archiving, "no dead letter is skipped");
     }
 
     /// Acquires records for a member. `batches` are the batches in the log from [`Self::next_available`] on.
@@ -258,6 +275,7 @@ impl SharePartition {
         request: &AcquireRequest,
         batches: &[BatchSpan],
     ) -> Vec<AcquiredRecords> {
+        self.check_invariants();
         let (mut acquired, mut left) = (Vec::new(), request.records_max);
         let Some(Offset(mut next)) = self.next_available() else { return acquired };
         let state = RecordState::Acquired { member: request.member.clone(), until: self.lock_end(now) };
@@ -276,6 +294,11 @@ impl SharePartition {
                 let count = count.saturating_add(1);
                 list(&mut acquired, &taken, count, request.batch_size);
                 left = if portion.is_some() { 0 } else { left - (taken.end - taken.start) };
+                debug_assert!(!request.is_exact || left >= 0, "a strict limit is not exceeded");
+                debug_assert!(
+                    self.deliveries.overlapping(&taken).all(|(_, it)| it.state == RecordState::Available),
+                    "only available records are acquired"
+                );
                 self.deliveries.insert(taken, Delivery { state: state.clone(), count });
             }
         }
@@ -367,6 +390,8 @@ impl SharePartition {
 
     /// Ends a delivery with the acknowledgement type `kind`.
     fn settle(&mut self, offsets: Range<i64>, count: i16, kind: i8) {
+        let is_held = || self.deliveries.get(&offsets.start).is_some_and(|it| it.lock().is_some());
+        debug_assert!(kind == GAP || is_held(), "only acquired records are acknowledged or released");
         let (state, stored) = match kind {
             ACCEPT => (RecordState::Acknowledged, ACKNOWLEDGED),
             RELEASE if count < self.settings.deliveries_max => (RecordState::Available, AVAILABLE),

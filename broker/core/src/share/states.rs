@@ -121,6 +121,8 @@ impl State {
     }
 
     fn whole(&self) -> Stored {
+        let first = self.ranges.iter().next().map(|(offsets, _)| offsets.start);
+        debug_assert!(first.is_none_or(|it| it >= self.summary.start_offset), "no state is below the start");
         let batches =
             self.ranges.iter().map(|(offsets, (count, state))| state_batch(offsets, *state, *count));
         Stored { state_batches: batches.collect(), ..self.summary }
@@ -268,6 +270,14 @@ impl ShareStates {
         state: &State,
         update: Stored,
     ) -> Result<ShareRecord, ErrorCode> {
+        debug_assert!(
+            update.start_offset >= state.summary.start_offset,
+            "the start offset does not decrease"
+        );
+        debug_assert!(
+            update.leader_epoch >= state.summary.leader_epoch,
+            "the leader epoch does not decrease"
+        );
         let fits = 2 * (state.ranges.len() + update.state_batches.len()) <= RANGES_MAX;
         if fits && state.updates_since_snapshot < self.updates_per_snapshot && !self.is_compacted() {
             return Ok(ShareRecord::Update(key, update));

@@ -91,6 +91,7 @@ impl Commits {
 }
 
 fn commit(prepared: Transaction, completed: Option<Timestamp>) -> DecidedCommit {
+    debug_assert_eq!(prepared.state, State::PrepareCommit, "the backup learns only of commits");
     DecidedCommit {
         producer: prepared.producer_id,
         decided: prepared.updated_at,

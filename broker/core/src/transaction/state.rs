@@ -112,6 +112,23 @@ impl Transaction {
         }
     }
 
+    /// Checks the change to `next`. The invariants hold for any `self`, because a replay accepts every state.
+    pub(super) fn check_transition(&self, next: &Self) {
+        let (from, to) = (self.state, next.state);
+        assert!(from != State::PrepareCommit || to == State::CompleteCommit, "a commit is final");
+        assert!(from != State::PrepareAbort || to == State::CompleteAbort, "an abort is final");
+        debug_assert!(
+            to != State::PrepareCommit || from == State::Ongoing,
+            "only an open transaction commits"
+        );
+        debug_assert!(next.epoch >= self.epoch || next.epoch.0 == 0, "an epoch increases or restarts at 0");
+        if from == State::Ongoing {
+            debug_assert!(to.is_open(), "an open transaction ends only through a decision");
+            debug_assert_eq!(next.producer_id, self.producer_id, "the markers have the id of the batches");
+            debug_assert!(self.partitions.is_subset(&next.partitions), "each partition gets a marker");
+        }
+    }
+
     pub(super) fn is_timed_out(&self, now: Timestamp) -> bool {
         now.ms_since(self.started_at) > i64::from(self.timeout_ms)
     }

@@ -48,6 +48,7 @@ impl Assignor {
     /// Returns the target assignment of each member, in the order of `members`.
     pub(super) fn assign(self, members: &[Subscriber], partitions: &Partitions) -> Vec<Partitions> {
         let mut pools = pools(members, partitions);
+        let count: usize = pools.iter().map(|pool| pool.partitions.len()).sum();
         match self {
             Self::Uniform => uniform(members, &mut pools),
             Self::Range => pools.iter_mut().for_each(Pool::assign_ranges),
@@ -55,8 +56,18 @@ impl Assignor {
         }
         let mut targets = vec![Partitions::new(); members.len()];
         for (member, share) in pools.into_iter().flat_map(|pool| pool.shares) {
+            debug_assert!(
+                share.iter().all(|it| members[member].topics.contains(&it.0)),
+                "a member gets only the topics that it subscribes to"
+            );
             targets[member].extend(share);
         }
+        let assigned: usize = targets.iter().map(Partitions::len).sum();
+        debug_assert!(assigned >= count, "each subscribed partition is assigned");
+        debug_assert!(
+            self == Self::Simple || assigned <= count,
+            "only share groups assign a partition twice"
+        );
         targets
     }
 }

@@ -181,6 +181,7 @@ impl PendingChanges {
         }
         let topics = context.topics.ids(self.group.topics_of(member));
         let next = Arc::new(self.group.next_assignment(id, &member.current, &topics, owned));
+        self.group.check_step(&member.current, &next, owned);
         if next != member.current {
             self.write(Change::Current(id.clone(), Some(next.clone())));
         }

@@ -63,12 +63,34 @@ impl CurrentAssignment {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
+    fn holds(&self, partition: &TopicPartition) -> bool {
+        self.assigned.contains_key(partition) || self.revoking.contains_key(partition)
+    }
+
     fn split(&self, stays: impl Fn(&TopicPartition) -> bool) -> (PartitionEpochs, PartitionEpochs) {
         self.assigned.clone().into_iter().partition(|(partition, _)| stays(partition))
     }
 }
 
 impl ModernGroup {
+    /// Checks a result of [`Self::next_assignment`] before it is applied.
+    pub(super) fn check_step(
+        &self,
+        current: &CurrentAssignment,
+        next: &CurrentAssignment,
+        owned: Option<&Partitions>,
+    ) {
+        let is_shared = self.kind == ModernType::Share;
+        let is_free = |it: TopicPartition| current.holds(&it) || !self.holders.contains_key(&it);
+        debug_assert!(is_shared || next.held().all(is_free), "a partition has one owner");
+        let is_safe = |it: TopicPartition| next.holds(&it) || owned.is_some_and(|owned| !owned.contains(&it));
+        debug_assert!(is_shared || current.held().all(is_safe), "a partition is held until it is released");
+        debug_assert!(
+            next.revoking.is_empty() || next.epoch == current.epoch,
+            "a revocation keeps the epoch"
+        );
+    }
+
     /// Computes the next assignment of a member that subscribes to `topics`. `owned` has the partitions that the member reports
     /// as owned. If `owned` is `None`, the member is assumed to still own all partitions in `current`.
     pub(super) fn next_assignment(

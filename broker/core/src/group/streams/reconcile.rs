@@ -155,6 +155,7 @@ impl Holders {
     pub(super) fn remove(&mut self, member: &Member) {
         for (task, holder) in held_tasks(member) {
             let Some(holders) = self.0.get_mut(task) else { continue };
+            debug_assert!(holders.contains(&holder), "each held task is listed with its process");
             if let Ok(index) = holders.binary_search(&holder) {
                 holders.remove(index);
             }
@@ -231,6 +232,18 @@ impl StreamsGroup {
         let waiting = &target.active - &assigned.active;
         assigned.standby.extend(held.standby.intersection(&waiting).cloned());
         assigned.warmup.extend(held.warmup.intersection(&waiting).cloned());
+        let is_free = |task: &TaskId| !self.holders.of(task).iter().any(|holder| holder.is_active);
+        debug_assert!(
+            assigned.active.difference(&held.active).all(is_free),
+            "a task is active on one member"
+        );
+        let is_released = |task: &TaskId| owned.is_some_and(|owned| !owned.active.contains(task));
+        debug_assert!(
+            held.active
+                .difference(&assigned.active)
+                .all(|it| revoking.active.contains(it) || is_released(it)),
+            "an active task is held until it is released"
+        );
         let next = current.advance(epoch, state, assigned, revoking);
         (next != *current).then_some(next)
     }
