@@ -59,7 +59,24 @@ impl Catalog {
         let mut valid: Vec<Span> = chunks.iter().filter_map(|chunk| history.valid_part(*chunk)).collect();
         let replaced = replaced_chunks(&valid);
         valid.retain(|span| !replaced.contains(&span.chunk));
-        Self { chunks, spans: without_overlaps(valid), replaced }
+        let catalog = Self { chunks, spans: without_overlaps(valid), replaced };
+        catalog.check_invariants(history);
+        catalog
+    }
+
+    fn check_invariants(&self, history: &History) {
+        debug_assert!(self.spans.is_sorted_by(|a, b| a.end <= b.base), "spans ascend and do not overlap");
+        for Span { chunk, base, end } in &self.spans {
+            debug_assert!(base < end, "a span is not empty");
+            debug_assert!(chunk.base <= *base && *end <= chunk.end, "a span is within its chunk");
+            debug_assert!(*end <= history.end, "a span has only committed records");
+            debug_assert!(!self.replaced.contains(chunk), "a replaced chunk is not read");
+        }
+        let is_covered = |it: &Chunk| self.span_at(it.base).and(self.span_at(it.end + -1)).is_some();
+        debug_assert!(
+            self.replaced.iter().all(is_covered),
+            "other chunks have the records of a replaced one"
+        );
     }
 
     /// Returns all chunks in ascending order, including those that are not valid.
@@ -131,6 +148,8 @@ impl Catalog {
             }
             start = span.end.min(remote.end);
         }
+        debug_assert!(remote.is_empty() || start >= remote.start, "retention does not lower the log start");
+        debug_assert!(remote.is_empty() || start <= remote.end, "remote retention keeps the local records");
         start
     }
 
@@ -139,6 +158,11 @@ impl Catalog {
     pub fn garbage(&self, floor: Option<Offset>, leader_epoch: LeaderEpoch) -> Vec<Chunk> {
         let is_expired =
             |chunk: &Chunk| chunk.epoch <= leader_epoch && floor.is_some_and(|floor| chunk.end <= floor);
+        let mut needed = self.spans.iter().filter(|span| Some(span.end) > floor);
+        debug_assert!(
+            !needed.any(|span| is_expired(&span.chunk)),
+            "a chunk that a replica needs does not expire"
+        );
         self.chunks
             .iter()
             .copied()
