@@ -89,6 +89,7 @@ impl AbortedIndex {
     }
 
     pub(crate) fn publish(&self, written: usize) {
+        debug_assert!(self.has_file(), "entries are written before readers see them");
         self.len.fetch_add(written as u64, Ordering::AcqRel);
     }
 
@@ -99,6 +100,7 @@ impl AbortedIndex {
 
     /// Keeps `len` entries, and removes any bytes after them.
     pub(crate) fn truncate(&self, len: u64) -> Result<(), StorageError> {
+        debug_assert!(len <= self.len(), "a truncation adds no entries");
         self.len.store(len, Ordering::Release);
         let Some(file) = self.file.get() else { return Ok(()) };
         file.set_len(len * ENTRY_BYTES).index_context("truncate", &self.path)

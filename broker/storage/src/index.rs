@@ -155,6 +155,7 @@ impl<E: Entry> Index<E> {
         }
         self.file.write_all_at(&[&bytes], position).index_context("write index", &self.path)?;
         let mut tail = self.write_tail();
+        debug_assert_eq!(u64::from(tail.written) * E::SIZE as u64, position, "an index has one writer");
         tail.entries.drain(..count);
         tail.entries.shrink_to(TAIL_ENTRIES_MAX);
         tail.written += u32::try_from(count).unwrap_or(u32::MAX);

@@ -243,7 +243,17 @@ impl Log {
         config: LogConfig,
         options: LogOpenOptions,
     ) -> Result<Self, StorageError> {
-        open::open(disk, dir, config, options)
+        open::open(disk, dir, config, options).inspect(Self::check_recovered)
+    }
+
+    /// Recovery establishes these invariants for any files that it accepts.
+    fn check_recovered(&self) {
+        let (end, starts) = (self.end_offset(), self.epochs());
+        debug_assert!((Offset::ZERO..=end).contains(&self.start_offset()), "the log start is within the log");
+        debug_assert!(self.durable_end() <= end, "only existing records are durable");
+        debug_assert!(epochs::ascend(&starts), "leader epochs and their offsets ascend");
+        debug_assert!(starts.iter().all(|it| it.start_offset <= end), "no epoch starts after the log end");
+        debug_assert!(self.snapshots.lock().last() <= Some(&end), "no snapshot is after the log end");
     }
 
     /// Returns the directory in which the log was opened.
@@ -277,6 +287,16 @@ impl Log {
 
     fn active(&self) -> Arc<Segment> {
         self.segments.load().last().cloned().expect("a log always has a segment")
+    }
+
+    fn publish_segments(&self, segments: Vec<Arc<Segment>>) {
+        assert!(!segments.is_empty(), "a log always has a segment");
+        debug_assert!(
+            segments.is_sorted_by_key(|segment| segment.base_offset),
+            "segments are in offset order"
+        );
+        debug_assert!(self.is_locked(), "segments change under the writer lock");
+        self.segments.store(Arc::new(segments));
     }
 
     /// Bytes that were read and checked when the log was opened.

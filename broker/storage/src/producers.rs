@@ -90,6 +90,11 @@ pub(crate) fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
         body.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
         body.extend_from_slice(&entry.transaction_start.0.to_be_bytes());
     }
+    debug_assert_eq!(
+        body.len(),
+        4 + entries.len() * ENTRY_BYTES,
+        "a snapshot has the size that is read back"
+    );
     [&VERSION.to_be_bytes()[..], &crc_of(&body).to_be_bytes(), &body].concat()
 }
 

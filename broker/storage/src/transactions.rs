@@ -80,6 +80,7 @@ impl OpenTransactions {
             self.by_producer.insert(producer, offset);
             self.by_offset.insert((offset, producer));
         }
+        debug_assert_eq!(self.by_offset.len(), self.by_producer.len(), "a producer has one open transaction");
     }
 
     /// Applies the next batch of the log. Returns the transaction that it aborts, if any.

@@ -106,6 +106,8 @@ impl Wal {
             copies.push(copy);
         }
         if !buffer.is_empty() {
+            assert!(state.used_bytes + buffer.len() <= self.half_bytes, "entries stay within their half");
+            debug_assert!(!state.current.is_empty(), "the logs with entries in a half are tracked");
             let (path, position) = (self.dir.join(WAL_FILE), (state.half_start + state.used_bytes) as u64);
             file.write_all_at(&[&buffer], position)
                 .context("write", &path)
@@ -125,6 +127,7 @@ impl Wal {
     /// Returns how many logs of the other half must be synced now. Syncing all at once would delay the commits, so the syncs
     /// are spread over the time in which the current half becomes half full.
     fn due_syncs(&self, state: &State) -> usize {
+        debug_assert!(state.previous.len() <= state.previous_total, "the other half gets no new logs");
         let left_bytes = self.half_bytes.saturating_sub(2 * state.used_bytes);
         state.previous.len().saturating_sub(state.previous_total * left_bytes / self.half_bytes)
     }

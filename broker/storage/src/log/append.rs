@@ -63,6 +63,13 @@ impl Log {
         let mut writer = self.lock_to_change()?;
         let Some(last) = batches.last() else { return Ok(AppendResult { end_offset: self.end_offset() }) };
         let active = self.close_unless_transient(|| self.prepare(&mut writer, batches, now, producers))?;
+        debug_assert!(Arc::ptr_eq(&active, &self.active()), "only the active segment grows");
+        debug_assert!(batches[0].base_offset >= active.end().offset, "batches do not overlap the log");
+        debug_assert!(last.end_offset() - active.base_offset <= SEGMENT_OFFSETS_MAX, "relative offsets fit");
+        debug_assert!(
+            writer.transactions.is_some() || !batches.iter().any(|it| is_transactional(it.batch.header())),
+            "the open transactions are known before one changes"
+        );
         let changes = writer.transactions.as_mut().map(|open| apply(open, batches)).unwrap_or_default();
         if let Err(error) =
             self.close_unless_transient(|| self.write(&mut writer, &active, batches, &changes.aborted))
@@ -86,6 +93,12 @@ impl Log {
         }
         let end_offset = last.end_offset();
         assert!(end_offset > active.end().offset, "an append must advance the log end offset");
+        debug_assert!(u64::from(position) <= SEGMENT_BYTES_MAX, "positions fit into the index");
+        debug_assert!(!writer.has_stale_epochs, "the epochs are stored before their batches");
+        debug_assert!(
+            last.leader_epoch.0 < 0 || self.last_epoch() >= Some(last.leader_epoch),
+            "the epoch of each batch is recorded"
+        );
         active.set_end(SegmentEnd { position, offset: end_offset });
         Ok(AppendResult { end_offset })
     }

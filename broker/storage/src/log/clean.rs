@@ -164,6 +164,7 @@ impl Cleaning<'_> {
         cleaned: &mut CleanedSegment,
         throttle: &mut CleanerThrottle<'_>,
     ) -> Result<(), StorageError> {
+        debug_assert_eq!(cleaned.segment.base_offset, group.base_offset(), "the output belongs to the group");
         // Drop the segments that were already replaced. Otherwise their files would stay open and keep using disk space.
         Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
         for segment in &group.segments {
@@ -172,6 +173,10 @@ impl Cleaning<'_> {
                 let retained = self
                     .filter(batch, outcome)
                     .map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
+                debug_assert!(
+                    retained.iter().all(|it| identity(it) == identity(batch)),
+                    "a batch keeps its identity"
+                );
                 if let TxnOutcome::Aborts(aborted) = outcome {
                     cleaned.push_aborted(self.log, aborted)?;
                 }
@@ -328,6 +333,10 @@ impl Cleaning<'_> {
             }
         }
         self.groups.extend(group.map(|(group, _)| group));
+        debug_assert!(
+            self.groups.iter().is_sorted_by(|a, b| a.end == b.base_offset()),
+            "groups are adjacent"
+        );
     }
 }
 
@@ -372,6 +381,12 @@ impl Size {
         sum.log <= u64::from(config.segment_bytes)
             && sum.offsets.max(sum.times) <= u64::from(config.index_bytes_max)
     }
+}
+
+/// Returns the fields on which replication and duplicate detection depend.
+fn identity(batch: &RecordBatch) -> impl PartialEq + use<> {
+    let it = batch.header();
+    (it.base_offset, it.last_offset(), it.leader_epoch, it.producer_id, it.producer_epoch, it.base_sequence)
 }
 
 /// Calls `visit` for every batch from `position` on, until it returns false.

@@ -82,6 +82,7 @@ impl Log {
 
     pub(super) fn publish_epochs(&self, epochs: Vec<EpochStart>) {
         assert!(epochs.is_sorted_by(|a, b| a.epoch < b.epoch), "leader epochs must increase: {epochs:?}");
+        debug_assert!(self.is_locked(), "epochs change under the writer lock");
         self.epochs.store(Arc::new(epochs));
         self.epochs_changed.fetch_add(1, Ordering::AcqRel);
     }

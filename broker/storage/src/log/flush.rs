@@ -49,10 +49,12 @@ impl Log {
     ) -> Result<(), StorageError> {
         let _syncs = self.lock_syncs();
         self.check_open()?;
+        debug_assert!(self.recovery_point() <= self.durable_end(), "recovery skips only durable records");
         self.close_unless_transient(sync).inspect_err(|error| self.wal.on_error(error))
     }
 
     pub(super) fn flush_locked(&self) -> Result<(), StorageError> {
+        debug_assert!(self.syncs.try_lock().is_none(), "a flush holds the sync lock");
         let (durable, indexed) = (self.durable_end(), self.recovery_point());
         let segments = self.segments.load_full();
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };

@@ -186,6 +186,10 @@ impl<'a> Recovery<'a> {
             (from, indexer) = (0, Indexer::default());
             damage = self.scan(segment, from, next, &mut indexer)?;
         }
+        debug_assert!(
+            segment.end().position > 0 || segment.end().offset == segment.base_offset,
+            "an empty segment has no offsets"
+        );
         self.scanned_bytes += u64::from(segment.end().position - from);
         if next.is_some() || damage.is_some() {
             indexer.index_time(segment);

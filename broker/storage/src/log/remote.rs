@@ -132,6 +132,11 @@ impl Log {
             self.remove_from_end(&self.segments.load_full())?;
             self.set_epochs(&mut writer, remote_epochs);
             self.create_only_segment(&mut writer, start, end)?;
+            debug_assert_eq!(
+                self.start_offset()..self.end_offset(),
+                start..end,
+                "a resumed log has only the remote part"
+            );
             self.write_stale_epochs(&mut writer)?;
             self.sync_names()
         })

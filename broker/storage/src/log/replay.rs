@@ -47,6 +47,7 @@ impl Log {
     ) -> Result<Offset, StorageError> {
         let end = self.end_offset();
         let (from, open) = self.replay_range(end..end, producers, &mut |_, _| Ok(()))?;
+        debug_assert!((self.first_base_offset()..=end).contains(&from), "a replay starts in the segments");
         writer.transactions = Some(open);
         Ok(from)
     }

@@ -70,6 +70,7 @@ impl Log {
             let count = count.min(self.segment_count() - 1);
             let start =
                 if count == 0 { self.start_offset() } else { self.segments.load()[count].base_offset };
+            assert!(count == 0 || start <= high_watermark, "retention deletes only committed records");
             self.unlist_first(&mut writer, count, start)?
         };
         // Removing large files is slow, so do it without holding the writer lock.
@@ -155,13 +156,14 @@ impl Log {
         start: Offset,
     ) -> Result<Vec<Arc<Segment>>, StorageError> {
         let segments = self.segments.load_full();
+        debug_assert!(start <= self.end_offset().max(self.start_offset()), "the start does not pass the end");
         let (removed, remaining) = segments.split_at(count);
         if count > 0 || start > self.start_offset() {
             self.store_start(writer, start.max(self.start_offset()), remaining[0].base_offset)?;
         }
         self.start_offset.fetch_max(start.0, Ordering::AcqRel);
         if !removed.is_empty() {
-            self.segments.store(Arc::new(remaining.to_vec()));
+            self.publish_segments(remaining.to_vec());
         }
         self.trim_epochs(writer, self.start_offset());
         Ok(removed.to_vec())

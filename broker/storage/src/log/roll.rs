@@ -85,6 +85,10 @@ impl Log {
     ) -> Result<Arc<Segment>, StorageError> {
         let active = self.active();
         assert!(base_offset >= active.end().offset, "a new segment must not overlap the active one");
+        debug_assert!(
+            active.end().position > 0 || base_offset > active.base_offset,
+            "a new segment does not have the name of an empty one"
+        );
         writer.indexer(&active)?.index_time(&active);
         active.truncate_excess()?;
         if !self.has_snapshot_at(active.end().offset) {
@@ -110,7 +114,7 @@ impl Log {
         let segment = created?;
         let mut segments = self.segments.load_full().to_vec();
         segments.push(segment.clone());
-        self.segments.store(Arc::new(segments));
+        self.publish_segments(segments);
         (writer.indexer, writer.opened) = (Some(Indexer::default()), now);
         Ok(segment)
     }

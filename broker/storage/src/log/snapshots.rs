@@ -34,6 +34,7 @@ impl Log {
         end: Offset,
         producers: &dyn ProducerState,
     ) -> Result<(), StorageError> {
+        debug_assert!(end <= self.end_offset(), "a snapshot is within the log");
         let Some(entries) = producers.snapshot() else { return Ok(()) };
         // The log assumes that a snapshot at or below the recovery point is durable. Sync such a snapshot now if no other durable
         // snapshot has the producer state of the deleted segments.

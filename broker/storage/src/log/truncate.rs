@@ -53,6 +53,7 @@ impl Log {
         let last = &retained[retained.len() - 1];
         let end = self.close_unless_transient(|| last.end_before(offset))?;
         assert!(last.base_offset <= offset, "the last kept segment must not begin after the new end");
+        debug_assert!(end.offset <= offset, "no batch at or after the offset remains");
         self.close_unless_transient(|| self.leave_wal())?;
         self.or_close(|| {
             let lowers_start = end.offset < self.start_offset();
@@ -60,7 +61,7 @@ impl Log {
             self.pending_start.store(self.start_offset().0, Ordering::Release);
             self.start_offset.fetch_min(end.offset.0, Ordering::AcqRel);
             self.remove_snapshots(end.offset + 1..)?;
-            self.segments.store(Arc::new(retained.to_vec()));
+            self.publish_segments(retained.to_vec());
             self.remove_from_end(removed)?;
             last.truncate(end)?;
             self.pending_start.store(0, Ordering::Release);
@@ -69,6 +70,7 @@ impl Log {
             if lowers_start {
                 self.store_current_start(&writer)?;
             }
+            self.check_truncated(end.offset);
             Ok(true)
         })
     }
@@ -102,7 +104,17 @@ impl Log {
         // The start falls after the first segment does, so that readers see no remote part. It also falls after an error,
         // because the owner can still store it in a checkpoint.
         self.start_offset.fetch_min(offset.0, Ordering::AcqRel);
-        emptied
+        emptied.inspect(|()| self.check_truncated(offset))
+    }
+
+    fn check_truncated(&self, end: Offset) {
+        debug_assert!(self.start_offset() <= end, "the log start is within the log");
+        debug_assert!(
+            self.durable_end().max(self.recovery_point()) <= end,
+            "removed records are not durable"
+        );
+        debug_assert!(self.epochs().iter().all(|it| it.start_offset < end), "removed records have no epoch");
+        debug_assert!(self.snapshots.lock().last() <= Some(&end), "no snapshot has removed records");
     }
 
     /// Creates an empty segment, after the files of all other segments were removed. Raises the log start to `start` before
@@ -113,14 +125,17 @@ impl Log {
         start: Offset,
         offset: Offset,
     ) -> Result<(), StorageError> {
+        debug_assert!(start <= offset, "an empty log does not start after its end");
         let segment = Segment::create(&*self.disk, &self.dir, offset, None)?;
         self.start_offset.fetch_max(start.0, Ordering::AcqRel);
-        self.segments.store(Arc::new(vec![Arc::new(segment)]));
+        self.publish_segments(vec![Arc::new(segment)]);
         writer.indexer = Some(Indexer::default());
         Ok(())
     }
 
     fn begin_truncation(&self, writer: &mut Writer, end: Offset) {
+        assert!(!self.wal.has_token(), "the WAL cannot restore truncated records");
+        debug_assert!(self.syncs.try_lock().is_none(), "a truncation holds the sync lock");
         writer.transactions = None;
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.names_changed.fetch_add(1, Ordering::AcqRel);

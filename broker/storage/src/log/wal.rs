@@ -109,6 +109,7 @@ impl Log {
         if self.is_retired() {
             return Ok(());
         }
+        debug_assert!(!self.wal.has_token(), "a log has one token");
         let token = Token { base_offset, id: Uuid::new_v4() };
         let member = Member { token, durable_position, is_active: false, has_failed_sync: false };
         *self.wal.lock() = Some(Box::new(member));
@@ -162,6 +163,7 @@ impl Log {
             let mut batches = vec![0; length];
             // A direct sync does not need this read.
             active.read_at(&mut batches, position.into()).ok().filter(|read| *read == length)?;
+            debug_assert!(Entry::is_log_name(log_name), "a replay accepts the name of the log");
             Entry { log_name, token, position, batches: &batches }.encode(buffer);
         }
         Some(Copied { token, end })
@@ -173,6 +175,10 @@ impl Log {
         let Some(member) = membership.as_deref_mut() else { return false };
         let is_valid = member.is_active && member.token == copied.token && !self.is_closed();
         if is_valid {
+            debug_assert!(
+                copied.end.offset <= self.end_offset(),
+                "no truncation happens under an active token"
+            );
             member.durable_position = member.durable_position.max(copied.end.position);
             self.durable_end.fetch_max(copied.end.offset.0, Ordering::AcqRel);
         }

@@ -96,6 +96,10 @@ impl Indexer {
 
     /// Adds the largest timestamp to the time index. The last entry of an inactive segment must contain that timestamp.
     pub(crate) fn index_time(&mut self, segment: &Segment) {
+        debug_assert!(
+            self.indexed_timestamp <= self.max_timestamp,
+            "the largest timestamp does not decrease"
+        );
         if self.max_timestamp > self.indexed_timestamp
             && let Some(relative_offset) = relative(segment, self.offset_of_max_timestamp)
         {

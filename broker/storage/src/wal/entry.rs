@@ -47,6 +47,7 @@ impl<'a> Entry<'a> {
         buffer.put_u32(self.position);
         buffer.put_u32(self.batches.len() as u32);
         buffer.put_u8(self.log_name.len() as u8);
+        debug_assert_eq!(buffer.len() - start, Self::HEADER_BYTES, "the header has its declared size");
         buffer.put_slice(self.log_name.as_bytes());
         buffer.put_slice(self.batches);
         let (stored, covered) = buffer[start..].split_at_mut(CRC_BYTES);

@@ -54,6 +54,7 @@ impl KeyTable {
                 index = self.find(hash);
             }
             self.len += 1;
+            debug_assert!(self.len < self.entries.len(), "an empty entry ends each search");
         }
         self.entries[index] = (hash, offset.0.cast_unsigned() + 1);
         true

@@ -47,6 +47,13 @@ impl Log {
             let Some(first) = find_group(&segments, &group).filter(|_| is_current) else {
                 return self.discard(&group).map(|()| false);
             };
+            let next = segments.get(first + group.segments.len());
+            assert!(next.is_some(), "the active segment is not replaced");
+            debug_assert_eq!(
+                next.map(|it| it.base_offset),
+                Some(group.end),
+                "a swap leaves no gap or overlap"
+            );
             self.or_close(|| {
                 // Remove the producer snapshots in the cleaned range. A replay from one of them could miss a transaction marker
                 // that compaction removed.
@@ -55,7 +62,7 @@ impl Log {
             })?;
             let mut list = segments.to_vec();
             list.splice(first..first + group.segments.len(), [Arc::new(segment.renamed())]);
-            self.segments.store(Arc::new(list));
+            self.publish_segments(list);
             self.names_changed.fetch_add(1, Ordering::AcqRel);
         }
         self.with_sync_lock(|| self.sync_names())?;
