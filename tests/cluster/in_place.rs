@@ -118,7 +118,7 @@ fn compare_gaps(driver: &mut Driver, scenario: &Scenario) {
 }
 
 /// Returns the finalized levels above 0.
-fn feature_levels(node: &Node) -> BTreeMap<String, i16> {
+pub(crate) fn feature_levels(node: &Node) -> BTreeMap<String, i16> {
     let request =
         ApiVersionsRequest { client_software_name: "harness".into(), client_software_version: "1".into() };
     let features = node.send(4, &request).unwrap().finalized_features.into_iter();

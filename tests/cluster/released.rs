@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use milena_client::admin::AccessRule;
@@ -14,12 +15,13 @@ use milena_tests::cluster::ReadRecord;
 use milena_tests::{Flavor, Role, TestCluster, eventually, paths, transactional};
 
 use crate::TIMEOUT;
+use crate::in_place::feature_levels;
 
 const CLUSTER_ID: (&str, &str) = ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
 /// The data is older than the default retention of records and offsets.
 const SETTINGS: [(&str, &str); 2] = [("log.retention.ms", "-1"), ("offsets.retention.minutes", "2147483647")];
-/// The settings with which the nodes of `279c010.tar.xz` ran.
-const SETTINGS_279C010: [(&str, &str); 4] = [
+/// The settings with which the nodes of `279c010.tar.xz` and `086d483.tar.xz` ran.
+const SETTINGS_SINCE_279C010: [(&str, &str); 4] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("allow.everyone.if.no.acl.found", "true"),
     ("offsets.topic.num.partitions", "4"),
@@ -31,19 +33,34 @@ const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 const BATCH: i64 = 100;
 const KEYS: i64 = 20;
 
-/// Starts three brokers on the data directories from an archive.
-fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
+/// Prepares three brokers, which use the archive's bucket if it has one. Also returns the directory of the unpacked archive.
+fn unpack(archive: &str, settings: &[(&str, &str)]) -> (TestCluster, PathBuf) {
     let settings = [&SETTINGS[..], settings].concat();
     let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], &settings).unwrap();
     let archive = paths::repository().join("tests/released").join(archive);
     let all = cluster.node(1).dir().parent().unwrap().to_owned();
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).args([&archive, &all]).status();
     assert!(unpacked.unwrap().success(), "{}", archive.display());
+    let bucket = all.join("bucket");
+    if bucket.exists() {
+        let url = format!("file://{}", bucket.display());
+        (1..=3).for_each(|id| cluster.configure(id, &[("object.storage.url", url.as_str())]).unwrap());
+    }
+    (cluster, all)
+}
+
+fn start(cluster: &mut TestCluster) {
+    (1..=3).for_each(|id| cluster.launch_with(id, &[CLUSTER_ID]).unwrap());
+    cluster.await_all();
+}
+
+/// Starts three brokers on the data directories from an archive.
+fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
+    let (mut cluster, all) = unpack(archive, settings);
     for id in 1..=3 {
         fs::rename(all.join(format!("d{id}")), cluster.node(id).dir().join("data")).unwrap();
-        cluster.launch_with(id, &[CLUSTER_ID]).unwrap();
     }
-    cluster.await_all();
+    start(&mut cluster);
     cluster
 }
 
@@ -112,12 +129,14 @@ fn check_topics(cluster: &TestCluster) {
 }
 
 /// Runs `check` before and after a restart, because the files that the present brokers write must open as well.
-fn check_across_restart(mut cluster: TestCluster, check: impl Fn(&TestCluster)) {
-    check(&cluster);
+fn check_across_restart(cluster: &mut TestCluster, check: impl Fn(&TestCluster)) {
+    check(cluster);
     cluster.stop_all();
-    (1..=3).for_each(|id| cluster.launch_with(id, &[CLUSTER_ID]).unwrap());
-    cluster.await_all();
-    check(&cluster);
+    start(cluster);
+    check(cluster);
+}
+
+fn check_streams_groups_stay_disabled(cluster: &TestCluster) {
     let response = cluster.node(1).send(0, &StreamsGroupHeartbeatRequest::default()).unwrap();
     assert_eq!(
         ErrorCode::from(response.error_code),
@@ -179,21 +198,18 @@ async fn check_user(cluster: &TestCluster) {
     assert_eq!(Vec::from_iter(admin.describe_access_rules().await.unwrap()), [may_read_orders]);
 }
 
-#[test]
-fn data_of_3d21a66_opens_whole() {
-    check_across_restart(open("3d21a66.tar.xz", &[]), check_topics);
-}
-
-#[test]
-fn data_of_279c010_opens_whole() {
-    let cluster = open("279c010.tar.xz", &SETTINGS_279C010);
-    // This aborts the open transaction, unless its timeout has done that already.
+/// Aborts the open transaction, unless its timeout has done that already. Checks the producer id that the archive has for it.
+fn abort_open_transaction(cluster: &TestCluster, producer_id: i64) {
     let producer = eventually("the coordinator of `open`", TIMEOUT, || {
         let request = transactional::init("open", 60_000);
         let mut responses = cluster.nodes().iter().filter_map(|node| node.send(4, &request).ok());
         responses.find(|response| response.error_code == 0)
     });
-    assert_eq!(producer.producer_id, 3, "the producer id that the archive has for `open`");
+    assert_eq!(producer.producer_id, producer_id, "the producer id that the archive has for `open`");
+}
+
+/// Checks the data that the archives have since 279c010, before and after a restart.
+fn check_topics_ledger_and_user(cluster: &mut TestCluster) {
     cluster.append(("_ledger", 0), &["later".to_owned()]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     check_across_restart(cluster, |cluster| {
@@ -201,4 +217,38 @@ fn data_of_279c010_opens_whole() {
         check_ledger(cluster);
         runtime.block_on(check_user(cluster));
     });
+}
+
+#[test]
+fn data_of_3d21a66_opens_whole() {
+    let mut cluster = open("3d21a66.tar.xz", &[]);
+    check_across_restart(&mut cluster, check_topics);
+    check_streams_groups_stay_disabled(&cluster);
+}
+
+#[test]
+fn data_of_279c010_opens_whole() {
+    let mut cluster = open("279c010.tar.xz", &SETTINGS_SINCE_279C010);
+    abort_open_transaction(&cluster, 3);
+    check_topics_ledger_and_user(&mut cluster);
+    check_streams_groups_stay_disabled(&cluster);
+}
+
+#[test]
+fn data_of_086d483_opens_whole() {
+    let mut cluster = open("086d483.tar.xz", &SETTINGS_SINCE_279C010);
+    abort_open_transaction(&cluster, 1001);
+    check_topics_ledger_and_user(&mut cluster);
+    assert_eq!(feature_levels(cluster.node(1))["streams.version"], 1);
+}
+
+/// The restore itself must abort the open transaction.
+#[test]
+fn data_of_086d483_is_restored_from_its_bucket_alone() {
+    // `Node::read` takes an empty response for a gap, so a read from the bucket must not time out.
+    let settings = [&SETTINGS_SINCE_279C010[..], &[("remote.fetch.max.wait.ms", "20000")]].concat();
+    let (mut cluster, _) = unpack("086d483.tar.xz", &settings);
+    start(&mut cluster);
+    check_topics_ledger_and_user(&mut cluster);
+    assert_eq!(feature_levels(cluster.node(1))["streams.version"], 1);
 }
