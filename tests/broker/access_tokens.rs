@@ -143,6 +143,7 @@ fn a_session_expires_with_its_token() {
 #[test]
 fn a_new_key_is_read_for_the_first_token_and_an_unknown_one_once() {
     if Flavor::from_env() == Flavor::Kafka {
+        eprintln!("skipped: this test is only for Milena, and MILENA_TEST_BROKER=kafka is set");
         return;
     }
     let provider = IdentityProvider::start().unwrap();

@@ -47,6 +47,7 @@ impl Table {
                 jobs.extend(table.flavors.iter().map(|flavor| (row, *flavor)));
             }
         }
+        assert!(!jobs.is_empty(), "MILENA_DISKS_TRIES must be at least 1");
         let next = AtomicUsize::new(0);
         thread::scope(|scope| {
             for _ in 0..setting("AT_ONCE", AT_ONCE) {

@@ -53,12 +53,12 @@ spec:
 pub(crate) struct Bucket(Namespace);
 
 impl Bucket {
-    /// Starts a server with an empty bucket. Returns `None` if SeaweedFS is not available.
+    /// Starts a server with an empty bucket. Returns `None` if `SKIP_S3=1` is set.
     pub(crate) fn create() -> Result<Option<Self>> {
         let script = |name: &str| repository().join("hack").join(name).to_string_lossy().into_owned();
         let weed = run(&script("weed.sh"), &[])?;
         if weed.trim().is_empty() {
-            eprintln!("skipped: this test needs weed or micromamba on the PATH");
+            eprintln!("skipped: this test needs an S3 server, and SKIP_S3=1 is set");
             return Ok(None);
         }
         let dir = TempDir::new()?;

@@ -8,6 +8,7 @@ set -euo pipefail
 root=$(realpath "$1")
 shift
 only=" $* "
+started=0
 user=1000:0
 cluster_id=4L6g3nShT-eMCtK--X86sw
 three_listeners=(KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9092,BROKER://0.0.0.0:9093,CONTROLLER://0.0.0.0:9094
@@ -51,6 +52,7 @@ starts() {
   command=$2
   shift 5
   [[ $only == '  ' || $only == *" $name "* ]] || return 0
+  started=1
   work=$(mktemp -d)
   cp -a "$root" "$work/root"
   mkdir -p "$work/root"/{proc,dev}
@@ -128,4 +130,5 @@ starts quarkus /bin/sh /work/run.sh 'Kafka broker started' \
 cd /work
 ./kafka -Dkafka.advertised.listeners=PLAINTEXT://localhost:9092"
 
+((started)) || { echo "no starter has one of these names:$only" >&2; exit 1; }
 exit "$failed"

@@ -22,21 +22,21 @@ const WRONG_SECRET: &str = "wrong-secret";
 
 #[test]
 fn same_configuration_restores_three_total_losses() {
-    let s3 = S3::start();
+    let Some(s3) = S3::start() else { return };
     s3.proxy.set_latency(Duration::from_millis(30));
     restore_three_times(s3.storage("shop"));
 }
 
 #[test]
 fn clone_has_a_deleted_topic() {
-    let s3 = S3::start();
+    let Some(s3) = S3::start() else { return };
     // One URL is a prefix of the other, and their listings must not mix.
     clone_before_a_deletion(s3.storage("shop"), s3.storage("shop-clone"));
 }
 
 #[test]
 fn failing_bucket_is_reported_and_delays_only_the_backup() {
-    let s3 = S3::start();
+    let Some(s3) = S3::start() else { return };
     let mut tiered = start(s3.storage("shop"), 1, &[]);
     tiered.create_offloaded(TOPIC, 10);
     for (fault, reason, end) in
@@ -80,7 +80,7 @@ fn failing_bucket_is_reported_and_delays_only_the_backup() {
 
 #[test]
 fn wrong_keys_are_reported_and_never_mean_an_empty_bucket() {
-    let s3 = S3::start();
+    let Some(s3) = S3::start() else { return };
     let storage = s3.storage("shop");
     let wrong = [storage.variables(), vec![("AWS_SECRET_ACCESS_KEY", WRONG_SECRET)]].concat();
     let mut tiered = start(s3.storage("shop"), 1, &[]);
@@ -108,7 +108,7 @@ fn wrong_keys_are_reported_and_never_mean_an_empty_bucket() {
 
 #[test]
 fn imported_timeline_is_deleted_and_its_successor_is_restored() {
-    let s3 = S3::start();
+    let Some(s3) = S3::start() else { return };
     let mut tiered = start(s3.storage("shop"), 1, &[]);
     tiered.create_offloaded(TOPIC, 20);
     tiered.append(PARTITION, 20..30, recent);

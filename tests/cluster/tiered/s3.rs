@@ -19,9 +19,11 @@ pub(crate) struct S3 {
 }
 
 impl S3 {
-    pub(crate) fn start() -> Self {
+    /// Returns `None` if `SKIP_S3=1` is set. `hack/weed.sh` then prints that the test is skipped.
+    pub(crate) fn start() -> Option<Self> {
+        SeaweedFs::program().unwrap()?;
         let server = SeaweedFs::start().unwrap();
-        Self { proxy: FaultProxy::start(server.port()).unwrap(), _server: server }
+        Some(Self { proxy: FaultProxy::start(server.port()).unwrap(), _server: server })
     }
 
     pub(crate) fn storage(&self, prefix: &str) -> ObjectStorage {
@@ -31,13 +33,13 @@ impl S3 {
 
 #[test]
 fn remote_records_are_read_through_an_election() {
-    let s3 = S3::start();
+    let Some(s3) = S3::start() else { return };
     read_through_an_election(s3.storage("shop"));
 }
 
 #[test]
 fn slow_reads_complete_with_one_get_for_each_block() {
-    let s3 = S3::start();
+    let Some(s3) = S3::start() else { return };
     let tiered = Tiered::start_with(s3.storage("shop"), 1, &[]);
     tiered.create(TOPIC, 3);
     for index in [0, 1] {

@@ -44,7 +44,7 @@ pub struct SeaweedFs {
 }
 
 impl SeaweedFs {
-    /// Returns the path that `hack/weed.sh` prints, or `None` if this machine cannot install the program.
+    /// Returns the path that `hack/weed.sh` prints, or `None` if `SKIP_S3=1` is set. Fails if the program is not available.
     pub fn program() -> anyhow::Result<Option<PathBuf>> {
         let output =
             Command::new(paths::repository().join("hack/weed.sh")).stderr(Stdio::inherit()).output()?;
@@ -58,7 +58,8 @@ impl SeaweedFs {
         let keys = json!({"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY});
         let config = json!({"identities": [{"name": "tests", "credentials": [keys], "actions": ["Admin"]}]});
         fs::write(directory.path().join("s3.json"), config.to_string())?;
-        let mut command = Command::new(Self::program()?.context("SeaweedFS is not installed")?);
+        let mut command =
+            Command::new(Self::program()?.context("SKIP_S3=1 is set, but SeaweedFS is needed")?);
         command.env_clear().current_dir(directory.path()).args(ARGUMENTS);
         let (port, mut sockets) = (free_port()?, Vec::new());
         for (service, http) in
