@@ -10,7 +10,7 @@ use milena_protocol::messages::delete_acls::DeleteAclsFilter;
 use milena_protocol::messages::*;
 use milena_protocol::{PartitionIndex, Request, Uuid};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, Role, TestBroker, TestCluster, transactional, within};
+use milena_tests::{Flavor, Role, TestBroker, TestCluster, request, transactional, within};
 
 use crate::TIMEOUT;
 
@@ -245,13 +245,8 @@ impl Fixture {
         let alice = [connect("alice", &address).await, connect("alice", &controller).await];
         connect("carol", &address).await.send(&CreateDelegationTokenRequest::default()).await.unwrap();
         let admin = Connection::dial(&bootstrap, Options::default()).await.unwrap();
-        let topics = ["there", "doomed"].map(|name| create_topics::CreatableTopic {
-            name: name.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        });
-        let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 10_000, validate_only: false };
+        let request =
+            request::create_topics(["there", "doomed"].map(|name| request::topic(name, 1, 1, &[])), 10_000);
         let created = admin.send(&request).await.unwrap().topics;
         let there = created.iter().find(|topic| topic.name == "there").unwrap().topic_id;
         let fixture = Self { layout, _nodes: nodes, alice, admin, topic_id: there };
@@ -261,11 +256,7 @@ impl Fixture {
 
     /// Creates the transactional id `writer` and the group `listed`, and waits until all groups are loaded.
     async fn use_coordinators(&self) -> Result<(), ClientError> {
-        let find = FindCoordinatorRequest {
-            key_type: 1,
-            coordinator_keys: vec!["writer".into()],
-            ..Default::default()
-        };
+        let find = request::find_coordinator(1, "writer");
         self.admin.send(&find).await?;
         Refused::check(self.admin.send(&transactional::init("writer", 1000)).await?.error_code, None)?;
         let admin = Admin::new([self.admin.address().to_owned()], Options::default());
@@ -388,12 +379,7 @@ async fn cidr_hosts_apply_to_forwarded_requests() {
     assert_eq!(Vec::from_iter(results.iter().map(|it| it.error_code)), [invalid, 0, 0, 0, 0]);
     // ACLs take effect in order, so the first case waits for all of them.
     for (name, is_rejected) in [("inside", false), ("outside", true), ("denied", true)] {
-        let topic = create_topics::CreatableTopic {
-            name: name.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        };
+        let topic = request::topic(name, 1, 1, &[]);
         let create =
             call(&[], CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: true });
         let response = fixture.send_until(&create, is_rejected);

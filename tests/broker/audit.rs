@@ -11,10 +11,9 @@ use milena_client::{
 };
 use milena_protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
 use milena_protocol::messages::create_acls::AclCreation;
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::*;
 use milena_tests::ports::free_port;
-use milena_tests::{Process, paths};
+use milena_tests::{Process, paths, request};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -97,16 +96,7 @@ impl Fixture {
 }
 
 async fn prepare(admin: &Connection) {
-    let topic = CreatableTopic {
-        name: "orders".into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..Default::default()
-    };
-    admin
-        .send(&CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() })
-        .await
-        .unwrap();
+    admin.send(&request::create_topics([request::topic("orders", 1, 1, &[])], 10_000)).await.unwrap();
     let acl = |operation, permission_type| AclCreation {
         resource_type: 2,
         resource_name: "ord".into(),
@@ -169,7 +159,7 @@ async fn audit_log_names_each_login_denial_change_and_use() {
 
 /// Joins a streams group with two changelog topics, one of which needs more brokers than the cluster has.
 async fn join_streams_group(connection: &Connection) -> Result<(), ClientError> {
-    let find = FindCoordinatorRequest { coordinator_keys: vec!["app".into()], ..Default::default() };
+    let find = request::find_coordinator(0, "app");
     connection.send(&find).await?;
     let mut invalid = changelog("sums");
     invalid.replication_factor = 3;

@@ -6,16 +6,14 @@ use std::net::TcpStream;
 use milena_protocol::Bytes;
 use milena_protocol::Records;
 use milena_protocol::messages::create_acls::AclCreation;
-use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{
-    CreateAclsRequest, CreateTopicsRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest,
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    CreateAclsRequest, MetadataRequest, ProduceRequest, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest,
 };
 use milena_protocol::records::Compression;
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_tests::{Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 use crate::records::mk_batch;
@@ -167,13 +165,7 @@ fn acks_zero_writes_only_to_authorized_topics() {
     ]);
     let mut admin = frame::connect(&broker.bootstrap()).unwrap();
     let topics = ["allowed", "refused"];
-    let created = topics.map(|name| CreatableTopic {
-        name: name.into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..Default::default()
-    });
-    let request = CreateTopicsRequest { topics: created.into(), timeout_ms: 30_000, validate_only: false };
+    let request = request::create_topics(topics.map(|name| request::topic(name, 1, 1, &[])), 30_000);
     frame::exchange(&mut admin, 7, &request).unwrap();
     let acl = AclCreation {
         resource_type: 2,
@@ -192,9 +184,7 @@ fn acks_zero_writes_only_to_authorized_topics() {
     });
     let produce = ProduceRequest { acks: 0, topic_data: topic_data.into(), ..Default::default() };
     let mut end = |name: &str| {
-        let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
-        let topics = vec![ListOffsetsTopic { name: name.into(), partitions }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let request = request::list_offsets((name, 0), -1);
         frame::exchange(&mut admin, 5, &request).unwrap().topics[0].partitions[0].offset
     };
     eventually("the allowed record", TIMEOUT, || {

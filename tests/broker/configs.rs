@@ -4,16 +4,10 @@
 use std::net::TcpStream;
 
 use milena_protocol::messages::alter_configs::{self, AlterConfigsRequest};
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use milena_protocol::messages::list_config_resources::ListConfigResourcesRequest;
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ErrorCode, Records, Request};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_protocol::{ErrorCode, Request, Timestamp};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -43,19 +37,12 @@ impl Client {
     /// Connects to the broker and creates the topic.
     fn new(broker: &TestBroker) -> Self {
         let mut client = Self(frame::connect(&broker.bootstrap()).unwrap());
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        assert_eq!(client.call(7, &request).topics[0].error_code, 0);
+        client.0.create_topic(TOPIC, 1, &[]);
         client
     }
 
     fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        frame::exchange(&mut self.0, version, request).unwrap()
+        self.0.call(version, request)
     }
 
     fn set(&mut self, resource_type: i8, resource_name: &str, key: &str, value: &str) {
@@ -63,26 +50,14 @@ impl Client {
     }
 
     fn try_set(&mut self, resource_type: i8, resource_name: &str, key: &str, value: &str) -> ErrorCode {
-        let config = AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) };
-        let resource = AlterConfigsResource {
-            resource_type,
-            resource_name: resource_name.into(),
-            configs: vec![config],
-        };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let request = request::set_config(resource_type, resource_name, key, value);
         self.call(1, &request).responses[0].error_code.into()
     }
 
     /// Produces one record with a value of `bytes` bytes.
     fn produce(&mut self, bytes: usize) -> ErrorCode {
-        let mut batch = BatchBuilder::default();
-        batch.push(NewRecord { value: Some(&vec![b'x'; bytes]), ..NewRecord::default() });
-        let records = Some(Records::Bytes(batch.build().bytes().clone()));
-        let partition_data = vec![PartitionProduceData { index: 0, records }];
-        let topic = TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() };
-        let request =
-            ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        self.call(9, &request).responses[0].partition_responses[0].error_code.into()
+        let batch = request::batch(Timestamp::default(), &vec![b'x'; bytes]);
+        self.0.produce(9, &request::produce((TOPIC, 0), 1, batch)).error_code.into()
     }
 
     /// Replaces all configs of the resources. Returns the error code of each resource, sorted.

@@ -6,16 +6,12 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use milena_protocol::messages::fetch::FetchRequest;
+use milena_protocol::messages::produce::ProduceRequest;
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest};
-use milena_protocol::{ErrorCode, Records, frames};
+use milena_protocol::{ErrorCode, frames};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -44,14 +40,8 @@ fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 fn set_cluster_config(stream: &mut TcpStream, key: &str, value: &str) {
-    let config =
-        AlterableConfig { name: key.into(), value: Some(value.into()), ..AlterableConfig::default() };
-    let resource = AlterConfigsResource { resource_type: 4, resource_name: "".into(), configs: vec![config] };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![resource],
-        ..IncrementalAlterConfigsRequest::default()
-    };
-    let response = frame::exchange(stream, 1, &request).unwrap();
+    let request = request::set_config(4, "", key, value);
+    let response = stream.call(1, &request);
     assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0].error_message);
 }
 
@@ -86,7 +76,7 @@ fn full_broker_accepts_brokers_and_closes_the_longest_idle_clients() {
     waiting.set_read_timeout(Some(SILENCE)).unwrap();
     assert!(waiting.read(&mut [0]).is_err(), "the connection limit is reached");
     // Use the first connection, so that it is no longer the longest idle one.
-    frame::exchange(&mut clients[0], 0, &ApiVersionsRequest::default()).unwrap();
+    clients[0].call(0, &ApiVersionsRequest::default());
 
     let _peers: Vec<_> = (0..2).map(|_| try_connect(&internal).unwrap()).collect();
     eventually("the two longest idle connections to close", TIMEOUT, || {
@@ -147,7 +137,7 @@ fn idle_connections_are_closed() {
     let mut half = frame::connect(&broker.bootstrap()).unwrap();
     half.write_all(&[0, 0]).unwrap();
     eventually("the idle connections to close", TIMEOUT, || {
-        frame::exchange(&mut used, 0, &ApiVersionsRequest::default()).unwrap();
+        used.call(0, &ApiVersionsRequest::default());
         (is_closed(&mut idle) && is_closed(&mut half)).then_some(())
     });
 }
@@ -159,19 +149,12 @@ fn connections_that_wait_cost_little() {
     const BYTES_EACH_MAX: u64 = 24 * 1024;
     let mut broker = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
     let mut client = connect_with_retry(&broker.bootstrap());
-    let topic =
-        CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-    assert_eq!(frame::exchange(&mut client, 7, &create).unwrap().topics[0].error_code, 0);
-    let partition = FetchPartition { partition_max_bytes: 1_000_000, ..Default::default() };
-    let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..Default::default() };
+    client.create_topic("t", 1, &[]);
     let fetch = FetchRequest {
         max_wait_ms: 60_000,
         min_bytes: 1,
         max_bytes: 1_000_000,
-        session_epoch: -1,
-        topics: vec![topic],
-        ..Default::default()
+        ..request::fetch(("t", 0), 0, 1_000_000)
     };
     let before = broker.process().resident_bytes();
     let mut streams = Vec::new();
@@ -184,7 +167,7 @@ fn connections_that_wait_cost_little() {
         fetching.write_all(&frame::request_bytes(1, 11, &fetch)).unwrap();
         streams.push(fetching);
     }
-    frame::exchange(&mut client, 12, &MetadataRequest::default()).unwrap();
+    client.call(12, &MetadataRequest::default());
     let grown = broker.process().resident_bytes().saturating_sub(before);
     let each = grown / (3 * CONNECTIONS_PER_KIND as u64);
     assert!(each < BYTES_EACH_MAX, "a connection costs {each} bytes");
@@ -236,10 +219,8 @@ fn completed_requests_keep_no_memory() {
 
 /// Encodes a Produce request with `bytes` bytes for a topic that does not exist.
 fn produce_to_missing_topic(bytes: usize) -> Vec<u8> {
-    let records = Some(Records::Bytes(Bytes::from(vec![0; bytes])));
-    let data = PartitionProduceData { index: 0, records };
-    let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
-    let produce = ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() };
+    let produce =
+        ProduceRequest { timeout_ms: 0, ..request::produce(("t", 0), 1, Bytes::from(vec![0; bytes])) };
     frame::request_bytes(7, 9, &produce).to_vec()
 }
 

@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use milena_protocol::messages::client_data::DefaultPrincipalData;
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::{
     ControllerRegistrationRequest, CreateTopicsRequest, DescribeClusterRequest, EnvelopeRequest,
     EnvelopeResponse, MetadataRequest, UnregisterControllerRequest,
 };
 use milena_protocol::{ErrorCode, ExtendedErrorCode, Message as _, frames};
-use milena_tests::{TestBroker, eventually, frame};
+use milena_tests::{TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -23,9 +22,7 @@ fn envelope(request_data: Bytes) -> EnvelopeRequest {
 }
 
 fn create(name: &str) -> CreateTopicsRequest {
-    let topic =
-        CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false }
+    request::create_topics([request::topic(name, 1, 1, &[])], 30_000)
 }
 
 fn bytes_of<R: milena_protocol::Request>(version: i16, request: &R) -> Bytes {

@@ -10,20 +10,14 @@ use std::process::Command;
 
 use bytes::Bytes;
 use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use milena_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
-use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{
-    AddPartitionsToTxnRequest, CreateTopicsRequest, DeleteRecordsRequest, EndTxnRequest, FetchRequest,
-    FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest, OffsetCommitRequest,
-    OffsetFetchRequest, ProduceRequest,
+    AddPartitionsToTxnRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest,
+    OffsetCommitRequest, OffsetFetchRequest,
 };
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord, batches};
-use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Request, Timestamp};
-use milena_tests::{Flavor, TestBroker, dump, eventually, frame, java, paths};
+use milena_protocol::{ProducerEpoch, ProducerId, Request, Timestamp};
+use milena_tests::{Exchange as _, Flavor, TestBroker, dump, eventually, frame, java, paths, request};
 use serde_json::{Value, json};
 
 use crate::TIMEOUT;
@@ -79,26 +73,12 @@ impl Client {
     }
 
     fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        frame::exchange(&mut self.0, version, request).unwrap()
+        self.0.call(version, request)
     }
 
     fn create_topics(&mut self) {
-        let topic = |(name, configs): &(&str, &[(&str, &str)])| CreatableTopic {
-            name: (*name).into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: configs
-                .iter()
-                .map(|(name, value)| CreatableTopicConfig {
-                    name: (*name).into(),
-                    value: Some((*value).into()),
-                })
-                .collect(),
-            ..CreatableTopic::default()
-        };
-        let topics = TOPICS.iter().map(topic).collect();
-        let response =
-            self.call(7, &CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false });
+        let topics = TOPICS.iter().map(|(name, configs)| request::topic(name, 1, 1, configs));
+        let response = self.call(7, &request::create_topics(topics, 30_000));
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     }
 
@@ -109,21 +89,11 @@ impl Client {
 
     /// Appends a batch of a transaction.
     fn produce_as(&mut self, transaction: Option<&str>, topic: &str, batch: BatchBuilder) -> i64 {
-        let batch = batch.build();
-        let transactional_id = transaction.map(Into::into);
-        let records = Some(Records::Bytes(batch.into_bytes()));
-        let partition_data = vec![PartitionProduceData { index: 0, records }];
-        let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-        let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data };
-        eventually("a leader that appends", TIMEOUT, || {
-            let response = self.call(9, &request);
-            let partition = &response.responses[0].partition_responses[0];
-            let code = ErrorCode::from(partition.error_code);
-            let is_early =
-                matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower);
-            assert!(is_early || code == ErrorCode::None, "{topic}: {partition:?}");
-            (!is_early).then_some(partition.base_offset)
-        })
+        let mut request = request::produce((topic, 0), -1, batch.build().into_bytes());
+        request.transactional_id = transaction.map(Into::into);
+        let partition = self.0.produce_when_leader(9, &request);
+        assert_eq!(partition.error_code, 0, "{topic}: {partition:?}");
+        partition.base_offset
     }
 
     fn producer(&mut self, transactional_id: Option<&str>) -> (ProducerId, ProducerEpoch) {
@@ -132,11 +102,7 @@ impl Client {
             transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
             ..InitProducerIdRequest::default()
         };
-        let find = FindCoordinatorRequest {
-            key: transactional_id.unwrap_or_default().into(),
-            key_type: 1,
-            ..FindCoordinatorRequest::default()
-        };
+        let find = request::find_coordinator(1, transactional_id.unwrap_or_default());
         eventually("a producer id", TIMEOUT, || {
             if transactional_id.is_some() && self.call(2, &find).error_code != 0 {
                 return None;
@@ -183,9 +149,7 @@ impl Client {
     }
 
     fn delete_records(&mut self, topic: &str, offset: i64) {
-        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
-        let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
-        let response = self.call(2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+        let response = self.call(2, &request::delete_records((topic, 0), offset));
         assert_eq!(response.topics[0].partitions[0].error_code, 0, "{response:?}");
     }
 
@@ -205,7 +169,7 @@ impl Client {
             topics: vec![topic],
             ..OffsetCommitRequest::default()
         };
-        let find = FindCoordinatorRequest { key: GROUP.into(), ..FindCoordinatorRequest::default() };
+        let find = request::find_coordinator(0, GROUP);
         eventually("the coordinator", TIMEOUT, || {
             if self.call(2, &find).error_code != 0 {
                 return None;
@@ -219,10 +183,7 @@ impl Client {
     }
 
     fn offset_at(&mut self, isolation_level: i8, topic: &str, timestamp: i64) -> (i64, i64) {
-        let partition = ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() };
-        let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
-        let request =
-            ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..ListOffsetsRequest::default() };
+        let request = ListOffsetsRequest { isolation_level, ..request::list_offsets((topic, 0), timestamp) };
         eventually("a leader", TIMEOUT, || {
             let response = self.call(7, &request);
             let found = &response.topics[0].partitions[0];
@@ -240,21 +201,9 @@ impl Client {
         let (mut next, end) = (self.offset(topic, -2).0, self.offset_at(isolation_level, topic, -1).0);
         let (mut all, mut aborted) = (Vec::new(), Aborted::new());
         while next < end {
-            let partition = FetchPartition {
-                fetch_offset: next,
-                partition_max_bytes: 1 << 20,
-                ..FetchPartition::default()
-            };
-            let topic =
-                FetchTopic { topic: topic.into(), partitions: vec![partition], ..FetchTopic::default() };
-            let request = FetchRequest {
-                min_bytes: 1,
-                isolation_level,
-                topics: vec![topic],
-                ..FetchRequest::default()
-            };
-            let mut response = self.call(12, &request);
-            let data = response.responses.remove(0).partitions.remove(0);
+            let request =
+                FetchRequest { min_bytes: 1, isolation_level, ..request::fetch((topic, 0), next, 1 << 20) };
+            let data = self.0.fetch(12, &request);
             assert_eq!(data.error_code, 0);
             let transactions = data.aborted_transactions.into_iter().flatten();
             aborted

@@ -6,13 +6,11 @@ use std::io::Write;
 use std::path::Path;
 
 use bytes::Bytes;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::records::{BatchBuilder, NewRecord, batches};
-use milena_protocol::{ErrorCode, Records, Timestamp};
-use milena_tests::{Flavor, SmallDisk, TestBroker, dump, eventually, frame};
+use milena_protocol::messages::fetch::FetchRequest;
+use milena_protocol::records::batches;
+use milena_protocol::{ErrorCode, Timestamp};
+use milena_tests::{Exchange as _, Flavor, SmallDisk, TestBroker, dump, eventually, frame, request};
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
@@ -24,10 +22,8 @@ const BALLAST_BYTES: usize = 6 << 20;
 const RECORD_BYTES: usize = 300_000;
 
 fn create_topic(broker: &TestBroker) {
-    let topic =
-        CreatableTopic { name: TOPIC.into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-    let response = frame::exchange(&mut frame::connect(&broker.bootstrap()).unwrap(), 6, &request).unwrap();
+    let request = request::create_topics([request::topic(TOPIC, 1, 1, &[])], 30_000);
+    let response = frame::connect(&broker.bootstrap()).unwrap().call(6, &request);
     assert_eq!(response.topics[0].error_code, 0);
 }
 
@@ -35,20 +31,8 @@ fn create_topic(broker: &TestBroker) {
 fn produce(broker: &TestBroker, number: i64) -> Result<i64, ErrorCode> {
     let mut value = number.to_string().into_bytes();
     value.resize(RECORD_BYTES, b' ');
-    let mut builder = BatchBuilder::default();
-    builder.push(NewRecord {
-        timestamp: Timestamp(1_700_000_000_000),
-        value: Some(&value),
-        ..Default::default()
-    });
-    let records = Some(Records::Bytes(builder.build().into_bytes()));
-    let partition_data = vec![PartitionProduceData { index: 0, records }];
-    let topic = TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() };
-    let request =
-        ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-    let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    let response = frame::exchange(&mut stream, 9, &request).unwrap();
-    let partition = &response.responses[0].partition_responses[0];
+    let request = request::produce((TOPIC, 0), -1, request::batch(Timestamp(1_700_000_000_000), &value));
+    let partition = frame::connect(&broker.bootstrap()).unwrap().produce(9, &request);
     match ErrorCode::from(partition.error_code) {
         ErrorCode::None => Ok(partition.base_offset),
         code => Err(code),
@@ -59,15 +43,9 @@ fn produce(broker: &TestBroker, number: i64) -> Result<i64, ErrorCode> {
 fn read(broker: &TestBroker) -> Vec<i64> {
     let (mut numbers, mut stream) = (Vec::new(), frame::connect(&broker.bootstrap()).unwrap());
     loop {
-        let partition = FetchPartition {
-            fetch_offset: numbers.len() as i64,
-            partition_max_bytes: 1 << 20,
-            ..Default::default()
-        };
-        let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() };
-        let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
-        let mut response = frame::exchange(&mut stream, 12, &request).unwrap();
-        let data = response.responses.remove(0).partitions.remove(0);
+        let request =
+            FetchRequest { min_bytes: 1, ..request::fetch((TOPIC, 0), numbers.len() as i64, 1 << 20) };
+        let data = stream.fetch(12, &request);
         assert_eq!(data.error_code, 0);
         let bytes: Bytes = data.records.unwrap().into_bytes().unwrap();
         if bytes.is_empty() {
@@ -85,7 +63,7 @@ fn read(broker: &TestBroker) -> Vec<i64> {
 fn describe(broker: &TestBroker) -> DescribeLogDirsResult {
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     let request = DescribeLogDirsRequest { topics: None };
-    frame::exchange(&mut stream, 4, &request).unwrap().results.remove(0)
+    stream.call(4, &request).results.remove(0)
 }
 
 fn is_offline(broker: &TestBroker) -> bool {

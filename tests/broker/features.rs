@@ -2,23 +2,18 @@
 
 use std::net::TcpStream;
 
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::update_features::{
     FeatureUpdateKey, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
-use milena_protocol::{ErrorCode, Request};
-use milena_tests::{Flavor, TestBroker, eventually, frame, java};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, java, request};
 
 use crate::TIMEOUT;
 
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
-
-fn call<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> R::Response {
-    frame::exchange(stream, version, request).unwrap()
-}
 
 fn update(
     stream: &mut TcpStream,
@@ -37,14 +32,14 @@ fn update(
         feature_updates: updates.iter().map(update).collect(),
         validate_only,
     };
-    call(stream, version, &request)
+    stream.call(version, &request)
 }
 
 /// Returns the finalized level of each feature, and the finalized features epoch.
 fn finalized(stream: &mut TcpStream) -> (Vec<(String, i16)>, i64) {
     let request =
         ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
-    let response = call(stream, 4, &request);
+    let response = stream.call(4, &request);
     let levels = response.finalized_features.iter().map(|f| (f.name.to_string(), f.max_version_level));
     let mut levels: Vec<_> = levels.collect();
     levels.sort();
@@ -117,12 +112,9 @@ fn consumer_groups_and_share_groups_need_their_features() {
     for (level, kind) in [(0, SAFE_DOWNGRADE), (1, UPGRADE)] {
         update(&mut stream, 2, &[("group.version", level, kind), ("share.version", level, kind)], false);
         eventually("heartbeats that follow the level", TIMEOUT, || {
-            let consumer = call(&mut stream, 1, &ConsumerGroupHeartbeatRequest::default());
-            let share = call(
-                &mut stream,
-                1,
-                &ShareGroupHeartbeatRequest { member_id: "a".into(), ..Default::default() },
-            );
+            let consumer = stream.call(1, &ConsumerGroupHeartbeatRequest::default());
+            let share =
+                stream.call(1, &ShareGroupHeartbeatRequest { member_id: "a".into(), ..Default::default() });
             let are_off = [consumer.error_code, share.error_code]
                 .map(|code| code == ErrorCode::UnsupportedVersion.code());
             (are_off == [level == 0; 2]).then_some(())
@@ -135,14 +127,8 @@ fn a_zero_or_negative_timeout_returns_request_timed_out() {
     let broker = TestBroker::start().unwrap();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     for timeout_ms in [0, -1, 0, -1] {
-        let topic = CreatableTopic {
-            name: "impatient".into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms, ..Default::default() };
-        let response = call(&mut stream, 7, &request);
+        let request = request::create_topics([request::topic("impatient", 1, 1, &[])], timeout_ms);
+        let response = stream.call(7, &request);
         assert_eq!(ErrorCode::from(response.topics[0].error_code), ErrorCode::RequestTimedOut);
     }
 }

@@ -3,30 +3,25 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytestring::ByteString;
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
-use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use milena_protocol::messages::fetch::PartitionData;
 use milena_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::streams_group_heartbeat::{Subtopology, Topology};
 use milena_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use milena_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, CreateTopicsRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
-    InitProducerIdRequest, ListGroupsRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
-    OffsetFetchResponse, ProduceRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
-    TxnOffsetCommitRequest,
+    ConsumerGroupHeartbeatRequest, EndTxnRequest, InitProducerIdRequest, ListGroupsRequest,
+    ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse,
+    ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest, TxnOffsetCommitRequest,
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Request, Timestamp};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Request, Timestamp};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, now_ms, request, transactional};
 
 use crate::TIMEOUT;
 
@@ -75,7 +70,7 @@ impl Client {
     }
 
     fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        frame::exchange(&mut self.0, version, request).unwrap()
+        self.0.call(version, request)
     }
 
     /// Repeats the request until `code_of` finds no error. Coordinators and leaders become ready after the broker starts.
@@ -102,23 +97,13 @@ impl Client {
     /// Waits until a group coordinator and a transaction coordinator exist.
     fn find_coordinators(&mut self) {
         for key_type in [0, 1] {
-            let request = FindCoordinatorRequest {
-                key: TRANSACTION.into(),
-                key_type,
-                ..FindCoordinatorRequest::default()
-            };
+            let request = request::find_coordinator(key_type, TRANSACTION);
             self.call_until_ok(2, &request, |response| response.error_code);
         }
     }
 
     fn create_topic(&mut self) {
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+        let request = request::create_topics([request::topic(TOPIC, 1, 1, &[])], 30_000);
         self.call_until_ok(7, &request, |response| response.topics[0].error_code);
     }
 
@@ -231,15 +216,10 @@ impl Client {
             Some((id, epoch)) => BatchBuilder::default().producer(id, epoch, 0).transactional(),
             None => BatchBuilder::default(),
         };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-        let timestamp = Timestamp(i64::try_from(now).unwrap());
-        let record = NewRecord { timestamp, key: None, value: Some(b"ride"), headers: &[] };
-        batch.push(record);
-        let records = Some(Records::Bytes(batch.build().into_bytes()));
-        let partition_data = vec![PartitionProduceData { index: 0, records }];
-        let topic_data = vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
-        let transactional_id = producer.is_some().then(|| TRANSACTION.into());
-        let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data };
+        let timestamp = Timestamp(now_ms());
+        batch.push(NewRecord { timestamp, key: None, value: Some(b"ride"), headers: &[] });
+        let mut request = request::produce((TOPIC, 0), -1, batch.build().into_bytes());
+        request.transactional_id = producer.is_some().then(|| TRANSACTION.into());
         let response = self
             .call_until_ok(12, &request, |response| response.responses[0].partition_responses[0].error_code);
         response.responses[0].partition_responses[0].base_offset
@@ -280,14 +260,7 @@ impl Client {
     }
 
     fn read_committed(&mut self) -> PartitionData {
-        let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
-        let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![partition], ..FetchTopic::default() };
-        let request = FetchRequest {
-            isolation_level: 1,
-            max_bytes: 1 << 20,
-            topics: vec![topic],
-            ..FetchRequest::default()
-        };
+        let request = transactional::read_committed(TOPIC);
         let code = |data: &PartitionData| data.error_code;
         self.call_until_ok(12, &request, |response| code(&response.responses[0].partitions[0]))
             .responses
@@ -297,9 +270,7 @@ impl Client {
     }
 
     fn committed_end(&mut self) -> i64 {
-        let partition = ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() };
-        let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
-        let request = ListOffsetsRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
+        let request = ListOffsetsRequest { isolation_level: 1, ..request::list_offsets((TOPIC, 0), -1) };
         let found = self.call_until_ok(7, &request, |response| response.topics[0].partitions[0].error_code);
         found.topics[0].partitions[0].offset
     }

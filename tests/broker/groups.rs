@@ -7,7 +7,6 @@ use std::net::TcpStream;
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::messages::client_data::consumer_protocol_subscription::ConsumerProtocolSubscription;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::delete_groups::DeleteGroupsRequest;
 use milena_protocol::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
 use milena_protocol::messages::find_coordinator::FindCoordinatorRequest;
@@ -28,7 +27,7 @@ use milena_protocol::messages::sync_group::{
     SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
 };
 use milena_protocol::{ErrorCode, Message as _, Request, Uuid, frames};
-use milena_tests::{TestBroker, eventually, frame, java};
+use milena_tests::{Exchange as _, TestBroker, eventually, frame, java, request};
 
 use crate::TIMEOUT;
 
@@ -56,7 +55,7 @@ impl Member {
     }
 
     fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        frame::exchange(&mut self.stream, version, request).unwrap()
+        self.stream.call(version, request)
     }
 
     fn send<R: Request>(&mut self, version: i16, request: &R) {
@@ -229,10 +228,7 @@ fn error(code: i16) -> ErrorCode {
 fn start() -> (TestBroker, Uuid) {
     let broker = TestBroker::start().unwrap();
     let mut client = Member::new(&broker);
-    let topic =
-        CreatableTopic { name: TOPIC.into(), num_partitions: 2, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-    let topic_id = client.call(7, &request).topics[0].topic_id;
+    let topic_id = client.stream.create_topic(TOPIC, 2, &[]);
     await_coordinator(&broker);
     (broker, topic_id)
 }
@@ -240,10 +236,7 @@ fn start() -> (TestBroker, Uuid) {
 fn await_coordinator(broker: &TestBroker) {
     eventually("a loaded coordinator", TIMEOUT, || {
         let mut client = Member::new(broker);
-        let request = FindCoordinatorRequest {
-            coordinator_keys: vec![GROUP.into()],
-            ..FindCoordinatorRequest::default()
-        };
+        let request = request::find_coordinator(0, GROUP);
         let found = client.call(4, &request).coordinators[0].error_code == 0;
         let serves = found && error(client.describe(5).error_code) == ErrorCode::None;
         serves.then_some(())

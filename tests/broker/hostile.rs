@@ -7,10 +7,9 @@ use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceRequest};
-use milena_protocol::{ErrorCode, Message, Records, Request};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_protocol::{ErrorCode, Message, Request};
+use milena_tests::{Flavor, TestBroker, eventually, frame, request};
 
 /// How long to wait for the broker to close a connection that violated the protocol.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -251,11 +250,7 @@ fn produce_body(length: &[u8; 4]) -> Vec<u8> {
 
 /// Builds a Produce request of one megabyte for a topic that does not exist.
 fn large_produce() -> ProduceRequest {
-    let records = Some(Records::Bytes(vec![0; 1_000_000].into()));
-    let partition = PartitionProduceData { index: 0, records };
-    let topic =
-        TopicProduceData { name: "absent".into(), partition_data: vec![partition], ..Default::default() };
-    ProduceRequest { acks: -1, timeout_ms: 1000, topic_data: vec![topic], ..Default::default() }
+    ProduceRequest { timeout_ms: 1000, ..request::produce(("absent", 0), -1, vec![0; 1_000_000].into()) }
 }
 
 /// Builds a frame with a random key and version, which are sometimes unknown, and up to 200 random bytes, often small values.

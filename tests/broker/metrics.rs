@@ -9,11 +9,9 @@ use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::messages::{
-    ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, ProduceResponse,
-};
-use milena_tests::{Flavor, TestBroker, TestCluster, eventually, frame};
+use milena_protocol::messages::produce::ProduceRequest;
+use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceResponse};
+use milena_tests::{Flavor, TestBroker, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 use crate::crash::{PARTITIONS, TOPIC, read, write};
@@ -161,7 +159,7 @@ fn extreme_committed_offsets_do_not_overflow_lags_and_sums() {
     };
     let request = OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
     eventually("committed offsets", TIMEOUT, || {
-        node.send(3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() }).unwrap();
+        node.send(3, &request::find_coordinator(0, "g")).unwrap();
         node.send(8, &request).unwrap().topics[0].partitions.iter().all(|it| it.error_code == 0).then_some(())
     });
     let page = eventually("metrics of the group", TIMEOUT, || {
@@ -179,22 +177,15 @@ fn bytes_on_disk(broker: &TestBroker) -> u64 {
 }
 
 fn produce_nonsense(stream: &mut std::net::TcpStream) -> ProduceResponse {
-    let records = Some(Bytes::from_static(b"nonsense").into());
-    let partition = PartitionProduceData { index: 0, records };
-    let topic = TopicProduceData {
-        name: TOPIC.into(),
-        partition_data: vec![partition],
-        ..TopicProduceData::default()
-    };
-    let request =
-        ProduceRequest { acks: 1, timeout_ms: 1_000, topic_data: vec![topic], ..ProduceRequest::default() };
+    let records = Bytes::from_static(b"nonsense");
+    let request = ProduceRequest { timeout_ms: 1_000, ..request::produce((TOPIC, 0), 1, records) };
     frame::exchange(stream, 9, &request).unwrap()
 }
 
 /// Commits an offset as a consumer that assigns its partitions itself.
 fn commit(stream: &mut std::net::TcpStream) {
     eventually("the coordinator", TIMEOUT, || {
-        let find = FindCoordinatorRequest { key: "g".into(), ..FindCoordinatorRequest::default() };
+        let find = request::find_coordinator(0, "g");
         let found = frame::exchange(stream, 3, &find).unwrap();
         let partition = OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() };
         let topic = OffsetCommitRequestTopic {

@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use milena_protocol::messages::*;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{Request, Timestamp, Uuid};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_tests::{Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -46,17 +46,8 @@ impl Fixture {
         let broker = TestBroker::start_with(flavor, &SETTINGS).unwrap();
         let stream = frame::connect(&broker.bootstrap()).unwrap().into();
         let mut fixture = Self { broker, stream, ids: Vec::new(), transcript: RefCell::default() };
-        let topics = TOPICS.map(|(name, num_partitions)| create_topics::CreatableTopic {
-            name: name.into(),
-            num_partitions,
-            replication_factor: 1,
-            ..Default::default()
-        });
-        let created = fixture.call(&CreateTopicsRequest {
-            topics: topics.into(),
-            timeout_ms: 30_000,
-            validate_only: false,
-        });
+        let topics = TOPICS.map(|(name, partitions)| request::topic(name, partitions, 1, &[]));
+        let created = fixture.call(&request::create_topics(topics, 30_000));
         fixture.ids = created.topics.iter().map(|topic| (topic.name.to_string(), topic.topic_id)).collect();
         fixture.await_coordinator();
         fixture
@@ -64,10 +55,7 @@ impl Fixture {
 
     fn await_coordinator(&self) {
         eventually("the group coordinator", TIMEOUT, || {
-            self.call(&FindCoordinatorRequest {
-                coordinator_keys: vec!["none".into()],
-                ..Default::default()
-            });
+            self.call(&request::find_coordinator(0, "none"));
             let groups = self
                 .call(&ConsumerGroupDescribeRequest { group_ids: vec!["none".into()], ..Default::default() })
                 .groups;
@@ -139,16 +127,8 @@ impl Fixture {
         let (mut batch, timestamp) = (BatchBuilder::default(), Timestamp::NONE);
         (0..count)
             .for_each(|_| batch.push(NewRecord { timestamp, key: None, value: Some(b"job"), headers: &[] }));
-        let partition_data = vec![produce::PartitionProduceData {
-            index: 0,
-            records: Some(batch.build().into_bytes().into()),
-        }];
-        let topic_data = vec![produce::TopicProduceData {
-            topic_id: self.id("jobs"),
-            partition_data,
-            ..Default::default()
-        }];
-        let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 30_000, topic_data };
+        let mut request = request::produce(("jobs", 0), -1, batch.build().into_bytes());
+        request.topic_data[0].topic_id = self.id("jobs");
         eventually("a leader", TIMEOUT, || {
             (self.call(&request).responses[0].partition_responses[0].error_code == 0).then_some(())
         });

@@ -1,11 +1,9 @@
 //! The naming rule for new topics applies to every way of creating a topic. Kafka's internal topics are exempt.
 
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use milena_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use milena_tests::broker::Flavor;
-use milena_tests::{TestBroker, eventually, frame};
+use milena_tests::{TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -19,14 +17,8 @@ const RULE: [(&str, &str); 3] = [
 fn names_of_new_topics_follow_the_rule() {
     let broker = TestBroker::start_with(Flavor::Milena, &RULE).unwrap();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    let topic = |name: &'static str| CreatableTopic {
-        name: name.into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..CreatableTopic::default()
-    };
-    let topics = ["gps.v1", "gps"].map(topic).to_vec();
-    let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..CreateTopicsRequest::default() };
+    let request =
+        request::create_topics(["gps.v1", "gps"].map(|name| request::topic(name, 1, 1, &[])), 30_000);
     let created = frame::exchange(&mut stream, 7, &request).unwrap().topics;
     let codes: Vec<_> = created.iter().map(|topic| ErrorCode::from(topic.error_code)).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::PolicyViolation]);
@@ -43,7 +35,7 @@ fn names_of_new_topics_follow_the_rule() {
     assert_eq!(ErrorCode::from(looked_up[0].error_code), ErrorCode::PolicyViolation);
 
     eventually("a coordinator, whose topic is exempt", TIMEOUT, || {
-        let request = FindCoordinatorRequest { coordinator_keys: vec!["group".into()], ..Default::default() };
+        let request = request::find_coordinator(0, "group");
         let found = frame::exchange(&mut stream, 4, &request).unwrap();
         (found.coordinators[0].error_code == 0).then_some(())
     });

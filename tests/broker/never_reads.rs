@@ -3,11 +3,9 @@
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
-use bytestring::ByteString;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
-use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use milena_protocol::messages::{DescribeConfigsRequest, FetchRequest, MetadataRequest};
-use milena_tests::{Flavor, TestBroker, frame, java};
+use milena_tests::{Flavor, TestBroker, frame, java, request};
 
 const TOPIC: &str = "heavy";
 /// Maximum memory growth for all these clients together, in bytes.
@@ -90,18 +88,6 @@ fn fill(broker: &TestBroker) {
 }
 
 fn fetch() -> FetchRequest {
-    let partition = FetchPartition { partition_max_bytes: 50_000_000, ..Default::default() };
-    let topic = FetchTopic {
-        topic: ByteString::from_static(TOPIC),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    FetchRequest {
-        max_wait_ms: 100,
-        min_bytes: 1,
-        max_bytes: 50_000_000,
-        session_epoch: -1,
-        topics: vec![topic],
-        ..Default::default()
-    }
+    let fetch = request::fetch((TOPIC, 0), 0, 50_000_000);
+    FetchRequest { max_wait_ms: 100, min_bytes: 1, max_bytes: 50_000_000, ..fetch }
 }

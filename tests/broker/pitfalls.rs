@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::{fs, io::Read as _};
 
 use milena_protocol::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
 };
@@ -14,8 +13,8 @@ use milena_protocol::messages::incremental_alter_configs::{
 };
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponseTopic};
 use milena_protocol::messages::{ApiVersionsRequest, ProduceRequest};
-use milena_protocol::{ErrorCode, Request, Uuid};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame};
 
 use crate::TIMEOUT;
 
@@ -49,79 +48,56 @@ const KAFKAJS_MAX: [(i16, i16); 19] = [
 const FLOOR: [(i16, i16); 12] =
     [(0, 9), (1, 15), (2, 8), (3, 12), (8, 9), (9, 8), (10, 4), (11, 9), (12, 4), (13, 5), (14, 5), (18, 3)];
 
-struct Client(TcpStream);
+fn advertised(client: &mut TcpStream) -> Vec<(i16, RangeInclusive<i16>)> {
+    let keys = client.call(4, &hello()).api_keys;
+    keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect()
+}
 
-impl Client {
-    fn new(broker: &TestBroker) -> Self {
-        Self(frame::connect(&broker.bootstrap()).unwrap())
-    }
+fn metadata(client: &mut TcpStream, version: i16, name: &str, may_create: bool) -> MetadataResponseTopic {
+    let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
+    let request = MetadataRequest {
+        topics: Some(vec![topic]),
+        allow_auto_topic_creation: may_create,
+        ..MetadataRequest::default()
+    };
+    client.call(version, &request).topics.remove(0)
+}
 
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        frame::exchange(&mut self.0, version, request).unwrap()
-    }
+fn describe(client: &mut TcpStream, resource_type: i8, name: &str) -> DescribeConfigsResult {
+    let resource =
+        DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys: None };
+    let request = DescribeConfigsRequest {
+        resources: vec![resource],
+        include_synonyms: true,
+        include_documentation: true,
+    };
+    client.call(4, &request).results.remove(0)
+}
 
-    fn advertised(&mut self) -> Vec<(i16, RangeInclusive<i16>)> {
-        let keys = self.call(4, &hello()).api_keys;
-        keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect()
-    }
+/// Applies an incremental config operation to `key` on the topic.
+fn alter(client: &mut TcpStream, key: &str, operation: i8, value: Option<&str>) -> ErrorCode {
+    let config =
+        AlterableConfig { name: key.into(), config_operation: operation, value: value.map(Into::into) };
+    let resource =
+        AlterConfigsResource { resource_type: 2, resource_name: TOPIC.into(), configs: vec![config] };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    ErrorCode::from(client.call(1, &request).responses[0].error_code)
+}
 
-    fn metadata(&mut self, version: i16, name: &str, may_create: bool) -> MetadataResponseTopic {
-        let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-        let request = MetadataRequest {
-            topics: Some(vec![topic]),
-            allow_auto_topic_creation: may_create,
-            ..MetadataRequest::default()
-        };
-        self.call(version, &request).topics.remove(0)
-    }
-
-    fn create(&mut self, name: &str, partitions: i32) {
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: partitions,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        assert_eq!(self.call(7, &request).topics[0].error_code, 0);
-    }
-
-    fn describe(&mut self, resource_type: i8, name: &str) -> DescribeConfigsResult {
-        let resource =
-            DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys: None };
-        let request = DescribeConfigsRequest {
-            resources: vec![resource],
-            include_synonyms: true,
-            include_documentation: true,
-        };
-        self.call(4, &request).results.remove(0)
-    }
-
-    /// Applies an incremental config operation to `key` on the topic.
-    fn alter(&mut self, key: &str, operation: i8, value: Option<&str>) -> ErrorCode {
-        let config =
-            AlterableConfig { name: key.into(), config_operation: operation, value: value.map(Into::into) };
-        let resource =
-            AlterConfigsResource { resource_type: 2, resource_name: TOPIC.into(), configs: vec![config] };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        ErrorCode::from(self.call(1, &request).responses[0].error_code)
-    }
-
-    fn await_policy(&mut self, expected: &str) {
-        eventually(expected, TIMEOUT, || {
-            let described = self.describe(2, TOPIC);
-            let policy = described.configs.iter().find(|config| config.name == "cleanup.policy").unwrap();
-            (policy.value.as_deref() == Some(expected)).then_some(())
-        });
-    }
+fn await_policy(client: &mut TcpStream, expected: &str) {
+    eventually(expected, TIMEOUT, || {
+        let described = describe(client, 2, TOPIC);
+        let policy = described.configs.iter().find(|config| config.name == "cleanup.policy").unwrap();
+        (policy.value.as_deref() == Some(expected)).then_some(())
+    });
 }
 
 /// Pitfalls 3, 4 and 5: the advertised ranges include the highest versions of old clients and the lowest versions of new clients.
 #[test]
 fn advertised_versions_serve_old_and_new_clients() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
-    let advertised = client.advertised();
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    let advertised = advertised(&mut client);
     let range = |key| &advertised.iter().find(|(api, _)| *api == key).unwrap().1;
     for key in [0, 10, 11] {
         assert_eq!(*range(key).start(), 0, "key {key}: librdkafka turns features off above 0");
@@ -150,20 +126,20 @@ fn advertised_versions_serve_old_and_new_clients() {
 #[test]
 fn api_versions_response_header_has_no_tagged_fields() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
     for version in 0..=4 {
         let request = frame::request_bytes(0x0506_0708, version, &hello());
-        std::io::Write::write_all(&mut client.0, &request).unwrap();
-        let response = frame::read_frame(&mut client.0).unwrap();
+        std::io::Write::write_all(&mut client, &request).unwrap();
+        let response = frame::read_frame(&mut client).unwrap();
         assert_eq!(response[..6], [5, 6, 7, 8, 0, 0], "correlation id, then the error of version {version}");
         let count = if version < 3 { response[9] } else { response[6] - 1 };
-        assert_eq!(usize::from(count), client.advertised().len());
+        assert_eq!(usize::from(count), advertised(&mut client).len());
     }
     for version in 8..=13 {
         let request = MetadataRequest { topics: Some(vec![]), ..MetadataRequest::default() };
         let request = frame::request_bytes(0x0506_0708, version, &request);
-        std::io::Write::write_all(&mut client.0, &request).unwrap();
-        let response = frame::read_frame(&mut client.0).unwrap();
+        std::io::Write::write_all(&mut client, &request).unwrap();
+        let response = frame::read_frame(&mut client).unwrap();
         assert_eq!(response[..4], [5, 6, 7, 8]);
         // Then the tags of the header, the throttle time, and the number of brokers.
         let rest: &[u8] = if version < 9 { &[0, 0, 0, 0, 0, 0, 0, 1] } else { &[0, 0, 0, 0, 0, 2] };
@@ -175,15 +151,15 @@ fn api_versions_response_header_has_no_tagged_fields() {
 #[test]
 fn metadata_returns_the_topic_ids_that_newer_versions_need() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
-    client.create(TOPIC, 1);
-    let advertised = client.advertised();
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    client.create_topic(TOPIC, 1, &[]);
+    let advertised = advertised(&mut client);
     assert!([(0, 13), (1, 13), (8, 10), (9, 10)].iter().all(|(key, version)| {
         advertised.iter().any(|(api, range)| api == key && range.contains(version))
     }));
     for version in 10..=13 {
         let topic = eventually("the topic", TIMEOUT, || {
-            Some(client.metadata(version, TOPIC, false)).filter(|topic| topic.error_code == 0)
+            Some(metadata(&mut client, version, TOPIC, false)).filter(|topic| topic.error_code == 0)
         });
         assert_ne!(topic.topic_id, Uuid::nil(), "version {version}");
     }
@@ -194,10 +170,10 @@ fn metadata_returns_the_topic_ids_that_newer_versions_need() {
 #[test]
 fn created_topics_and_partitions_are_there_at_once() {
     let broker = TestBroker::start().unwrap();
-    let (mut creator, mut other) = (Client::new(&broker), Client::new(&broker));
+    let [mut creator, mut other] = [(); 2].map(|()| frame::connect(&broker.bootstrap()).unwrap());
     let mut shows = |name: &str, count: usize| {
         let mut state = || {
-            let topic = other.metadata(12, name, false);
+            let topic = metadata(&mut other, 12, name, false);
             let led = topic.partitions.iter().filter(|p| p.leader_id == 1 && p.error_code == 0).count();
             (ErrorCode::from(topic.error_code), led)
         };
@@ -208,7 +184,7 @@ fn created_topics_and_partitions_are_there_at_once() {
     };
     for index in 0..20 {
         let name = format!("topic-{index}");
-        creator.create(&name, 2);
+        creator.create_topic(&name, 2, &[]);
         shows(&name, 2);
         let topic = CreatePartitionsTopic { name: name.as_str().into(), count: 5, assignments: None };
         let request =
@@ -226,10 +202,10 @@ fn configs_have_a_source_and_support_list_operations() {
     const STATIC_BROKER: i8 = 4;
     const DEFAULT: i8 = 5;
     let broker = TestBroker::start_with(Flavor::from_env(), &[("log.retention.ms", "7000000")]).unwrap();
-    let mut client = Client::new(&broker);
-    client.create(TOPIC, 1);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    client.create_topic(TOPIC, 1, &[]);
     let described = eventually("the topic", TIMEOUT, || {
-        Some(client.describe(2, TOPIC)).filter(|described| described.error_code == 0)
+        Some(describe(&mut client, 2, TOPIC)).filter(|described| described.error_code == 0)
     });
     let config = |name: &str| described.configs.iter().find(|config| config.name == name).unwrap();
     assert!(described.configs.len() >= 30, "{} keys", described.configs.len());
@@ -240,56 +216,63 @@ fn configs_have_a_source_and_support_list_operations() {
         config("retention.ms").synonyms.iter().map(|s| (s.name.as_ref(), s.source)).collect();
     assert_eq!(synonyms[0], ("log.retention.ms", STATIC_BROKER), "{synonyms:?}");
     assert!(described.configs.iter().all(|config| config.documentation.is_some() && config.config_type > 0));
-    let node = client.describe(4, "1");
+    let node = describe(&mut client, 4, "1");
     assert!(node.configs.len() > 200, "{} keys", node.configs.len());
     let [set, delete, append, subtract] = [0, 1, 2, 3];
     let ok = ErrorCode::None;
-    assert_eq!(client.alter("cleanup.policy", append, Some("compact")), ok);
-    client.await_policy("delete,compact");
-    assert_eq!(client.alter("cleanup.policy", subtract, Some("delete")), ok);
-    client.await_policy("compact");
-    let described = client.describe(2, TOPIC);
+    assert_eq!(alter(&mut client, "cleanup.policy", append, Some("compact")), ok);
+    await_policy(&mut client, "delete,compact");
+    assert_eq!(alter(&mut client, "cleanup.policy", subtract, Some("delete")), ok);
+    await_policy(&mut client, "compact");
+    let described = describe(&mut client, 2, TOPIC);
     let policy = described.configs.iter().find(|config| config.name == "cleanup.policy").unwrap();
     assert_eq!(policy.config_source, DYNAMIC_TOPIC);
-    assert_eq!(client.alter("retention.ms", append, Some("1")), ErrorCode::InvalidConfig);
-    assert_eq!(client.alter("cleanup.policy", append, None), ErrorCode::InvalidRequest);
-    assert_eq!(client.alter("cleanup.policy", set, None), ErrorCode::InvalidRequest);
+    assert_eq!(alter(&mut client, "retention.ms", append, Some("1")), ErrorCode::InvalidConfig);
+    assert_eq!(alter(&mut client, "cleanup.policy", append, None), ErrorCode::InvalidRequest);
+    assert_eq!(alter(&mut client, "cleanup.policy", set, None), ErrorCode::InvalidRequest);
     if broker.flavor() == Flavor::Milena {
         // Apache Kafka fails with UNKNOWN_SERVER_ERROR.
-        assert_eq!(client.alter("cleanup.policy", 7, Some("compact")), ErrorCode::InvalidRequest);
+        assert_eq!(alter(&mut client, "cleanup.policy", 7, Some("compact")), ErrorCode::InvalidRequest);
     }
-    assert_eq!(client.alter("no.such.key", set, Some("1")), ErrorCode::InvalidConfig);
-    assert_eq!(client.alter("cleanup.policy", subtract, Some("absent")), ok);
-    assert_eq!(client.alter("cleanup.policy", delete, None), ok);
-    client.await_policy("delete");
+    assert_eq!(alter(&mut client, "no.such.key", set, Some("1")), ErrorCode::InvalidConfig);
+    assert_eq!(alter(&mut client, "cleanup.policy", subtract, Some("absent")), ok);
+    assert_eq!(alter(&mut client, "cleanup.policy", delete, None), ok);
+    await_policy(&mut client, "delete");
 }
 
 /// Pitfall 40: Metadata auto-creates a topic only if both the client and the broker allow it.
 #[test]
 fn metadata_creates_a_topic_only_if_allowed() {
     let mut broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     for version in 4..=13 {
         let name = format!("asked-{version}");
         for _ in 0..3 {
-            assert_eq!(client.metadata(version, &name, false).error_code, unknown, "version {version}");
+            assert_eq!(metadata(&mut client, version, &name, false).error_code, unknown, "version {version}");
         }
         let mut codes = Vec::new();
         eventually("the topic", TIMEOUT, || {
-            let topic = client.metadata(version, &name, true);
+            let topic = metadata(&mut client, version, &name, true);
             codes.push(ErrorCode::from(topic.error_code));
             (topic.error_code == 0 && topic.partitions[0].error_code == 0).then_some(())
         });
         let retriable = [ErrorCode::None, ErrorCode::LeaderNotAvailable, ErrorCode::UnknownTopicOrPartition];
         assert!(codes.iter().all(|code| retriable.contains(code)), "{codes:?}");
     }
-    assert_eq!(client.metadata(12, "not/a/name", true).error_code, ErrorCode::InvalidTopicException.code());
+    assert_eq!(
+        metadata(&mut client, 12, "not/a/name", true).error_code,
+        ErrorCode::InvalidTopicException.code()
+    );
     broker.restart_with(&[("auto.create.topics.enable", "false")]).unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
     for version in [0, 3, 4, 13] {
         for _ in 0..3 {
-            assert_eq!(client.metadata(version, "unwanted", true).error_code, unknown, "version {version}");
+            assert_eq!(
+                metadata(&mut client, version, "unwanted", true).error_code,
+                unknown,
+                "version {version}"
+            );
         }
     }
 }
@@ -299,15 +282,15 @@ fn metadata_creates_a_topic_only_if_allowed() {
 #[test]
 fn silent_connections_are_probed_and_idle_ones_ended() {
     let broker = TestBroker::start_with(Flavor::from_env(), &[("connections.max.idle.ms", "15000")]).unwrap();
-    let mut client = Client::new(&broker);
-    client.advertised();
-    let seconds = keepalive_timer(&client.0);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    advertised(&mut client);
+    let seconds = keepalive_timer(&client);
     if broker.flavor() == Flavor::Milena {
         assert!(seconds < LOAD_BALANCER_IDLE_TIMEOUT_S, "probed after {seconds} s");
     }
-    client.0.set_read_timeout(Some(TIMEOUT)).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut rest = Vec::new();
-    client.0.read_to_end(&mut rest).unwrap();
+    client.read_to_end(&mut rest).unwrap();
     assert!(rest.is_empty(), "the broker must close without sending data");
 }
 

@@ -5,11 +5,9 @@ use std::path::Path;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Connection, Options, Security};
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::CreateTopicsRequest;
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_tests::ca::{Format, TestCa};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker};
+use milena_tests::{Flavor, TestBroker, request};
 use tempfile::TempDir;
 
 /// Certificate common names and the principals that Java derives from their subjects. A mapping rule converts simple names to
@@ -41,9 +39,7 @@ async fn create(address: &str, dir: &Path, name: &str, topic: &str) -> ErrorCode
     let tls = Tls::new(&TlsSettings::read(&location).unwrap()).unwrap();
     let security = Security { tls: Some(tls), ..Security::default() };
     let connection = Connection::dial(address, Options { security, ..Options::default() }).await.unwrap();
-    let topic =
-        CreatableTopic { name: topic.into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+    let request = request::create_topics([request::topic(topic, 1, 1, &[])], 30_000);
     connection.send(&request).await.unwrap().topics[0].error_code.into()
 }
 

@@ -13,17 +13,14 @@ use milena_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTransaction,
 };
 use milena_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use milena_protocol::messages::create_topics::CreateTopicsRequest;
 use milena_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use milena_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
-use milena_protocol::messages::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use milena_protocol::messages::produce::{ProduceRequest, ProduceResponse};
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest};
-use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, Records, Request, Timestamp, frames};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_tests::{Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -94,24 +91,13 @@ fn base_offset(response: &ProduceResponse) -> i64 {
 }
 
 fn produce(bytes: usize, acks: i16) -> ProduceRequest {
-    let mut batch = BatchBuilder::default();
     // Hard to compress.
     let value: Vec<u8> = (0..bytes as u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 21) as u8).collect();
-    batch.push(NewRecord { timestamp: Timestamp(0), key: None, value: Some(&value), headers: &[] });
-    let records = Some(Records::Bytes(batch.build().into_bytes()));
-    let partition_data = vec![PartitionProduceData { index: 0, records }];
-    let topic_data = vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
-    ProduceRequest { acks, timeout_ms: 30_000, topic_data, ..Default::default() }
+    request::produce((TOPIC, 0), acks, request::batch(Timestamp(0), &value))
 }
 
 fn topic(name: &str, num_partitions: i32) -> CreateTopicsRequest {
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions,
-        replication_factor: 1,
-        ..CreatableTopic::default()
-    };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false }
+    request::create_topics([request::topic(name, num_partitions, 1, &[])], 30_000)
 }
 
 /// Starts a broker with one topic. Its quotas allow a burst of one second.
@@ -224,20 +210,13 @@ struct Reader {
 impl Reader {
     fn fetch(&mut self) -> FetchResponse {
         let (session_id, session_epoch) = self.session;
-        let partition = FetchPartition {
-            fetch_offset: self.offset,
-            partition_max_bytes: 1_000_000,
-            ..FetchPartition::default()
-        };
-        let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() };
         let request = FetchRequest {
             max_wait_ms: 500,
             min_bytes: 1,
             max_bytes: 10_000_000,
             session_id,
             session_epoch,
-            topics: vec![topic],
-            ..FetchRequest::default()
+            ..request::fetch((TOPIC, 0), self.offset, 1_000_000)
         };
         let response = self.client.call(12, &request);
         assert_eq!(response.error_code, 0, "{response:?}");

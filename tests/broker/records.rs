@@ -4,19 +4,14 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use bytes::Bytes;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::delete_topics::DeleteTopicsRequest;
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, PartitionData};
 use milena_protocol::messages::init_producer_id::InitProducerIdRequest;
-use milena_protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
-};
-use milena_protocol::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
-};
+use milena_protocol::messages::list_offsets::ListOffsetsPartitionResponse;
+use milena_protocol::messages::produce::{PartitionProduceResponse, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord, RecordBatch, batches};
-use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Timestamp, Uuid};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp, Uuid};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -54,26 +49,13 @@ impl Client {
     }
 
     fn create_topic(&mut self) {
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let response = frame::exchange(&mut self.stream, 7, &request).unwrap();
-        assert_eq!(response.topics[0].error_code, 0);
-        self.topic_id = response.topics[0].topic_id;
+        self.topic_id = self.stream.create_topic(TOPIC, 1, &[]);
     }
 
     fn try_produce(&mut self, version: i16, acks: i16, records: Bytes) -> PartitionProduceResponse {
-        let partition = PartitionProduceData { index: 0, records: Some(Records::Bytes(records)) };
-        let topic =
-            TopicProduceData { name: TOPIC.into(), topic_id: self.topic_id, partition_data: vec![partition] };
-        let request =
-            ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        let mut response = frame::exchange(&mut self.stream, version, &request).unwrap();
-        response.responses.remove(0).partition_responses.remove(0)
+        let mut request = request::produce((TOPIC, 0), acks, records);
+        request.topic_data[0].topic_id = self.topic_id;
+        self.stream.produce(version, &request)
     }
 
     fn produce(&mut self, batch: &RecordBatch) -> i64 {
@@ -83,31 +65,24 @@ impl Client {
     }
 
     fn fetch(&mut self, version: i16, change: impl Fn(&mut FetchRequest)) -> PartitionData {
-        let partition =
-            FetchPartition { fetch_offset: 0, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
-        let topic = FetchTopic { topic: TOPIC.into(), topic_id: self.topic_id, partitions: vec![partition] };
-        let mut request =
-            FetchRequest { max_wait_ms: 0, min_bytes: 1, topics: vec![topic], ..FetchRequest::default() };
+        let mut request = FetchRequest { min_bytes: 1, ..request::fetch((TOPIC, 0), 0, 1 << 20) };
+        request.topics[0].topic_id = self.topic_id;
         change(&mut request);
-        let mut response = frame::exchange(&mut self.stream, version, &request).unwrap();
+        let mut response = self.stream.call(version, &request);
         assert_eq!((response.error_code, response.session_id), (0, 0));
         response.responses.remove(0).partitions.remove(0)
     }
 
     fn list(&mut self, version: i16, timestamp: i64) -> ListOffsetsPartitionResponse {
-        let partition = ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() };
-        let topic = ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] };
-        let request =
-            ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() };
-        let mut response = frame::exchange(&mut self.stream, version, &request).unwrap();
-        response.topics.remove(0).partitions.remove(0)
+        let request = request::list_offsets((TOPIC, 0), timestamp);
+        self.stream.call(version, &request).topics.remove(0).partitions.remove(0)
     }
 
     fn producer_id(&mut self) -> ProducerId {
         let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
         // Apache Kafka fetches its first producer ids after its start.
         let response = eventually("a producer id", TIMEOUT, || {
-            let response = frame::exchange(&mut self.stream, 5, &request).unwrap();
+            let response = self.stream.call(5, &request);
             (response.error_code != ErrorCode::CoordinatorLoadInProgress.code()).then_some(response)
         });
         assert_eq!((response.error_code, response.producer_epoch), (0, 0));
@@ -305,7 +280,7 @@ fn recreated_topic_is_empty_and_has_a_new_id() {
         timeout_ms: 30_000,
         ..DeleteTopicsRequest::default()
     };
-    let deleted = frame::exchange(&mut client.stream, 5, &request).unwrap();
+    let deleted = client.stream.call(5, &request);
     assert_eq!(deleted.responses[0].error_code, 0);
     assert_eq!(code(&client.fetch(13, |_| {})), ErrorCode::UnknownTopicId);
     client.create_topic();

@@ -6,15 +6,14 @@ use bytestring::ByteString;
 
 use milena_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use milena_protocol::messages::broker_registration::{Feature, Listener};
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::elect_leaders::TopicPartitions;
 use milena_protocol::messages::{
     AllocateProducerIdsRequest, AlterPartitionReassignmentsRequest, BrokerHeartbeatRequest,
-    BrokerRegistrationRequest, CreateTopicsRequest, DescribeClusterRequest, ElectLeadersRequest,
+    BrokerRegistrationRequest, DescribeClusterRequest, ElectLeadersRequest,
     ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
 };
-use milena_protocol::{ErrorCode, Request, Uuid};
-use milena_tests::{TestBroker, eventually, frame};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_tests::{Exchange as _, TestBroker, eventually, frame};
 
 use crate::TIMEOUT;
 
@@ -27,17 +26,6 @@ fn clients(broker: &TestBroker) -> TcpStream {
 
 fn controllers(broker: &TestBroker) -> TcpStream {
     frame::connect(&format!("127.0.0.1:{}", broker.ports()[1])).unwrap()
-}
-
-fn call<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> R::Response {
-    frame::exchange(stream, version, request).unwrap()
-}
-
-fn create(stream: &mut TcpStream, name: &str) {
-    let topic =
-        CreatableTopic { name: name.into(), num_partitions: 2, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    assert_eq!(call(stream, 7, &request).topics[0].error_code, 0);
 }
 
 fn outcome(code: i16, message: Option<&str>) -> Outcome {
@@ -58,7 +46,7 @@ fn reassign(
         allow_replication_factor_change: resize,
         topics: vec![topic],
     };
-    let response = call(stream, 1, &request);
+    let response = stream.call(1, &request);
     assert_eq!((response.error_code, response.allow_replication_factor_change), (0, resize));
     let result = &response.responses[0].partitions[0];
     outcome(result.error_code, result.error_message.as_deref())
@@ -70,7 +58,7 @@ fn elect(stream: &mut TcpStream, election_type: i8, topic: &str, partition: i32)
         topic_partitions: Some(vec![TopicPartitions { topic: topic.into(), partitions: vec![partition] }]),
         timeout_ms: 30_000,
     };
-    let response = call(stream, 2, &request);
+    let response = stream.call(2, &request);
     assert_eq!(response.error_code, 0);
     let result = &response.replica_election_results[0].partition_result[0];
     outcome(result.error_code, result.error_message.as_deref())
@@ -83,7 +71,7 @@ fn reassignments_are_validated_individually() {
     };
     let broker = TestBroker::start().unwrap();
     let mut stream = clients(&broker);
-    create(&mut stream, "t");
+    stream.create_topic("t", 2, &[]);
     let rejected = |code, message: &str| (code, Some(message.to_owned()));
     let includes = |rest: &str| {
         (InvalidReplicaAssignment, Some(format!("The manual partition assignment includes {rest}")))
@@ -102,7 +90,7 @@ fn reassignments_are_validated_individually() {
     let (code, _) = reassign(&mut stream, "t", 1, Some(&[1]), false);
     assert_ne!(code, InvalidReplicationFactor);
     let list = |topics| ListPartitionReassignmentsRequest { timeout_ms: 30_000, topics };
-    let response = call(&mut stream, 0, &list(None));
+    let response = stream.call(0, &list(None));
     assert_eq!((response.error_code, response.error_message, response.topics.len()), (0, None, 0));
 }
 
@@ -111,7 +99,7 @@ fn leaders_that_are_there_need_no_election() {
     use ErrorCode::{ElectionNotNeeded, UnknownTopicOrPartition};
     let broker = TestBroker::start().unwrap();
     let mut stream = clients(&broker);
-    create(&mut stream, "t");
+    stream.create_topic("t", 2, &[]);
     let needless = (ElectionNotNeeded, Some("Leader election not needed for topic partition.".to_owned()));
     assert_eq!(elect(&mut stream, 0, "t", 0), needless);
     assert_eq!(elect(&mut stream, 1, "t", 1), needless);
@@ -121,13 +109,13 @@ fn leaders_that_are_there_need_no_election() {
     assert_eq!(elect(&mut stream, 0, "u", 0), missing);
     let all = ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms: 30_000 };
     for version in 0..=2 {
-        let response = call(&mut stream, version, &all);
+        let response = stream.call(version, &all);
         let results = response.replica_election_results;
         let named: Vec<_> = results.iter().map(|r| (&*r.topic, r.partition_result.len())).collect();
         assert_eq!((response.error_code, named), (0, vec![("t", 0)]));
     }
     let unknown = ElectLeadersRequest { election_type: 7, topic_partitions: None, timeout_ms: 30_000 };
-    assert_eq!(ErrorCode::from(call(&mut stream, 2, &unknown).error_code), ErrorCode::InvalidRequest);
+    assert_eq!(ErrorCode::from(stream.call(2, &unknown).error_code), ErrorCode::InvalidRequest);
 }
 
 /// Returns a registration request for broker 7.
@@ -161,7 +149,7 @@ fn registration(cluster_id: ByteString) -> BrokerRegistrationRequest {
 }
 
 fn register(stream: &mut TcpStream, request: &BrokerRegistrationRequest) -> (ErrorCode, i64) {
-    let response = call(stream, 4, request);
+    let response = stream.call(4, request);
     (ErrorCode::from(response.error_code), response.broker_epoch)
 }
 
@@ -181,7 +169,7 @@ fn heartbeat(
         offline_log_dirs: Vec::new(),
         cordoned_log_dirs: None,
     };
-    let response = call(stream, 1, &request);
+    let response = stream.call(1, &request);
     let flags = (response.is_caught_up, response.is_fenced, response.should_shut_down);
     if response.error_code == 0 { Ok(flags) } else { Err(ErrorCode::from(response.error_code)) }
 }
@@ -191,8 +179,8 @@ fn broker_registers_and_unregisters_with_the_controller() {
     let broker = TestBroker::start().unwrap();
     let (mut clients, mut stream) = (clients(&broker), controllers(&broker));
     // Create the topic first, so that it cannot be assigned to broker 7.
-    create(&mut clients, "moved");
-    let cluster = call(&mut clients, 0, &DescribeClusterRequest::default());
+    clients.create_topic("moved", 2, &[]);
+    let cluster = clients.call(0, &DescribeClusterRequest::default());
     let first = registration(cluster.cluster_id);
     let elsewhere = BrokerRegistrationRequest { cluster_id: "other".into(), ..first.clone() };
     assert_eq!(register(&mut stream, &elsewhere), (ErrorCode::InconsistentClusterId, -1));
@@ -222,11 +210,11 @@ fn broker_registers_and_unregisters_with_the_controller() {
     };
     assert_eq!(register(&mut stream, &other), (ErrorCode::DuplicateBrokerRegistration, -1));
     eventually("broker 7 at the clients' listener", TIMEOUT, || {
-        let cluster = call(&mut clients, 0, &DescribeClusterRequest::default());
+        let cluster = clients.call(0, &DescribeClusterRequest::default());
         cluster.brokers.iter().any(|broker| broker.broker_id == 7).then_some(())
     });
     assert_eq!(reassign_to_seven(&mut clients), outcome(0, None));
-    let ids = call(&mut stream, 0, &AllocateProducerIdsRequest { broker_id: 7, broker_epoch: epoch });
+    let ids = stream.call(0, &AllocateProducerIdsRequest { broker_id: 7, broker_epoch: epoch });
     assert_eq!((ids.error_code, ids.producer_id_len), (0, 1000));
     assert_eq!(
         heartbeat(&mut stream, epoch, all, stop),
@@ -235,8 +223,8 @@ fn broker_registers_and_unregisters_with_the_controller() {
     );
 
     let unregister = UnregisterBrokerRequest { broker_id: 7 };
-    assert_eq!(call(&mut clients, 0, &unregister).error_code, 0);
-    let again = call(&mut clients, 0, &unregister);
+    assert_eq!(clients.call(0, &unregister).error_code, 0);
+    let again = clients.call(0, &unregister);
     let gone = (ErrorCode::BrokerIdNotRegistered, Some("Broker ID 7 is not currently registered".to_owned()));
     assert_eq!(outcome(again.error_code, again.error_message.as_deref()), gone);
 }
@@ -245,7 +233,7 @@ fn broker_registers_and_unregisters_with_the_controller() {
 fn reassign_to_seven(stream: &mut TcpStream) -> Outcome {
     assert_eq!(reassign(stream, "moved", 0, Some(&[7]), true), outcome(0, None));
     let list = ListPartitionReassignmentsRequest { timeout_ms: 30_000, topics: None };
-    let moving = call(stream, 0, &list);
+    let moving = stream.call(0, &list);
     let partition = &moving.topics[0].partitions[0];
     assert_eq!((&*moving.topics[0].name, partition.partition_index), ("moved", 0));
     assert_eq!(
@@ -253,6 +241,6 @@ fn reassign_to_seven(stream: &mut TcpStream) -> Outcome {
         (&[7, 1][..], &[7][..], &[1][..])
     );
     let result = reassign(stream, "moved", 0, None, true);
-    assert_eq!(call(stream, 0, &list).topics.len(), 0);
+    assert_eq!(stream.call(0, &list).topics.len(), 0);
     result
 }

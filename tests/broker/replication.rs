@@ -6,14 +6,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use milena_protocol::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use milena_protocol::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use milena_protocol::messages::fetch::FetchRequest;
 use milena_protocol::messages::metadata::MetadataResponsePartition;
 use milena_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -21,10 +14,10 @@ use milena_protocol::messages::offset_commit::{
 use milena_protocol::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::records::{BatchBuilder, NewRecord, batches};
-use milena_protocol::{ErrorCode, Records, Timestamp, Uuid};
-use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, java};
+use milena_protocol::messages::produce::ProduceRequest;
+use milena_protocol::records::batches;
+use milena_protocol::{ErrorCode, Records, Timestamp};
+use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, java, request};
 
 use crate::TIMEOUT;
 
@@ -40,7 +33,6 @@ const SETTINGS: &[(&str, &str)] = &[
 /// A cluster with one partition that has three replicas and `min.insync.replicas=2`.
 struct Fixture {
     cluster: TestCluster,
-    topic_id: Uuid,
     acknowledged: BTreeSet<String>,
     sent: usize,
     /// Number of filler bytes in each record.
@@ -52,8 +44,7 @@ impl Fixture {
         let mut cluster = TestCluster::prepare(nodes, SETTINGS).unwrap();
         cluster.launch_all().unwrap();
         cluster.await_all();
-        let mut fixture =
-            Self { cluster, topic_id: Uuid::nil(), acknowledged: BTreeSet::new(), sent: 0, padding: 0 };
+        let mut fixture = Self { cluster, acknowledged: BTreeSet::new(), sent: 0, padding: 0 };
         fixture.create_topic();
         fixture
     }
@@ -66,29 +57,21 @@ impl Fixture {
     }
 
     fn create_topic(&mut self) {
-        let config =
-            |name: &str, value: &str| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
+        let configs = [("min.insync.replicas", "2"), ("segment.bytes", "1048576")];
         // With this order, broker 2 becomes leader when broker 1 fails, and broker 1 when broker 2 fails.
-        let replicas = CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3] };
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: vec![replicas],
-            configs: vec![config("min.insync.replicas", "2"), config("segment.bytes", "1048576")],
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+        let request =
+            request::create_topics([request::assigned_topic(TOPIC, &[&[1, 2, 3]], &configs)], 30_000);
         let broker_id = self.brokers()[0];
-        self.topic_id = eventually("the topic", TIMEOUT, || {
+        eventually("the topic", TIMEOUT, || {
             let node = self.cluster.node(broker_id);
             let response = node.send(7, &request).ok()?;
             let created = &response.topics[0];
             match ErrorCode::from(created.error_code) {
-                ErrorCode::None => Some(created.topic_id),
+                ErrorCode::None => Some(()),
                 // An earlier attempt succeeded.
                 ErrorCode::TopicAlreadyExists => {
                     let existing = node.metadata(&[TOPIC]).ok()?.topics.pop()?;
-                    (existing.error_code == 0).then_some(existing.topic_id)
+                    (existing.error_code == 0).then_some(())
                 }
                 _ => None,
             }
@@ -109,10 +92,7 @@ impl Fixture {
     /// Returns the group's coordinator as reported by any broker except `excluded`.
     fn coordinator(&self, excluded: i32) -> Option<i32> {
         let broker_id = self.brokers().into_iter().find(|id| *id != excluded)?;
-        let request = FindCoordinatorRequest {
-            coordinator_keys: vec!["drivers".into()],
-            ..FindCoordinatorRequest::default()
-        };
+        let request = request::find_coordinator(0, "drivers");
         let response = self.cluster.node(broker_id).send(4, &request).ok()?;
         let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
         Some(found.node_id).filter(|id| *id != excluded)
@@ -129,24 +109,10 @@ impl Fixture {
     fn produce(&mut self, excluded: i32) {
         let value = format!("position {:05}{}", self.sent, "x".repeat(self.padding));
         self.sent += 1;
-        let mut batch = BatchBuilder::default();
-        let record = NewRecord {
-            timestamp: Timestamp(1_700_000_000_000),
-            value: Some(value.as_bytes()),
-            ..Default::default()
-        };
-        batch.push(record);
-        let records = batch.build().into_bytes();
+        let batch = request::batch(Timestamp(1_700_000_000_000), value.as_bytes());
+        let request = ProduceRequest { timeout_ms: 5_000, ..request::produce((TOPIC, 0), -1, batch) };
         eventually("an acknowledgement", TIMEOUT, || {
             let leader = self.leader(excluded)?;
-            let partition = PartitionProduceData { index: 0, records: Some(Records::Bytes(records.clone())) };
-            let topic = TopicProduceData {
-                name: TOPIC.into(),
-                topic_id: self.topic_id,
-                partition_data: vec![partition],
-            };
-            let request =
-                ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![topic], ..Default::default() };
             let response = self.cluster.node(leader).send(9, &request).ok()?;
             (response.responses[0].partition_responses[0].error_code == 0).then_some(())
         });
@@ -162,12 +128,7 @@ impl Fixture {
         let (mut stream, mut offset, mut values) =
             (frame::connect(&self.cluster.node(id).bootstrap())?, 0, Vec::new());
         loop {
-            let partition =
-                FetchPartition { fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
-            let topic =
-                FetchTopic { topic: TOPIC.into(), topic_id: self.topic_id, partitions: vec![partition] };
-            let request =
-                FetchRequest { max_wait_ms: 0, min_bytes: 0, topics: vec![topic], ..Default::default() };
+            let request = request::fetch((TOPIC, 0), offset, 1 << 20);
             let response = frame::exchange(&mut stream, 12, &request)?;
             let data = &response.responses[0].partitions[0];
             if data.error_code != 0 {
@@ -252,9 +213,7 @@ fn deleted_records_are_deleted_on_every_replica() {
     fixture.await_isr(3);
     fixture.produce_many(10, -1);
     let leader = fixture.leader(-1).unwrap();
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 6 }];
-    let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
+    let request = request::delete_records((TOPIC, 0), 6);
     let response = fixture.cluster.node(leader).send(2, &request).unwrap();
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.low_watermark), (0, 6));
@@ -382,16 +341,8 @@ fn consumer_is_sent_to_the_replica_in_its_rack() {
         // The leader suggests only in-sync replicas, and leadership may have moved in the meantime.
         eventually(&format!("a redirect to broker {id}"), TIMEOUT, || {
             let leader = fixture.leader(-1)?;
-            let partition =
-                FetchPartition { fetch_offset: 0, partition_max_bytes: 1 << 20, ..Default::default() };
-            let topic =
-                FetchTopic { topic: TOPIC.into(), topic_id: fixture.topic_id, partitions: vec![partition] };
-            let request = FetchRequest {
-                max_wait_ms: 0,
-                rack_id: rack.clone().into(),
-                topics: vec![topic],
-                ..Default::default()
-            };
+            let request =
+                FetchRequest { rack_id: rack.clone().into(), ..request::fetch((TOPIC, 0), 0, 1 << 20) };
             let response = fixture.cluster.node(leader).send(12, &request).ok()?;
             let data = response.responses[0].partitions.first().filter(|data| data.error_code == 0)?;
             let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());

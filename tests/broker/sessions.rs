@@ -4,15 +4,12 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use milena_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use milena_protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic,
 };
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ErrorCode, Records, Uuid};
-use milena_tests::{Flavor, TestBroker, frame};
+use milena_protocol::{ErrorCode, Timestamp, Uuid};
+use milena_tests::{Exchange as _, Flavor, TestBroker, frame, request};
 
 const TOPIC: &str = "sessions";
 const PARTITIONS: i32 = 3;
@@ -32,16 +29,7 @@ impl Client {
     }
 
     fn create_topic(&mut self) {
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: PARTITIONS,
-            replication_factor: 1,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let response = frame::exchange(&mut self.stream, 7, &request).unwrap();
-        assert_eq!(response.topics[0].error_code, 0);
-        self.topic_id = response.topics[0].topic_id;
+        self.topic_id = self.stream.create_topic(TOPIC, PARTITIONS, &[]);
         self.await_leaders();
     }
 
@@ -57,20 +45,15 @@ impl Client {
     fn delete_topic(&mut self) {
         let topic = DeleteTopicState { topic_id: self.topic_id, ..DeleteTopicState::default() };
         let request = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let response = frame::exchange(&mut self.stream, 6, &request).unwrap();
+        let response = self.stream.call(6, &request);
         assert_eq!(response.responses[0].error_code, 0);
     }
 
     fn produce(&mut self, index: i32) {
-        let mut batch = BatchBuilder::default();
-        batch.push(NewRecord { value: Some(b"position"), ..NewRecord::default() });
-        let records = Some(Records::Bytes(batch.build().into_bytes()));
-        let partition_data = vec![PartitionProduceData { index, records }];
-        let topic = TopicProduceData { name: TOPIC.into(), topic_id: self.topic_id, partition_data };
-        let request =
-            ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        let response = frame::exchange(&mut self.stream, 13, &request).unwrap();
-        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        let mut request =
+            request::produce((TOPIC, index), -1, request::batch(Timestamp::default(), b"position"));
+        request.topic_data[0].topic_id = self.topic_id;
+        assert_eq!(self.stream.produce(13, &request).error_code, 0);
     }
 
     fn request(&self, session: (i32, i32), partitions: &[(i32, i64)]) -> FetchRequest {
@@ -92,7 +75,7 @@ impl Client {
     }
 
     fn send(&mut self, version: i16, request: &FetchRequest) -> FetchResponse {
-        frame::exchange(&mut self.stream, version, request).unwrap()
+        self.stream.call(version, request)
     }
 
     fn fetch(&mut self, version: i16, session: (i32, i32), partitions: &[(i32, i64)]) -> FetchResponse {
@@ -204,7 +187,7 @@ fn pending_session_fetch_wakes_on_records_and_fails_when_superseded() {
         let waiting = scope.spawn(|| reader.send(BY_ID, &pending));
         // Epoch 3 is rejected until the broker has started the pending request.
         let response = loop {
-            let response = frame::exchange(&mut other, BY_ID, &next).unwrap();
+            let response = other.call(BY_ID, &next);
             if ErrorCode::from(response.error_code) != ErrorCode::InvalidFetchSessionEpoch {
                 break response;
             }
@@ -259,7 +242,7 @@ fn idle_partition_is_rejected_after_its_topic_is_denied() {
         permission_type: deny,
         ..AclCreation::default()
     }];
-    let created = frame::exchange(&mut client.stream, 3, &CreateAclsRequest { creations }).unwrap();
+    let created = client.stream.call(3, &CreateAclsRequest { creations });
     assert_eq!(created.results[0].error_code, 0);
     let (started, mut epoch) = (Instant::now(), 2);
     while summarize(&client.fetch(BY_ID, (id, epoch), &[]))

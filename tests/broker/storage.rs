@@ -6,15 +6,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use milena_protocol::messages::fetch::{FetchRequest, PartitionData};
+use milena_protocol::messages::produce::ProduceRequest;
 use milena_protocol::records::{BatchBuilder, NewRecord, batches};
-use milena_protocol::{ErrorCode, Records, Request, Timestamp};
-use milena_tests::{Flavor, SmallDisk, TestBroker, eventually, frame};
+use milena_protocol::{ErrorCode, Request, Timestamp};
+use milena_tests::{Exchange as _, Flavor, SmallDisk, TestBroker, eventually, frame, request};
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
@@ -31,24 +27,13 @@ const TOPIC_RESOURCE: i8 = 2;
 const SEGMENT_MIB: &str = "CLEANED_SEGMENT_MIB";
 
 fn call<R: Request>(broker: &TestBroker, version: i16, request: &R) -> R::Response {
-    frame::exchange(&mut frame::connect(&broker.bootstrap()).unwrap(), version, request).unwrap()
+    frame::connect(&broker.bootstrap()).unwrap().call(version, request)
 }
 
 /// Creates a topic with one partition whose records do not expire.
 fn create_topic(broker: &TestBroker, name: &'static str, configs: &[(&'static str, &'static str)]) {
-    let configs = configs.iter().copied().chain([("retention.ms", "-1")]);
-    let configs =
-        configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        configs: configs.collect(),
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
-    let response = call(broker, 7, &request);
-    assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+    let configs = [configs, &[("retention.ms", "-1")]].concat();
+    frame::connect(&broker.bootstrap()).unwrap().create_topic(name, 1, &configs);
     fetch(broker, name, 0);
 }
 
@@ -65,10 +50,7 @@ fn batch(timestamp: Timestamp, key: &str, value: &[u8]) -> Bytes {
 }
 
 fn produce_request(topic: &'static str, batch: &Bytes) -> ProduceRequest {
-    let partition_data =
-        vec![PartitionProduceData { index: 0, records: Some(Records::Bytes(batch.clone())) }];
-    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-    ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() }
+    request::produce((topic, 0), -1, batch.clone())
 }
 
 fn produce(broker: &TestBroker, topic: &'static str, batch: &Bytes) -> Result<i64, ErrorCode> {
@@ -79,11 +61,7 @@ fn produce(broker: &TestBroker, topic: &'static str, batch: &Bytes) -> Result<i6
 
 /// Fetches from `fetch_offset`, retrying until the partition is available.
 fn fetch(broker: &TestBroker, topic: &'static str, fetch_offset: i64) -> PartitionData {
-    let partition =
-        FetchPartition { fetch_offset, partition_max_bytes: 4 << 20, ..FetchPartition::default() };
-    let topics =
-        vec![FetchTopic { topic: topic.into(), partitions: vec![partition], ..FetchTopic::default() }];
-    let request = FetchRequest { max_bytes: 4 << 20, topics, ..Default::default() };
+    let request = FetchRequest { max_bytes: 4 << 20, ..request::fetch((topic, 0), fetch_offset, 4 << 20) };
     eventually(&format!("a fetch of {topic} at offset {fetch_offset}"), TIMEOUT, || {
         let data = call(broker, 12, &request).responses.remove(0).partitions.remove(0);
         (data.error_code == 0).then_some(data)
@@ -119,14 +97,7 @@ fn has_metric(broker: &TestBroker, sample: &str) -> bool {
 }
 
 fn set_retention_ms(broker: &TestBroker, value: &str) {
-    let config =
-        AlterableConfig { name: "retention.ms".into(), config_operation: 0, value: Some(value.into()) };
-    let resource = AlterConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: TOPIC.into(),
-        configs: vec![config],
-    };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = request::set_config(TOPIC_RESOURCE, TOPIC, "retention.ms", value);
     assert_eq!(call(broker, 1, &request).responses[0].error_code, 0);
 }
 

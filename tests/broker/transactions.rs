@@ -2,14 +2,11 @@
 
 use std::net::TcpStream;
 
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::fetch::PartitionData;
-use milena_protocol::messages::{
-    ApiVersionsRequest, CreateTopicsRequest, DescribeTransactionsRequest, FindCoordinatorRequest,
-};
+use milena_protocol::messages::{ApiVersionsRequest, DescribeTransactionsRequest};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Request, Timestamp};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -28,25 +25,18 @@ impl Client {
     /// Connects, creates a topic with one partition, and waits for the transaction coordinator.
     fn new(broker: &TestBroker) -> Self {
         let mut client = Self(frame::connect(&broker.bootstrap()).unwrap());
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        client
-            .call(7, &CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false });
+        client.0.create_topic(TOPIC, 1, &[]);
         client.await_coordinator();
         client
     }
 
     fn await_coordinator(&mut self) {
-        let find = FindCoordinatorRequest { key: ID.into(), key_type: 1, ..Default::default() };
+        let find = request::find_coordinator(1, ID);
         eventually("a coordinator", TIMEOUT, || (self.call(3, &find).error_code == 0).then_some(()));
     }
 
     fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        frame::exchange(&mut self.0, version, request).unwrap()
+        self.0.call(version, request)
     }
 
     fn init(&mut self, id: &'static str, transaction_timeout_ms: i32) -> Result<Producer, ErrorCode> {
@@ -63,7 +53,7 @@ impl Client {
     /// Produces one record and returns its offset.
     fn produce(&mut self, version: i16, producer: Producer, sequence: i32) -> Result<i64, ErrorCode> {
         let request = transactional::produce(ID, TOPIC, producer, sequence);
-        let response = self.call(version, &request).responses.remove(0).partition_responses.remove(0);
+        let response = self.0.produce(version, &request);
         if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code.into()) }
     }
 
@@ -176,7 +166,7 @@ fn new_clusters_have_version_2() {
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     let request =
         ApiVersionsRequest { client_software_name: "tests".into(), client_software_version: "1".into() };
-    let response = frame::exchange(&mut stream, 4, &request).unwrap();
+    let response = stream.call(4, &request);
     let level = response.finalized_features.iter().find(|feature| feature.name == "transaction.version");
     assert_eq!(level.map(|feature| feature.max_version_level), Some(2));
 }

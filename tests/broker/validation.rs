@@ -2,19 +2,15 @@
 //! records. Also runs against Apache Kafka (`MILENA_TEST_BROKER=kafka`).
 
 use std::net::TcpStream;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use milena_protocol::messages::fetch::FetchRequest;
 use milena_protocol::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord, Record, RecordBatch, batches};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Timestamp};
-use milena_tests::{TestBroker, eventually, frame};
-
-use crate::TIMEOUT;
+use milena_tests::{Exchange as _, TestBroker, frame, now_ms, request};
 
 const CODECS: [(&str, Compression); 5] = [
     ("uncompressed", Compression::None),
@@ -29,58 +25,21 @@ const LAST_OFFSET_DELTA_AT: usize = 23;
 const COUNT_AT: usize = 57;
 const RECORDS_AT: usize = 61;
 
-struct Client(TcpStream);
-
-impl Client {
-    fn new(broker: &TestBroker) -> Self {
-        Self(frame::connect(&broker.bootstrap()).unwrap())
-    }
-
-    fn create(&mut self, name: &str, configs: &[(&str, &str)]) {
-        let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
-            name: (*name).into(),
-            value: Some((*value).into()),
-        };
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: configs.iter().map(config).collect(),
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        assert_eq!(frame::exchange(&mut self.0, 7, &request).unwrap().topics[0].error_code, 0);
-    }
-
-    fn produce(&mut self, version: i16, topic: &str, records: impl Into<Bytes>) -> PartitionProduceResponse {
-        let data = PartitionProduceData { index: 0, records: Some(Records::Bytes(records.into())) };
-        let topic = TopicProduceData { name: topic.into(), partition_data: vec![data], ..Default::default() };
-        let request =
-            ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        // Apache Kafka responds to CreateTopics before the partition leader is ready.
-        eventually("a leader", TIMEOUT, || {
-            let mut response = frame::exchange(&mut self.0, version, &request).unwrap();
-            let response = response.responses.remove(0).partition_responses.remove(0);
-            let is_known = ![ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower]
-                .contains(&ErrorCode::from(response.error_code));
-            is_known.then_some(response)
-        })
-    }
-
-    /// Returns the last batch of the topic.
-    fn stored(&mut self, topic: &str) -> RecordBatch {
-        let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
-        let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() };
-        let request = FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..FetchRequest::default() };
-        let mut response = frame::exchange(&mut self.0, 11, &request).unwrap();
-        let partition = response.responses.remove(0).partitions.remove(0);
-        let Some(Records::Bytes(records)) = partition.records else { panic!("no records") };
-        batches(records).last().unwrap().unwrap()
-    }
+fn produce(
+    client: &mut TcpStream,
+    version: i16,
+    topic: &str,
+    records: impl Into<Bytes>,
+) -> PartitionProduceResponse {
+    client.produce_when_leader(version, &request::produce((topic, 0), 1, records.into()))
 }
 
-fn now_ms() -> i64 {
-    i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
+/// Returns the last batch of the topic.
+fn stored(client: &mut TcpStream, topic: &str) -> RecordBatch {
+    let request = FetchRequest { max_bytes: 1 << 20, ..request::fetch((topic, 0), 0, 1 << 20) };
+    let partition = client.fetch(11, &request);
+    let Some(Records::Bytes(records)) = partition.records else { panic!("no records") };
+    batches(records).last().unwrap().unwrap()
 }
 
 /// Builds a batch of an idempotent producer with three records. Their timestamps decrease by one second each.
@@ -106,22 +65,22 @@ fn code(response: &PartitionProduceResponse) -> ErrorCode {
 #[test]
 fn batches_are_stored_in_the_codec_of_the_topic() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
     let now_ms = now_ms();
     for (name, target) in CODECS {
         let level = ("compression.gzip.level", "9");
-        client.create(name, &[("compression.type", name), level, ("compression.zstd.level", "-5")]);
+        client.create_topic(name, 1, &[("compression.type", name), level, ("compression.zstd.level", "-5")]);
         for (offset, (_, source)) in (0..).step_by(3).zip(CODECS) {
             // Sequences continue from batch to batch.
             let batch = with_sequence(&mk_batch(source, now_ms), 5 + offset);
-            let response = client.produce(9, name, batch.clone());
+            let response = produce(&mut client, 9, name, batch.clone());
             assert_eq!(
                 (code(&response), response.base_offset),
                 (ErrorCode::None, i64::from(offset)),
                 "{name}"
             );
             assert_eq!(response.log_append_time_ms, -1);
-            let stored = client.stored(name);
+            let stored = stored(&mut client, name);
             stored.check_crc().unwrap();
             let header = stored.header();
             assert_eq!(header.attributes.0, target as i16, "{name} from {source:?}");
@@ -156,17 +115,20 @@ fn edited(batch: &RecordBatch, edit: impl FnOnce(&mut Vec<u8>)) -> Bytes {
 #[test]
 fn append_time_replaces_the_producers() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
     let before_ms = now_ms();
     for (name, codec) in [("kept", "producer"), ("recompressed", "lz4")] {
         // Timestamp limits do not apply with LogAppendTime.
         let limit = ("message.timestamp.before.max.ms", "10");
-        client
-            .create(name, &[("message.timestamp.type", "LogAppendTime"), ("compression.type", codec), limit]);
-        let response = client.produce(9, name, mk_batch(Compression::Zstd, 5_000_000).bytes().clone());
+        client.create_topic(
+            name,
+            1,
+            &[("message.timestamp.type", "LogAppendTime"), ("compression.type", codec), limit],
+        );
+        let response = produce(&mut client, 9, name, mk_batch(Compression::Zstd, 5_000_000).bytes().clone());
         assert_eq!(code(&response), ErrorCode::None);
         assert!(response.log_append_time_ms >= before_ms);
-        let stored = client.stored(name);
+        let stored = stored(&mut client, name);
         stored.check_crc().unwrap();
         assert!(stored.header().attributes.is_log_append_time());
         assert_eq!(stored.header().base_timestamp.0, 5_000_000);
@@ -178,9 +140,9 @@ fn append_time_replaces_the_producers() {
 #[test]
 fn records_with_timestamps_out_of_range_are_reported() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
     let limits = [("message.timestamp.before.max.ms", "600000"), ("message.timestamp.after.max.ms", "60000")];
-    client.create("t", &limits);
+    client.create_topic("t", 1, &limits);
     let now_ms = now_ms();
     let offsets = [0, -900_000, -300_000, 300_000, 30_000];
     let mut builder = BatchBuilder::default();
@@ -190,32 +152,32 @@ fn records_with_timestamps_out_of_range_are_reported() {
     // A record without a timestamp is never out of range.
     builder.push(NewRecord { timestamp: Timestamp(-1), ..NewRecord::default() });
     let batch = builder.build();
-    let response = client.produce(9, "t", batch.bytes().clone());
+    let response = produce(&mut client, 9, "t", batch.bytes().clone());
     assert_eq!(code(&response), ErrorCode::InvalidTimestamp);
     let named: Vec<i32> = response.record_errors.iter().map(|error| error.batch_index).collect();
     assert_eq!(named, [1, 3]);
     assert!(response.record_errors.iter().all(|error| error.batch_index_error_message.is_some()));
     assert!(response.error_message.is_some());
     assert_eq!((response.base_offset, response.log_append_time_ms, response.log_start_offset), (-1, -1, 0));
-    let response = client.produce(7, "t", batch.bytes().clone());
+    let response = produce(&mut client, 7, "t", batch.bytes().clone());
     assert_eq!(code(&response), ErrorCode::InvalidTimestamp, "older versions get only the error code");
     let append_time_batch = BatchBuilder::default().log_append_time(Timestamp(now_ms));
     let mut append_time_batch = append_time_batch;
     append_time_batch.push(NewRecord { timestamp: Timestamp(-1), ..NewRecord::default() });
-    let response = client.produce(9, "t", append_time_batch.build().bytes().clone());
+    let response = produce(&mut client, 9, "t", append_time_batch.build().bytes().clone());
     assert_eq!(code(&response), ErrorCode::None, "a log append time within the limits is accepted");
 }
 
 #[test]
 fn records_without_key_are_named_where_the_topic_is_compacted() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
-    client.create("t", &[("cleanup.policy", "compact,delete"), ("compression.type", "gzip")]);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    client.create_topic("t", 1, &[("cleanup.policy", "compact,delete"), ("compression.type", "gzip")]);
     let mut builder = BatchBuilder::default().compression(Compression::Snappy);
     for key in [None, Some(&b"k"[..]), None, Some(&b""[..])] {
         builder.push(NewRecord { timestamp: Timestamp(now_ms()), key, ..NewRecord::default() });
     }
-    let response = client.produce(9, "t", builder.build().bytes().clone());
+    let response = produce(&mut client, 9, "t", builder.build().bytes().clone());
     assert_eq!(code(&response), ErrorCode::InvalidRecord);
     let named: Vec<i32> = response.record_errors.iter().map(|error| error.batch_index).collect();
     assert_eq!(named, [0, 2]);
@@ -224,11 +186,11 @@ fn records_without_key_are_named_where_the_topic_is_compacted() {
 #[test]
 fn size_limit_applies_before_and_after_recompression() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
     let limit = ("max.message.bytes", "5000");
-    client.create("kept", &[limit]);
-    client.create("plain", &[limit, ("compression.type", "uncompressed")]);
-    client.create("packed", &[limit, ("compression.type", "gzip")]);
+    client.create_topic("kept", 1, &[limit]);
+    client.create_topic("plain", 1, &[limit, ("compression.type", "uncompressed")]);
+    client.create_topic("packed", 1, &[limit, ("compression.type", "gzip")]);
     let mk = |codec| {
         let mut builder = BatchBuilder::default().compression(codec);
         builder.push(NewRecord {
@@ -238,7 +200,7 @@ fn size_limit_applies_before_and_after_recompression() {
         });
         builder.build().bytes().clone()
     };
-    let mut outcome = |topic, codec| code(&client.produce(9, topic, mk(codec)));
+    let mut outcome = |topic, codec| code(&produce(&mut client, 9, topic, mk(codec)));
     assert_eq!(outcome("kept", Compression::Zstd), ErrorCode::None);
     assert_eq!(outcome("plain", Compression::Zstd), ErrorCode::MessageTooLarge);
     assert_eq!(outcome("packed", Compression::Zstd), ErrorCode::None);
@@ -249,12 +211,12 @@ fn size_limit_applies_before_and_after_recompression() {
 #[test]
 fn rejections_have_the_same_fields_as_in_kafka() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
-    client.create("t", &[("max.message.bytes", "5000"), ("cleanup.policy", "compact")]);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    client.create_topic("t", 1, &[("max.message.bytes", "5000"), ("cleanup.policy", "compact")]);
     let batch = mk_batch(Compression::None, now_ms());
-    assert_eq!(code(&client.produce(9, "t", batch.bytes().clone())), ErrorCode::None);
+    assert_eq!(code(&produce(&mut client, 9, "t", batch.bytes().clone())), ErrorCode::None);
     let mut outcome = |bytes: Bytes| {
-        let response = client.produce(9, "t", bytes);
+        let response = produce(&mut client, 9, "t", bytes);
         (code(&response), response.base_offset, response.log_append_time_ms, response.log_start_offset)
     };
     let mut large = BatchBuilder::default();
@@ -283,10 +245,10 @@ fn rejections_have_the_same_fields_as_in_kafka() {
 #[test]
 fn invalid_requests_get_the_same_partition_errors_as_in_kafka() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
-    client.create("t", &[]);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    client.create_topic("t", 1, &[]);
     let batch = mk_batch(Compression::None, now_ms());
-    assert_eq!(code(&client.produce(9, "t", batch.bytes().clone())), ErrorCode::None);
+    assert_eq!(code(&produce(&mut client, 9, "t", batch.bytes().clone())), ErrorCode::None);
     let mut codes = |acks, first: &Bytes, beyond: &Bytes| -> Vec<ErrorCode> {
         let data = |index, records: &Bytes| PartitionProduceData {
             index,
@@ -296,7 +258,7 @@ fn invalid_requests_get_the_same_partition_errors_as_in_kafka() {
         let topic = TopicProduceData { name: "t".into(), partition_data, ..Default::default() };
         let request =
             ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        let response = frame::exchange(&mut client.0, 9, &request).unwrap();
+        let response = client.call(9, &request);
         let mut partitions: Vec<_> =
             response.responses.iter().flat_map(|topic| &topic.partition_responses).collect();
         partitions.sort_unstable_by_key(|partition| partition.index);
@@ -315,14 +277,14 @@ fn invalid_requests_get_the_same_partition_errors_as_in_kafka() {
 #[test]
 fn damaged_batches_are_rejected_as_in_kafka() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
-    client.create("t", &[]);
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    client.create_topic("t", 1, &[]);
     let mk = |codec, sequence| {
         let batch = mk_batch(codec, now_ms());
         RecordBatch::take(&mut with_sequence(&batch, sequence)).unwrap()
     };
     let plain = mk(Compression::None, 0);
-    let mut outcome = |bytes: Bytes| code(&client.produce(9, "t", bytes));
+    let mut outcome = |bytes: Bytes| code(&produce(&mut client, 9, "t", bytes));
     let miscounted = |bytes: &mut Vec<u8>| bytes[COUNT_AT + 3] = 9;
     let mut unsealed = plain.bytes().to_vec();
     miscounted(&mut unsealed);

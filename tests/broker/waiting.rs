@@ -4,12 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{ErrorCode, Records, Timestamp, frames};
-use milena_tests::{Flavor, TestBroker, eventually, frame};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -20,40 +18,20 @@ const UNKNOWN: i32 = 99;
 /// How long to wait to confirm that a fetch is still pending.
 const SILENCE: Duration = Duration::from_millis(300);
 
-struct Client(TcpStream);
+/// Connects, creates the topic, and waits until the broker leads its partitions.
+fn connect(broker: &TestBroker) -> TcpStream {
+    let mut client = frame::connect(&broker.bootstrap()).unwrap();
+    client.create_topic(TOPIC, PARTITIONS, &[]);
+    eventually("leaders", TIMEOUT, || {
+        let response = client.call(VERSION, &mk_fetch(&[0, 1, 2], 0));
+        response.responses[0].partitions.iter().all(|partition| partition.error_code == 0).then_some(())
+    });
+    client
+}
 
-impl Client {
-    /// Connects, creates the topic, and waits until the broker leads its partitions.
-    fn new(broker: &TestBroker) -> Self {
-        let mut client = Self(frame::connect(&broker.bootstrap()).unwrap());
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: PARTITIONS,
-            replication_factor: 1,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        assert_eq!(frame::exchange(&mut client.0, 7, &request).unwrap().topics[0].error_code, 0);
-        eventually("leaders", TIMEOUT, || {
-            let response = client.fetch(&mk_fetch(&[0, 1, 2], 0));
-            response.responses[0].partitions.iter().all(|partition| partition.error_code == 0).then_some(())
-        });
-        client
-    }
-
-    fn produce(&mut self, partition: i32, batch: &RecordBatch) {
-        let data =
-            PartitionProduceData { index: partition, records: Some(Records::Bytes(batch.bytes().clone())) };
-        let topic = TopicProduceData { name: TOPIC.into(), partition_data: vec![data], ..Default::default() };
-        let request =
-            ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        let response = frame::exchange(&mut self.0, 9, &request).unwrap();
-        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
-    }
-
-    fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
-        frame::exchange(&mut self.0, VERSION, request).unwrap()
-    }
+fn produce(client: &mut TcpStream, partition: i32, batch: &RecordBatch) {
+    let request = request::produce((TOPIC, partition), -1, batch.bytes().clone());
+    assert_eq!(client.produce(9, &request).error_code, 0);
 }
 
 /// A fetch that was sent on a separate connection and has no response yet.
@@ -129,14 +107,14 @@ const NONE: ErrorCode = ErrorCode::None;
 #[test]
 fn fetch_waits_for_its_bytes_over_all_partitions() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = connect(&broker);
     let batch = mk_batch(1_000);
     let size = batch.size_bytes();
     let min_bytes = i32::try_from(2 * size).unwrap();
     let mut pending = PendingFetch::new(&broker, &FetchRequest { min_bytes, ..mk_fetch(&[0, 1, 2], 60_000) });
-    client.produce(0, &batch);
+    produce(&mut client, 0, &batch);
     pending.assert_waits();
-    client.produce(2, &batch);
+    produce(&mut client, 2, &batch);
     assert_eq!(summarize(&pending.response()), [(0, NONE, size), (1, NONE, 0), (2, NONE, size)]);
 
     let mut pending =
@@ -149,16 +127,17 @@ fn fetch_waits_for_its_bytes_over_all_partitions() {
     );
     let bytes = i32::try_from(size).unwrap();
     let request = FetchRequest { min_bytes: i32::MAX, max_bytes: bytes, ..mk_fetch(&[0, 2], 60_000) };
-    assert_eq!(summarize(&client.fetch(&request)), [(0, NONE, size), (2, NONE, 0)], "min_bytes is capped");
+    let response = client.call(VERSION, &request);
+    assert_eq!(summarize(&response), [(0, NONE, size), (2, NONE, 0)], "min_bytes is capped");
 }
 
 #[test]
 fn errors_complete_a_fetch_at_once_except_for_unknown_partitions() {
     let broker = TestBroker::start().unwrap();
-    let mut client = Client::new(&broker);
-    let at_once = |client: &mut Client, request: &FetchRequest| {
+    let mut client = connect(&broker);
+    let at_once = |client: &mut TcpStream, request: &FetchRequest| {
         let started = Instant::now();
-        let response = client.fetch(request);
+        let response = client.call(VERSION, request);
         assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
         summarize(&response)
     };
@@ -177,23 +156,23 @@ fn errors_complete_a_fetch_at_once_except_for_unknown_partitions() {
     let mut pending = PendingFetch::new(&broker, &mk_fetch(&[0, UNKNOWN], 60_000));
     pending.assert_waits();
     let batch = mk_batch(10);
-    client.produce(0, &batch);
+    produce(&mut client, 0, &batch);
     assert_eq!(summarize(&pending.response()), [(0, NONE, batch.size_bytes()), unknown]);
 }
 
 #[test]
 fn sizes_are_bounded_but_for_the_first_batch() {
     let broker = TestBroker::start_with(Flavor::from_env(), &[("fetch.max.bytes", "5000")]).unwrap();
-    let mut client = Client::new(&broker);
+    let mut client = connect(&broker);
     let batch = mk_batch(2_000);
     let size = batch.size_bytes();
     for partition in 0..PARTITIONS {
-        (0..4).for_each(|_| client.produce(partition, &batch));
+        (0..4).for_each(|_| produce(&mut client, partition, &batch));
     }
     let whole = |bytes: usize| bytes / size * size;
     let mut bytes_of = |request: &FetchRequest| -> Vec<usize> {
         // Apache Kafka may truncate the last batch, and readers ignore a partial batch.
-        summarize(&client.fetch(request)).into_iter().map(|(_, _, bytes)| whole(bytes)).collect()
+        summarize(&client.call(VERSION, request)).into_iter().map(|(_, _, bytes)| whole(bytes)).collect()
     };
     assert_eq!(bytes_of(&mk_fetch(&[0, 1, 2], 0)), [whole(5_000), 0, 0], "fetch.max.bytes applies");
     let mut request = mk_fetch(&[0, 1, 2], 0);

@@ -20,9 +20,7 @@ use std::time::{Duration, Instant};
 use clients::{Clients, EndOffsets, PROGRAMS, Workload};
 use faults::{Chaos, FROZEN_NODE, REPLICAS};
 use history::Event;
-use milena_protocol::messages::CreateTopicsRequest;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use milena_tests::{Flavor, LoopDisk, Network, Node, Random, Role, SmallDisk, TestCluster, within};
+use milena_tests::{Flavor, LoopDisk, Network, Node, Random, Role, SmallDisk, TestCluster, request, within};
 use statistics::Statistics;
 use transactions::Transactors;
 
@@ -188,19 +186,8 @@ fn topics() -> Vec<&'static str> {
 }
 
 fn create(cluster: &TestCluster, topics: &[&str]) {
-    let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
-        name: (*name).into(),
-        value: Some((*value).into()),
-    };
-    let topic = |name: &&str| CreatableTopic {
-        name: (*name).into(),
-        num_partitions: TOPIC.1 as i32,
-        replication_factor: REPLICAS as i16,
-        configs: CONFIGS.iter().map(config).collect(),
-        ..Default::default()
-    };
-    let topics = topics.iter().map(topic).collect();
-    let request = CreateTopicsRequest { topics, timeout_ms: 60_000, validate_only: false };
+    let topics = topics.iter().map(|name| request::topic(name, TOPIC.1 as i32, REPLICAS as i16, &CONFIGS));
+    let request = request::create_topics(topics, 60_000);
     let response = cluster.node(1).send(7, &request).unwrap();
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
 }

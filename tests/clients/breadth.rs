@@ -9,15 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::process::Command;
 use std::sync::Mutex;
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord, RecordBatch, batches};
-use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
-use milena_tests::{Flavor, Process, TestBroker, eventually, frame, java, paths};
+use milena_protocol::{ProducerEpoch, ProducerId, Timestamp};
+use milena_tests::{
+    Exchange as _, Flavor, Process, TestBroker, eventually, frame, java, now_ms, paths, request,
+};
 use serde::{Deserialize, Serialize};
 
 use super::python;
@@ -140,10 +138,6 @@ fn abbreviated(value: String) -> String {
     }
     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, value.as_bytes());
     format!("#{}:{crc}", value.len())
-}
-
-fn now_ms() -> i64 {
-    i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
 /// Runs `work` for each item on a few threads. Returns the results in the order of the items.
@@ -271,27 +265,14 @@ fn kcat(bootstrap: &str, arguments: &[&str]) -> Command {
 
 fn create(broker: &TestBroker, topics: &[(String, &[(&str, &str)])]) {
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    let topic = |(name, configs): &(String, &[(&str, &str)])| CreatableTopic {
-        name: name.as_str().into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        configs: configs
-            .iter()
-            .map(|(name, value)| CreatableTopicConfig { name: (*name).into(), value: Some((*value).into()) })
-            .collect(),
-        ..CreatableTopic::default()
-    };
-    let topics: Vec<_> = topics.iter().map(topic).collect();
-    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-    let response = frame::exchange(&mut stream, 7, &request).unwrap();
+    let creatable = topics.iter().map(|(name, configs)| request::topic(name, 1, 1, configs));
+    let request = request::create_topics(creatable, 30_000);
+    let response = stream.call(7, &request);
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
-    for name in names {
-        let partition = ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() };
-        let topics = vec![ListOffsetsTopic { name, partitions: vec![partition] }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+    for (name, _) in topics {
+        let request = request::list_offsets((name.as_str(), 0), -1);
         eventually("a leader", TIMEOUT, || {
-            let response = frame::exchange(&mut stream, 4, &request).unwrap();
+            let response = stream.call(4, &request);
             (response.topics[0].partitions[0].error_code == 0).then_some(())
         });
     }
@@ -299,12 +280,9 @@ fn create(broker: &TestBroker, topics: &[(String, &[(&str, &str)])]) {
 
 /// Returns the batches of a topic as they are stored.
 fn stored(broker: &TestBroker, topic: &str) -> Vec<RecordBatch> {
-    let partition = FetchPartition { partition_max_bytes: 1 << 24, ..FetchPartition::default() };
-    let topics = vec![FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() }];
-    let request = FetchRequest { max_wait_ms: 0, topics, ..FetchRequest::default() };
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    let response = frame::exchange(&mut stream, 12, &request).unwrap();
-    let records = response.responses[0].partitions[0].records.clone().unwrap().into_bytes().unwrap();
+    let records =
+        stream.fetch(12, &request::fetch((topic, 0), 0, 1 << 24)).records.unwrap().into_bytes().unwrap();
     batches(records).map(Result::unwrap).collect()
 }
 
@@ -327,13 +305,8 @@ fn compact(broker: &TestBroker) -> Vec<ConsumedRecord> {
             let (key, value) = (Some(&b"truck"[..]), Some(value.as_bytes()));
             builder.push(NewRecord { timestamp, key, value, ..NewRecord::default() });
         }
-        let records = Some(Records::Bytes(builder.build().into_bytes()));
-        let partition_data = vec![PartitionProduceData { index: 0, records }];
-        let topic = TopicProduceData { name: COMPACTED.into(), partition_data, ..Default::default() };
-        let request =
-            ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        let response = frame::exchange(&mut stream, 9, &request).unwrap();
-        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        let request = request::produce((COMPACTED, 0), -1, builder.build().into_bytes());
+        assert_eq!(stream.produce(9, &request).error_code, 0);
     }
     eventually("a batch without records", TIMEOUT, || {
         stored(broker, COMPACTED).iter().any(|batch| batch.header().count == 0).then_some(())

@@ -12,11 +12,9 @@ use milena_client::security::scram::Hash;
 use milena_client::security::{Login, Mechanism};
 use milena_client::{Admin, Connection, Options, Producer, ProducerOptions, ProducerRecord, Security};
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::{
-    CreateDelegationTokenRequest, ExpireDelegationTokenRequest, FindCoordinatorRequest,
-};
+use milena_protocol::messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, Role, TestCluster, eventually};
+use milena_tests::{Flavor, Role, TestCluster, eventually, request};
 
 use crate::TIMEOUT;
 use crate::requests::create;
@@ -138,11 +136,7 @@ impl SaslCluster {
         let created = self.admin().create_access_rules(&kinds.map(acl)).await.unwrap();
         assert!(created.iter().all(Result::is_ok), "{created:?}");
         for (broker, (key_type, _)) in self.cluster.nodes().iter().rev().zip(kinds) {
-            let request = FindCoordinatorRequest {
-                key_type,
-                coordinator_keys: vec!["shop".into()],
-                ..Default::default()
-            };
+            let request = request::find_coordinator(key_type, "shop");
             eventually(&format!("a coordinator of type {key_type}"), TIMEOUT, || {
                 (broker.send(4, &request).ok()?.coordinators[0].error_code == 0).then_some(())
             });

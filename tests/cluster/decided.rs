@@ -1,12 +1,8 @@
 //! Tests transactions that are decided while one of their partitions has no leader. The next coordinator must complete them.
 
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::FindCoordinatorRequest;
-use milena_protocol::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
-};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{Flavor, Role, SmallDisk, TestCluster, eventually};
+use milena_tests::{Flavor, Role, SmallDisk, TestCluster, eventually, request};
 
 use crate::TIMEOUT;
 
@@ -28,7 +24,7 @@ fn prepare(flavor: Flavor) -> TestCluster {
 }
 
 fn await_coordinator(cluster: &TestCluster) {
-    let find = FindCoordinatorRequest { key: ID.into(), key_type: 1, ..Default::default() };
+    let find = request::find_coordinator(1, ID);
     eventually("the coordinator", TIMEOUT, || {
         let found = cluster.node(COORDINATOR).send(3, &find).ok()?;
         (found.error_code == 0 && found.node_id == COORDINATOR).then_some(())
@@ -36,15 +32,7 @@ fn await_coordinator(cluster: &TestCluster) {
 }
 
 fn create_topic(cluster: &TestCluster) {
-    let assignment = CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![LEADER] };
-    let topic = CreatableTopic {
-        name: TOPIC.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![assignment],
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
+    let request = request::create_topics([request::assigned_topic(TOPIC, &[&[LEADER]], &[])], 60_000);
     assert_eq!(cluster.node(LEADER).send(7, &request).unwrap().topics[0].error_code, 0);
 }
 

@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ErrorCode, Records, Timestamp};
-use milena_tests::{Flavor, Node, Role, TestBroker, TestCluster, eventually, frame, java};
+use milena_protocol::messages::produce::ProduceRequest;
+use milena_protocol::{ErrorCode, Timestamp};
+use milena_tests::disk::privileged;
+use milena_tests::{Flavor, Node, Role, TestBroker, TestCluster, eventually, frame, java, request};
 use serde_json::Value;
 
 use crate::TIMEOUT;
@@ -19,13 +17,8 @@ pub(crate) const PARTITIONS: i32 = 6;
 const DISK_BYTES: &str = "48M";
 
 pub(crate) fn create(bootstrap: &str, replication_factor: i16) {
-    let topic = CreatableTopic {
-        name: TOPIC.into(),
-        num_partitions: PARTITIONS,
-        replication_factor,
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
+    let request =
+        request::create_topics([request::topic(TOPIC, PARTITIONS, replication_factor, &[])], 60_000);
     let response = frame::exchange(&mut frame::connect(bootstrap).unwrap(), 7, &request).unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
@@ -37,18 +30,8 @@ pub(crate) fn produce(bootstraps: &[String], index: i32) -> i64 {
 
 /// Like `produce`, with a value of `value_bytes` bytes.
 pub(crate) fn produce_sized(bootstraps: &[String], index: i32, value_bytes: usize) -> i64 {
-    let value = vec![b'x'; value_bytes];
-    let mut builder = BatchBuilder::default();
-    builder.push(NewRecord {
-        timestamp: Timestamp(1_700_000_000_000),
-        value: Some(&value),
-        ..NewRecord::default()
-    });
-    let records = Some(Records::Bytes(builder.build().into_bytes()));
-    let partition_data = vec![PartitionProduceData { index, records }];
-    let topic = TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() };
-    let request =
-        ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: vec![topic], ..Default::default() };
+    let batch = request::batch(Timestamp(1_700_000_000_000), &vec![b'x'; value_bytes]);
+    let request = ProduceRequest { timeout_ms: 10_000, ..request::produce((TOPIC, index), -1, batch) };
     eventually(&format!("a leader of partition {index}"), TIMEOUT, || {
         bootstraps.iter().find_map(|bootstrap| {
             let response = frame::exchange(&mut frame::connect(bootstrap).ok()?, 9, &request).ok()?;
@@ -108,12 +91,6 @@ impl Drop for FailingDisk<'_> {
     fn drop(&mut self) {
         privileged("umount").arg("-l").arg(self.0).status().ok();
     }
-}
-
-fn privileged(program: &str) -> Command {
-    let mut command = Command::new("sh");
-    command.args(["-c", r#"[ "$(id -u)" = 0 ] && exec "$@"; exec sudo -n "$@""#, "sh", program]);
-    command
 }
 
 /// Returns the log directories of `broker` and the number of partitions in each.

@@ -2,12 +2,9 @@
 
 use std::fs;
 
-use milena_protocol::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
 use milena_protocol::messages::describe_topic_partitions::{DescribeTopicPartitionsRequest, TopicRequest};
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use milena_tests::{Flavor, Node, Role, TestCluster, eventually, java};
+use milena_tests::{Flavor, Node, Role, TestCluster, eventually, java, request};
 
 use crate::TIMEOUT;
 
@@ -15,19 +12,8 @@ use crate::TIMEOUT;
 type PartitionState = (i32, Vec<i32>, Vec<i32>, Vec<i32>);
 
 fn create(node: &Node, name: &str, assignments: &[&[i32]], min_isr: &str) {
-    let assignment = |(partition_index, brokers): (i32, &&[i32])| CreatableReplicaAssignment {
-        partition_index,
-        broker_ids: brokers.to_vec(),
-    };
-    let config = CreatableTopicConfig { name: "min.insync.replicas".into(), value: Some(min_isr.into()) };
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: (0..).zip(assignments).map(assignment).collect(),
-        configs: vec![config],
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
+    let topic = request::assigned_topic(name, assignments, &[("min.insync.replicas", min_isr)]);
+    let request = request::create_topics([topic], 60_000);
     let response = node.send(7, &request).unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }

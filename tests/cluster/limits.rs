@@ -1,14 +1,10 @@
 //! One large or slow request between brokers must not stop other work.
 
-use milena_protocol::messages::FindCoordinatorRequest;
 use milena_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, OpData, RequestEntityData, RequestEntryData,
 };
-use milena_protocol::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
-};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{Flavor, Role, TestCluster, eventually};
+use milena_tests::{Flavor, Role, TestCluster, eventually, request};
 
 use crate::TIMEOUT;
 
@@ -26,14 +22,7 @@ fn start(brokers: usize, settings: &[(&str, &str)]) -> TestCluster {
 
 /// Creates a topic with one partition. The first replica is its leader.
 fn create_topic(cluster: &TestCluster, name: &str, replicas: &[i32]) {
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: replicas.to_vec() }],
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
+    let request = request::create_topics([request::assigned_topic(name, &[replicas], &[])], 60_000);
     assert_eq!(cluster.node(replicas[0]).send(7, &request).unwrap().topics[0].error_code, 0);
 }
 
@@ -77,7 +66,7 @@ fn broker_fetches_a_metadata_batch_above_its_own_size_limits() {
 
 /// Returns the coordinator of a transactional id, and a new producer for it.
 fn init_producer(cluster: &TestCluster, id: &'static str) -> (i32, Producer) {
-    let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
+    let find = request::find_coordinator(1, id);
     eventually("a transactional producer", TIMEOUT, || {
         let found = cluster.node(2).send(3, &find).ok().filter(|found| found.error_code == 0)?;
         let response = cluster.node(found.node_id).send(4, &transactional::init(id, 600_000)).ok()?;

@@ -3,13 +3,11 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
-use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use milena_protocol::messages::ProduceRequest;
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use milena_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Records, Timestamp, frames};
-use milena_tests::{Flavor, Role, TestCluster, eventually, frame};
+use milena_tests::{Flavor, Role, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -26,16 +24,7 @@ const SLOW: i32 = 3;
 const AWAY: i32 = 4;
 
 fn create(cluster: &TestCluster, (name, broker_ids): (&str, [i32; 2])) {
-    let assignments =
-        vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: broker_ids.to_vec() }];
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments,
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
+    let request = request::create_topics([request::assigned_topic(name, &[&broker_ids], &[])], 60_000);
     let response = cluster.node(LEADER).send(7, &request).unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
@@ -72,11 +61,7 @@ fn receive(stream: &mut TcpStream) -> (ErrorCode, i64) {
 
 /// Sets `min.insync.replicas` and waits until a record on another connection gets the `expected` result. Returns its offset.
 fn set_min_isr(cluster: &TestCluster, value: &str, expected: ErrorCode) -> i64 {
-    let name = "min.insync.replicas".into();
-    let config = AlterableConfig { name, config_operation: 0, value: Some(value.into()) };
-    let (resource_type, resource_name, configs) = (2, REJECTED.0.into(), vec![config]);
-    let resource = AlterConfigsResource { resource_type, resource_name, configs };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = request::set_config(2, REJECTED.0, "min.insync.replicas", value);
     let altered = cluster.node(LEADER).send(1, &request).unwrap();
     assert_eq!(altered.responses[0].error_code, 0, "{altered:?}");
     let mut stream = frame::connect(&cluster.node(LEADER).bootstrap()).unwrap();

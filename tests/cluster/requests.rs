@@ -6,21 +6,17 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::delete_acls::DeleteAclsFilter;
 use milena_protocol::messages::delete_topics::DeleteTopicState;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
-use milena_protocol::messages::find_coordinator::FindCoordinatorRequest;
-use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::{
-    AlterPartitionReassignmentsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest,
-    DescribeConfigsRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest,
+    AlterPartitionReassignmentsRequest, CreateAclsRequest, CreatePartitionsRequest, DeleteAclsRequest,
+    DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest,
+    InitProducerIdRequest, ListPartitionReassignmentsRequest, MetadataRequest,
 };
 use milena_tests::cluster::Node;
-use milena_tests::{TestCluster, eventually, frame};
+use milena_tests::{TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -28,13 +24,7 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
 pub(crate) fn create(node: &Node, name: &str, partitions: i32, replicas: i16) -> ErrorCode {
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: partitions,
-        replication_factor: replicas,
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+    let request = request::create_topics([request::topic(name, partitions, replicas, &[])], 30_000);
     node.send(7, &request).unwrap().topics[0].error_code.into()
 }
 
@@ -44,9 +34,7 @@ fn partitions(node: &Node, name: &str) -> usize {
 }
 
 fn set(node: &Node, resource_type: i8, name: &str, key: &str, value: &str) -> ErrorCode {
-    let config = AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) };
-    let resource = AlterConfigsResource { resource_type, resource_name: name.into(), configs: vec![config] };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = request::set_config(resource_type, name, key, value);
     node.send(1, &request).unwrap().responses[0].error_code.into()
 }
 
@@ -161,8 +149,7 @@ fn every_broker_creates_topics_by_itself_and_hands_out_producer_ids() {
         ids.push(producer.producer_id);
 
         let coordinator = eventually("a coordinator", TIMEOUT, || {
-            let request =
-                FindCoordinatorRequest { coordinator_keys: vec!["readers".into()], ..Default::default() };
+            let request = request::find_coordinator(0, "readers");
             let response = node.send(4, &request).ok()?;
             response.coordinators.into_iter().find(|found| found.error_code == 0)
         });
@@ -199,9 +186,7 @@ fn describe_cluster_lists_all_brokers_and_controllers() {
 #[test]
 fn an_inactive_controller_returns_not_controller() {
     let cluster = TestCluster::start(3, &[]).unwrap();
-    let topic =
-        CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+    let request = request::create_topics([request::topic("t", 1, 1, &[])], 30_000);
     let create_on = |node: &Node| {
         let mut stream = frame::connect(&node.controller_address()).unwrap();
         let response = frame::exchange(&mut stream, 7, &request).unwrap();

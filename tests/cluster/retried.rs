@@ -1,10 +1,10 @@
 //! Requests that are repeated until the cluster accepts them.
 
+use milena_protocol::messages::AddPartitionsToTxnRequest;
 use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
-use milena_protocol::messages::{AddPartitionsToTxnRequest, FindCoordinatorRequest};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Request};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{TestCluster, within};
+use milena_tests::{TestCluster, request, within};
 
 use crate::TIMEOUT;
 
@@ -23,7 +23,7 @@ pub(crate) fn retry<T>(action: &str, attempt: impl AsyncFn() -> anyhow::Result<T
 
 pub(crate) fn init_producer(cluster: &TestCluster, name: &'static str) -> Producer {
     // The first lookup creates `__transaction_state`.
-    let find = FindCoordinatorRequest { key: name.into(), key_type: 1, ..Default::default() };
+    let find = request::find_coordinator(1, name);
     send(cluster, 3, &find, |response| response.error_code);
     let init =
         send(cluster, 4, &transactional::init(name, TRANSACTION_TIMEOUT_MS), |response| response.error_code);

@@ -2,13 +2,12 @@
 //!
 //! Every topic has three partitions, so each node leads one partition and one coordinator of each kind.
 
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::metadata::MetadataResponsePartition;
 use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use milena_protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest, OffsetFetchRequest};
+use milena_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 use milena_protocol::{ErrorCode, Request};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{Flavor, LoopDisk, Node, Role, TestCluster, eventually};
+use milena_tests::{Flavor, LoopDisk, Node, Role, TestCluster, eventually, request};
 
 use crate::TIMEOUT;
 
@@ -48,13 +47,8 @@ impl Fixture {
         let mut fixture = Self { disks, cluster, acknowledged: Vec::new() };
         fixture.cluster.launch_all().unwrap();
         fixture.cluster.await_all();
-        let topics = [TOPIC, LEDGER].map(|name| CreatableTopic {
-            name: name.into(),
-            num_partitions: PARTITIONS,
-            replication_factor: 3,
-            ..Default::default()
-        });
-        let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 60_000, validate_only: false };
+        let topics = [TOPIC, LEDGER].map(|name| request::topic(name, PARTITIONS, 3, &[]));
+        let request = request::create_topics(topics, 60_000);
         let response = fixture.cluster.node(1).send(7, &request).unwrap();
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
         fixture.append("before");
@@ -79,7 +73,7 @@ impl Fixture {
         request: &R,
         error_code: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
-        let find = FindCoordinatorRequest { key: id.into(), key_type, ..Default::default() };
+        let find = request::find_coordinator(key_type, id);
         eventually(&format!("{} of {id}", std::any::type_name::<R>()), TIMEOUT, || {
             let found = Some(self.cluster.node(1).send(3, &find).unwrap()).filter(|it| it.error_code == 0)?;
             let response = self.cluster.node(found.node_id).send(version, request).unwrap();

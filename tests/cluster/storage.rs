@@ -8,10 +8,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use milena_protocol::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
-use milena_tests::{Flavor, Role, SmallDisk, TestCluster, eventually};
+use milena_tests::{Flavor, Role, SmallDisk, TestCluster, eventually, request};
 
 use crate::TIMEOUT;
 
@@ -32,18 +29,8 @@ fn launch(cluster: &mut TestCluster) {
 }
 
 fn create_topic(cluster: &TestCluster, min_isr: &'static str) {
-    let config = |(name, value): (&'static str, &'static str)| CreatableTopicConfig {
-        name: name.into(),
-        value: Some(value.into()),
-    };
-    let topic = CreatableTopic {
-        name: TOPIC.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2, 3] }],
-        configs: vec![config(("min.insync.replicas", min_isr)), config(("retention.ms", "-1"))],
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
+    let configs = [("min.insync.replicas", min_isr), ("retention.ms", "-1")];
+    let request = request::create_topics([request::assigned_topic(TOPIC, &[&[2, 3]], &configs)], 60_000);
     let response = cluster.node(1).send(7, &request).unwrap();
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }

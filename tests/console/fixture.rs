@@ -11,7 +11,7 @@ use milena_protocol::{Bytes, PartitionIndex, ProducerEpoch, ProducerId};
 use milena_tests::cluster::{Role, TestCluster};
 use milena_tests::http::{self, HttpResponse};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, eventually, transactional};
+use milena_tests::{Flavor, eventually, request, transactional};
 use serde_json::Value;
 
 use crate::TIMEOUT;
@@ -122,11 +122,7 @@ impl Fixture {
     /// Leaves a transaction open in partition 0.
     pub(crate) fn begin(&self, id: &'static str, topic: &'static str) -> transactional::Producer {
         let node = self.cluster.node(1);
-        let find = milena_protocol::messages::FindCoordinatorRequest {
-            key: id.into(),
-            key_type: 1,
-            ..Default::default()
-        };
+        let find = request::find_coordinator(1, id);
         let init_response = eventually("a producer id", TIMEOUT, || {
             node.send(3, &find).unwrap();
             Some(node.send(5, &transactional::init(id, 900_000)).unwrap())

@@ -4,9 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::CreateTopicsRequest;
-use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
-use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, within};
+use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, request, within};
 
 use crate::TIMEOUT;
 use crate::cases::{Case, Extent, LogDir, Loss, Shutdown};
@@ -100,18 +98,9 @@ impl Fixture {
 
     /// Creates topics of one partition with these replicas.
     pub(crate) fn create(&self, topics: impl IntoIterator<Item = (String, [i32; 3])>) {
-        let topic = |(name, replicas): (String, [i32; 3])| {
-            let replicas = CreatableReplicaAssignment { partition_index: 0, broker_ids: replicas.to_vec() };
-            CreatableTopic {
-                name: name.into(),
-                num_partitions: -1,
-                replication_factor: -1,
-                assignments: vec![replicas],
-                ..Default::default()
-            }
-        };
-        let topics = topics.into_iter().map(topic).collect();
-        let request = CreateTopicsRequest { topics, timeout_ms: 60_000, validate_only: false };
+        let topics =
+            topics.into_iter().map(|(name, replicas)| request::assigned_topic(&name, &[&replicas], &[]));
+        let request = request::create_topics(topics, 60_000);
         let response = self.cluster.node(DAMAGED).send(7, &request).unwrap();
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     }

@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use milena_tests::{TestCluster, eventually, legacy};
+use milena_tests::{TestCluster, eventually, legacy, request};
 
 use crate::TIMEOUT;
 
@@ -11,13 +10,7 @@ use crate::TIMEOUT;
 fn segment_with_a_v1_record_is_unchanged_after_either_stop() {
     for stop in [TestCluster::stop, TestCluster::kill] {
         let mut cluster = TestCluster::start(1, &[("log.retention.ms", "-1")]).unwrap();
-        let topic = CreatableTopic {
-            name: "t".into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        cluster.node(1).send(7, &CreateTopicsRequest { topics: vec![topic], ..Default::default() }).unwrap();
+        cluster.node(1).send(7, &request::create_topics([request::topic("t", 1, 1, &[])], 60_000)).unwrap();
         for value in ["old", "new"] {
             cluster.append(("t", 0), &[value.to_owned()]);
         }

@@ -4,10 +4,9 @@
 //! active task.
 
 use anyhow::{Context as _, ensure};
-use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use milena_protocol::messages::ListGroupsRequest;
 use milena_protocol::messages::kafka_4_4::StreamsGroupDescribeRequest;
-use milena_protocol::messages::{IncrementalAlterConfigsRequest, ListGroupsRequest};
-use milena_tests::{Node, TestCluster};
+use milena_tests::{Node, TestCluster, request};
 
 use self::assignment::{INPUT_TOPICS, await_assignment, describe};
 use crate::word_count::{BROKER_SETTINGS, BROKERS, CLASSIC_PROTOCOL, Fixture, GROUP, PARTITIONS};
@@ -123,10 +122,7 @@ fn start_milena() -> Fixture {
 }
 
 fn configure_group(cluster: &TestCluster, key: &str, value: &str) {
-    let configs = vec![AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) }];
-    let resource =
-        AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name: GROUP.into(), configs };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = request::set_config(GROUP_RESOURCE, GROUP, key, value);
     let response = cluster.node(1).send(1, &request).unwrap();
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
 }

@@ -3,9 +3,7 @@
 //! Streams purges its repartition topic every second, and the cleaner compacts the changelog all the time. A killed broker
 //! therefore recovers logs that start in the middle of transactions. `MILENA_STREAMS_KILLS` sets the number of kills.
 
-use milena_protocol::messages::ListOffsetsRequest;
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use milena_tests::{TestCluster, eventually};
+use milena_tests::{TestCluster, eventually, request};
 
 use crate::TIMEOUT;
 use crate::word_count::counts::{await_totals, fetch_counts};
@@ -57,9 +55,7 @@ fn count_aborts(cluster: &TestCluster) -> usize {
 }
 
 fn repartition_start(cluster: &TestCluster) -> Option<i64> {
-    let partitions = vec![ListOffsetsPartition { timestamp: EARLIEST, ..Default::default() }];
-    let topics = vec![ListOffsetsTopic { name: REPARTITION.into(), partitions }];
-    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+    let request = request::list_offsets((REPARTITION, 0), EARLIEST);
     let response = cluster.leader((REPARTITION, 0))?.send(7, &request).ok()?;
     Some(response.topics[0].partitions[0].offset).filter(|offset| *offset >= 0)
 }

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use milena_protocol::messages::create_topics::CreatableTopic;
+use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::metadata::MetadataResponsePartition;
-use milena_protocol::messages::{CreateTopicsRequest, MetadataRequest};
-use milena_tests::{Node, Process, TestCluster, within};
+use milena_tests::{Node, Process, TestCluster, request, within};
 use tempfile::TempDir;
 
 use self::counts::{await_totals, count_input, fetch_counts};
@@ -56,13 +55,8 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Creates the input and output topics.
     pub(crate) fn new(cluster: TestCluster) -> Self {
-        let topics = ["text", "counts"].map(|name| CreatableTopic {
-            name: name.into(),
-            num_partitions: PARTITIONS,
-            replication_factor: BROKERS as i16,
-            ..Default::default()
-        });
-        let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 30_000, validate_only: false };
+        let topics = ["text", "counts"].map(|name| request::topic(name, PARTITIONS, BROKERS as i16, &[]));
+        let request = request::create_topics(topics, 30_000);
         let created = cluster.node(1).send(7, &request).unwrap();
         assert!(created.topics.iter().all(|topic| topic.error_code == 0), "{created:?}");
         let directory = TempDir::with_prefix("milena-streams-").unwrap();

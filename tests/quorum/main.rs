@@ -8,10 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use milena_protocol::messages::CreateTopicsRequest;
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_tests::cluster::{Role, TestCluster};
-use milena_tests::{Flavor, eventually};
+use milena_tests::{Flavor, eventually, request};
 
 mod images;
 
@@ -30,13 +28,7 @@ const SETTINGS: &[(&str, &str)] = &[
 const BROKERS: [i32; 2] = [4, 5];
 
 fn create(cluster: &TestCluster, broker: i32, name: &str) {
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: 3,
-        replication_factor: 2,
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, validate_only: false };
+    let request = request::create_topics([request::topic(name, 3, 2, &[])], 20_000);
     eventually(&format!("topic {name} by broker {broker}"), TIMEOUT, || {
         let response = cluster.node(broker).send(7, &request).ok()?;
         let code = response.topics.first()?.error_code;

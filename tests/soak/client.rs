@@ -2,26 +2,20 @@
 
 use std::io;
 use std::net::TcpStream;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
-use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use milena_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, FetchRequest,
-    FindCoordinatorRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, ListOffsetsRequest,
+    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, InitProducerIdRequest,
     MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
 };
 use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{ErrorCode, ProducerId, Records, Request, Uuid};
-use milena_tests::{eventually, frame};
+use milena_tests::{eventually, frame, now_ms, request};
 
 use crate::TIMEOUT;
 use crate::content;
@@ -91,19 +85,7 @@ impl Client {
         partitions: i32,
         configs: &[(&str, &str)],
     ) -> io::Result<Option<Uuid>> {
-        let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
-            name: (*name).into(),
-            value: Some((*value).into()),
-        };
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: partitions,
-            replication_factor: 1,
-            configs: configs.iter().map(config).collect(),
-            ..Default::default()
-        };
-        let request =
-            CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
+        let request = request::create_topics([request::topic(name, partitions, 1, configs)], TIMEOUT_MS);
         let created = self.send(7, &request)?.topics.remove(0);
         let code = ErrorCode::from(created.error_code);
         assert!(matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists), "{created:?}");
@@ -132,11 +114,7 @@ impl Client {
 
     /// Sets a key of a topic's configuration.
     pub(crate) fn configure(&mut self, topic: &str, name: &str, value: &str) -> io::Result<()> {
-        let configs =
-            vec![AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }];
-        let resource = AlterConfigsResource { resource_type: TOPIC, resource_name: topic.into(), configs };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let response = self.send(1, &request)?;
+        let response = self.send(1, &request::set_config(TOPIC, topic, name, value))?;
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         Ok(())
     }
@@ -164,7 +142,7 @@ impl Client {
     }
 
     fn has_coordinator(&mut self, group: &str) -> io::Result<bool> {
-        let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
+        let find = request::find_coordinator(0, group);
         Ok(self.send(2, &find)?.error_code == 0)
     }
 
@@ -213,10 +191,7 @@ impl Client {
     }
 
     fn offset(&mut self, partition_ref: PartitionRef, timestamp: i64) -> i64 {
-        let partition =
-            ListOffsetsPartition { partition_index: partition_ref.index, timestamp, ..Default::default() };
-        let topics = vec![ListOffsetsTopic { name: partition_ref.topic.into(), partitions: vec![partition] }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let request = request::list_offsets((partition_ref.topic, partition_ref.index), timestamp);
         eventually("a leader", TIMEOUT, || {
             let response = self.send(7, &request).unwrap();
             let found = &response.topics[0].partitions[0];
@@ -249,15 +224,9 @@ impl Client {
 
     /// Fetches some batches and returns them with the next offset. Returns `None` if `next` is now below the log start offset.
     fn fetch(&mut self, partition_ref: PartitionRef, next: i64) -> Option<(i64, Vec<RecordBatch>)> {
-        let partition = FetchPartition {
-            partition: partition_ref.index,
-            fetch_offset: next,
-            partition_max_bytes: FETCH_BYTES,
-            ..Default::default()
-        };
-        let topic =
-            FetchTopic { topic_id: partition_ref.id, partitions: vec![partition], ..Default::default() };
-        let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
+        let mut request = request::fetch((partition_ref.topic, partition_ref.index), next, FETCH_BYTES);
+        request.min_bytes = 1;
+        request.topics[0].topic_id = partition_ref.id;
         let data = self.send(13, &request).unwrap().responses.remove(0).partitions.remove(0);
         if ErrorCode::from(data.error_code) == ErrorCode::OffsetOutOfRange {
             return None;
@@ -280,9 +249,4 @@ fn decode(batch: &RecordBatch) -> Vec<LogRecord> {
         key: content::key_fingerprint(record.key.as_deref()),
     });
     found.collect()
-}
-
-/// Milliseconds since the epoch.
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
 }

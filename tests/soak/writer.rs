@@ -10,9 +10,9 @@ use bytes::Bytes;
 use milena_protocol::messages::produce::PartitionProduceResponse;
 use milena_protocol::records::{BatchBuilder, Compression};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
-use milena_tests::Random;
+use milena_tests::{Random, now_ms};
 
-use crate::client::{Client, PartitionRef, now_ms};
+use crate::client::{Client, PartitionRef};
 use crate::content::{self, Content};
 use crate::events::{Event, Events};
 use crate::ledger::{BatchId, Ledger};

@@ -5,9 +5,11 @@
 
 pub mod broker;
 pub mod ca;
+pub mod clock;
 pub mod cluster;
 pub mod disk;
 pub mod dump;
+pub mod exchange;
 pub mod frame;
 pub mod http;
 pub mod identity;
@@ -19,12 +21,15 @@ pub mod paths;
 pub mod ports;
 pub mod process;
 pub mod random;
+pub mod request;
 pub mod transactional;
 pub mod wait;
 
 pub use broker::{Flavor, TestBroker};
+pub use clock::now_ms;
 pub use cluster::{Node, ReadRecord, Role, TestCluster};
 pub use disk::{Frozen, LoopDisk, SmallDisk};
+pub use exchange::Exchange;
 pub use identity::IdentityProvider;
 pub use network::{Host, Network};
 pub use object_storage::ObjectStorage;

@@ -1,12 +1,11 @@
 //! Builds the requests of a transactional producer and of a `read_committed` consumer, for tests that send them directly.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{EndTxnRequest, FetchRequest, InitProducerIdRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
+use milena_protocol::{ProducerEpoch, ProducerId, Timestamp};
+
+use crate::clock::now_ms;
+use crate::request;
 
 const FETCH_BYTES: i32 = 1 << 20;
 
@@ -18,14 +17,9 @@ pub fn init(id: &'static str, transaction_timeout_ms: i32) -> InitProducerIdRequ
     InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms, ..Default::default() }
 }
 
-/// Builds a Produce request with one record for partition 0.
-///
-/// # Panics
-/// If the system clock is before 1970.
+/// Builds a Produce request with one record for partition 0, with the current time.
 pub fn produce(id: &'static str, topic: &'static str, producer: Producer, sequence: i32) -> ProduceRequest {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is set").as_millis();
-    let timestamp = Timestamp(i64::try_from(now).unwrap_or(i64::MAX));
-    produce_at(timestamp, id, topic, producer, sequence)
+    produce_at(Timestamp(now_ms()), id, topic, producer, sequence)
 }
 
 /// Builds a Produce request with one record for partition 0, with the given timestamp.
@@ -38,10 +32,10 @@ pub fn produce_at(
 ) -> ProduceRequest {
     let mut batch = BatchBuilder::default().producer(producer.0, producer.1, sequence).transactional();
     batch.push(NewRecord { timestamp, value: Some(b"10"), ..NewRecord::default() });
-    let records = Some(Records::Bytes(batch.build().into_bytes()));
-    let partition_data = vec![PartitionProduceData { index: 0, records }];
-    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-    ProduceRequest { transactional_id: Some(id.into()), acks: -1, timeout_ms: 30_000, topic_data }
+    ProduceRequest {
+        transactional_id: Some(id.into()),
+        ..request::produce((topic, 0), -1, batch.build().into_bytes())
+    }
 }
 
 /// Builds an EndTxn request that commits or aborts the transaction.
@@ -56,7 +50,5 @@ pub fn end(id: &'static str, producer: Producer, committed: bool) -> EndTxnReque
 
 /// Builds a `read_committed` Fetch request for partition 0.
 pub fn read_committed(topic: &'static str) -> FetchRequest {
-    let partition = FetchPartition { partition_max_bytes: FETCH_BYTES, ..FetchPartition::default() };
-    let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..FetchTopic::default() };
-    FetchRequest { isolation_level: 1, max_bytes: FETCH_BYTES, topics: vec![topic], ..Default::default() }
+    FetchRequest { isolation_level: 1, max_bytes: FETCH_BYTES, ..request::fetch((topic, 0), 0, FETCH_BYTES) }
 }

@@ -4,14 +4,11 @@
 
 use std::time::Duration;
 
-use milena_protocol::messages::create_topics::CreatableTopic;
 use milena_protocol::messages::streams_group_heartbeat::{
     RequestEndpoint, RequestTaskIds, ResponseTaskIds, Subtopology, TopicInfo, Topology,
 };
-use milena_protocol::messages::{
-    CreateTopicsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
-};
-use milena_tests::{eventually, frame};
+use milena_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
+use milena_tests::{eventually, frame, request};
 
 /// Broker settings for immediate assignments with one standby replica, and for sessions that last the whole test.
 pub(crate) const SETTINGS: [(&str, &str); 5] = [
@@ -28,13 +25,10 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates all topics of the topology. All but `extra` have two partitions.
 pub(crate) fn create_topics(bootstrap: &str, extra_partitions: i32) {
-    let topics = ["lines", "extra", REPARTITION].into_iter().chain(CHANGELOGS).map(|name| CreatableTopic {
-        name: name.into(),
-        num_partitions: if name == "extra" { extra_partitions } else { 2 },
-        replication_factor: 1,
-        ..Default::default()
-    });
-    let request = CreateTopicsRequest { topics: topics.collect(), timeout_ms: 30_000, validate_only: false };
+    let names = ["lines", "extra", REPARTITION].into_iter().chain(CHANGELOGS);
+    let topics =
+        names.map(|name| request::topic(name, if name == "extra" { extra_partitions } else { 2 }, 1, &[]));
+    let request = request::create_topics(topics, 30_000);
     let response = frame::exchange(&mut frame::connect(bootstrap).unwrap(), 7, &request).unwrap();
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
 }

@@ -25,14 +25,7 @@ pub(super) fn calls(topic_id: Uuid) -> Vec<Call> {
         allow_auto_topic_creation: false,
         ..Default::default()
     }));
-    calls.extend(on_topics(topic(DESCRIBE), |name| ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![list_offsets::ListOffsetsTopic {
-            name: name.into(),
-            partitions: vec![list_offsets::ListOffsetsPartition { timestamp: -1, ..Default::default() }],
-        }],
-        ..Default::default()
-    }));
+    calls.extend(on_topics(topic(DESCRIBE), |name| request::list_offsets((name, 0), -1)));
     calls.extend(on_topics(topic(DESCRIBE), |name| DescribeTopicPartitionsRequest {
         topics: vec![describe_topic_partitions::TopicRequest { name: name.into() }],
         response_partition_limit: 10,
@@ -85,12 +78,7 @@ fn topic_admin_calls() -> Vec<Call> {
     }));
     let create = |name: &'static str| vec![(TOPIC, CREATE, name)];
     calls.extend(on_topics(create, |name| CreateTopicsRequest {
-        topics: vec![create_topics::CreatableTopic {
-            name: name.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        }],
+        topics: vec![request::topic(name, 1, 1, &[])],
         timeout_ms: 1000,
         validate_only: true,
     }));

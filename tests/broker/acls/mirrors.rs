@@ -8,32 +8,8 @@ use super::*;
 /// The configuration resource type of brokers.
 const BROKER: i8 = 4;
 
-/// Returns a request that sets one key. The controller rejects each such request of this test, so the cluster stays the same.
-fn set(resource_type: i8, resource: &str, key: &str, value: &str) -> IncrementalAlterConfigsRequest {
-    let config = incremental_alter_configs::AlterableConfig {
-        name: key.into(),
-        config_operation: 0,
-        value: Some(value.into()),
-    };
-    let resource = incremental_alter_configs::AlterConfigsResource {
-        resource_type,
-        resource_name: resource.into(),
-        configs: vec![config],
-    };
-    IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false }
-}
-
 fn create(state: &str) -> CreateTopicsRequest {
-    let configs = [("mirror.name", "m"), ("mirror.state", state)].map(|(name, value)| {
-        create_topics::CreatableTopicConfig { name: name.into(), value: Some(value.into()) }
-    });
-    let topic = create_topics::CreatableTopic {
-        name: "copy".into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        configs: configs.into(),
-        ..Default::default()
-    };
+    let topic = request::topic("copy", 1, 1, &[("mirror.name", "m"), ("mirror.state", state)]);
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: true }
 }
 
@@ -49,11 +25,11 @@ fn mirror_calls() -> Vec<Call> {
         call(&[(TOPIC, CREATE, "copy")], create("promoted")),
         call(
             &[(TOPIC, ALTER_CONFIGS, "there"), alter_configs],
-            set(TOPIC, "there", "mirror.state", "stopped"),
+            request::set_config(TOPIC, "there", "mirror.state", "stopped"),
         ),
-        call(&[alter_configs], set(BROKER, "", "mirror.new.acls", "false")),
-        call(&[alter_configs, alter], set(BROKER, "", "mirror.new.acls", " TRUE ")),
-        call(&[alter_configs, alter], set(BROKER, "", "mirror.m.topics", "(")),
+        call(&[alter_configs], request::set_config(BROKER, "", "mirror.new.acls", "false")),
+        call(&[alter_configs, alter], request::set_config(BROKER, "", "mirror.new.acls", " TRUE ")),
+        call(&[alter_configs, alter], request::set_config(BROKER, "", "mirror.m.topics", "(")),
     ]
 }
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::*;
 use milena_protocol::{ErrorCode, Uuid};
-use milena_tests::{TestBroker, eventually, frame};
+use milena_tests::{TestBroker, eventually, frame, request};
 
 use super::{DESCRIBE, GROUP, TOPIC, WRITE, allow_acl};
 use crate::{TIMEOUT, authentication};
@@ -26,13 +26,8 @@ impl Fixture {
             ("auto.create.topics.enable", &auto_create.to_string()),
         ]);
         let mut admin = frame::connect(&broker.bootstrap()).unwrap();
-        let topics = ["a", "hidden", "z"].map(|name| create_topics::CreatableTopic {
-            name: name.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        });
-        let request = CreateTopicsRequest { topics: topics.into(), timeout_ms: 30_000, validate_only: false };
+        let request =
+            request::create_topics(["a", "hidden", "z"].map(|name| request::topic(name, 1, 1, &[])), 30_000);
         frame::exchange(&mut admin, 7, &request).unwrap();
         let acls = [
             (GROUP, DESCRIBE, "readers"),
@@ -107,7 +102,7 @@ fn group_that_is_named_twice_does_not_reveal_offsets_of_hidden_topics() {
     });
     let commit =
         OffsetCommitRequest { group_id: "readers".into(), topics: topics.into(), ..Default::default() };
-    let find = FindCoordinatorRequest { key: "readers".into(), ..Default::default() };
+    let find = request::find_coordinator(0, "readers");
     eventually("committed offsets", TIMEOUT, || {
         frame::exchange(&mut fixture.admin, 3, &find).unwrap();
         let response = frame::exchange(&mut fixture.admin, 8, &commit).unwrap();

@@ -269,11 +269,7 @@ fn isolation(fixture: &Fixture) {
     };
     fixture
         .call_and_record(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
-    fixture.call(&FindCoordinatorRequest {
-        key_type: 1,
-        coordinator_keys: vec!["writer".into()],
-        ..Default::default()
-    });
+    fixture.call(&request::find_coordinator(1, "writer"));
     for end in [Some(false), Some(true), None] {
         let init = transactional::init("writer", 600_000);
         let begun = eventually("a producer", TIMEOUT, || {

@@ -128,17 +128,7 @@ fn internal_topic_is_created_without_auto_creation_and_again_after_its_deletion(
 #[test]
 fn failed_creation_is_reported_with_the_heartbeat_interval_of_the_group() {
     let fixture = Fixture::start(Flavor::Milena);
-    let config = incremental_alter_configs::AlterableConfig {
-        name: "streams.heartbeat.interval.ms".into(),
-        config_operation: 0,
-        value: Some("6000".into()),
-    };
-    let resource = incremental_alter_configs::AlterConfigsResource {
-        resource_type: 32,
-        resource_name: GROUP.into(),
-        configs: vec![config],
-    };
-    fixture.call(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+    fixture.call(&request::set_config(32, GROUP, "streams.heartbeat.interval.ms", "6000"));
     let joined =
         fixture.call(&join("two", vec![TopicInfo { replication_factor: 3, ..changelog(CHANGELOG) }]));
     assert!(missing_topics(&joined).is_some() && joined.heartbeat_interval_ms < 5_000, "{joined:?}");

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_tests::{Process, java};
 
 use super::*;
@@ -48,10 +47,7 @@ fn performance(broker: &TestBroker, tool: &str, arguments: &[&str]) -> Process {
 }
 
 fn end_offset(watcher: &mut Client) -> i64 {
-    let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
-    let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions }];
-    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    watcher.call(7, &request).topics[0].partitions[0].offset
+    watcher.call(7, &request::list_offsets((TOPIC, 0), -1)).topics[0].partitions[0].offset
 }
 
 #[test]

@@ -2,17 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use milena_protocol::messages::create_topics::CreatableTopicConfig;
-use milena_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use milena_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use milena_protocol::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use milena_tests::{dump, java};
+use milena_tests::{dump, java, now_ms};
 
 use super::*;
 
@@ -28,22 +25,9 @@ type Contents = BTreeMap<i64, (String, Option<String>)>;
 
 impl Client {
     fn compacted(broker: &TestBroker, configs: &[(&'static str, &'static str)]) -> Self {
-        let stream = frame::connect(&broker.bootstrap()).unwrap();
-        let mut client = Self { stream, topic_id: Uuid::nil() };
-        let configs = configs
-            .iter()
-            .map(|(name, value)| CreatableTopicConfig { name: (*name).into(), value: Some((*value).into()) });
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: configs.collect(),
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let response = frame::exchange(&mut client.stream, 7, &request).unwrap();
-        assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
-        client.topic_id = response.topics[0].topic_id;
+        let mut stream = frame::connect(&broker.bootstrap()).unwrap();
+        let topic_id = stream.create_topic(TOPIC, 1, configs);
+        let mut client = Self { stream, topic_id };
         client.await_leader();
         client
     }
@@ -182,8 +166,7 @@ fn java_clients_write_and_read_a_compacted_topic() {
     let arguments = [&producer[..], &["linger.ms=0", "--compression-codec", "lz4"], &properties].concat();
     java::tool_with_input("org.apache.kafka.tools.ConsoleProducer", &arguments, &lines).unwrap();
     // Use a later timestamp than the producer's records, so that the segment rolls.
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-    let end = keyed(BatchBuilder::default(), now as i64 + 60_000, &[("end", Some("end"))]);
+    let end = keyed(BatchBuilder::default(), now_ms() + 60_000, &[("end", Some("end"))]);
     assert_eq!(client.produce(&end), 400);
     // Wait for one record per truck plus the end record, so that no cleaning happens while the consumer reads.
     let few =
@@ -237,7 +220,7 @@ fn commit(client: &mut Client, offset: i64) {
     let request =
         OffsetCommitRequest { group_id: "drivers".into(), topics: vec![topic], ..Default::default() };
     eventually("an accepted commit", TIMEOUT, || {
-        let response = frame::exchange(&mut client.stream, 8, &request).unwrap();
+        let response = client.stream.call(8, &request);
         (response.topics[0].partitions[0].error_code == 0).then_some(())
     });
 }
@@ -253,7 +236,7 @@ fn committed(client: &mut Client) -> (i64, Option<String>) {
     };
     let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
     eventually("a response from the coordinator", TIMEOUT, || {
-        let response = frame::exchange(&mut client.stream, 8, &request).unwrap();
+        let response = client.stream.call(8, &request);
         let group = &response.groups[0];
         (group.error_code == 0).then(|| {
             let partition = &group.topics[0].partitions[0];
@@ -268,9 +251,9 @@ fn offsets_of_groups_do_not_pile_up() {
         [EAGER, &[("offsets.topic.num.partitions", "1"), ("offsets.topic.segment.bytes", "1048576")]];
     let mut broker = TestBroker::start_with(Flavor::from_env(), &settings.concat()).unwrap();
     let mut client = Client::with_ready_leader(&broker);
-    let request = FindCoordinatorRequest { coordinator_keys: vec!["drivers".into()], ..Default::default() };
+    let request = request::find_coordinator(0, "drivers");
     eventually("a coordinator", TIMEOUT, || {
-        let response = frame::exchange(&mut client.stream, 4, &request).unwrap();
+        let response = client.stream.call(4, &request);
         (response.coordinators[0].error_code == 0).then_some(())
     });
     client.produce(&mk_batch(0, 1, Compression::None));

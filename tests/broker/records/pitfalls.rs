@@ -3,14 +3,10 @@
 use std::io::{Read as _, Write as _};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use milena_protocol::messages::create_topics::CreatableTopicConfig;
 use milena_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::records::BatchHeader;
-use milena_tests::Flavor;
+use milena_tests::{Flavor, now_ms};
 
 use super::*;
 
@@ -24,7 +20,7 @@ impl Client {
     fn metadata_by_id(&mut self, topic_id: Uuid) -> ErrorCode {
         let topic = MetadataRequestTopic { topic_id, name: None };
         let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
-        ErrorCode::from(frame::exchange(&mut self.stream, 12, &request).unwrap().topics[0].error_code)
+        ErrorCode::from(self.stream.call(12, &request).topics[0].error_code)
     }
 
     /// Returns the error code of a fetch with `epoch` as its current leader epoch.
@@ -35,50 +31,19 @@ impl Client {
     fn active_producers(&mut self) -> usize {
         let topic = TopicRequest { name: TOPIC.into(), partition_indexes: vec![0] };
         let request = DescribeProducersRequest { topics: vec![topic] };
-        let response = frame::exchange(&mut self.stream, 0, &request).unwrap();
+        let response = self.stream.call(0, &request);
         response.topics[0].partitions[0].active_producers.len()
-    }
-
-    fn create(&mut self, name: &str, configs: &[(&str, &str)]) {
-        let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
-            name: (*name).into(),
-            value: Some((*value).into()),
-        };
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: configs.iter().map(config).collect(),
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let response = frame::exchange(&mut self.stream, 7, &request).unwrap();
-        assert_eq!(response.topics[0].error_code, 0);
     }
 
     /// Sets a topic config.
     fn set(&mut self, key: &str, value: &str) {
-        let config = AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) };
-        let resource =
-            AlterConfigsResource { resource_type: 2, resource_name: TOPIC.into(), configs: vec![config] };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let response = frame::exchange(&mut self.stream, 1, &request).unwrap();
+        let response = self.stream.call(1, &request::set_config(2, TOPIC, key, value));
         assert_eq!(response.responses[0].error_code, 0);
     }
 
     /// Produces to partition 0 of another topic.
     fn produce_to(&mut self, name: &str, records: Bytes) -> ErrorCode {
-        let partition = PartitionProduceData { index: 0, records: Some(Records::Bytes(records)) };
-        let topic =
-            TopicProduceData { name: name.into(), partition_data: vec![partition], ..Default::default() };
-        let request =
-            ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
-        eventually("a leader", TIMEOUT, || {
-            let response = frame::exchange(&mut self.stream, 9, &request).unwrap();
-            let code = ErrorCode::from(response.responses[0].partition_responses[0].error_code);
-            (!matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition))
-                .then_some(code)
-        })
+        self.stream.produce_when_leader(9, &request::produce((name, 0), -1, records)).error_code.into()
     }
 }
 
@@ -90,7 +55,7 @@ fn id_of_a_deleted_topic_stays_unknown() {
     let old = client.topic_id;
     let request =
         DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 30_000, ..Default::default() };
-    assert_eq!(frame::exchange(&mut client.stream, 5, &request).unwrap().responses[0].error_code, 0);
+    assert_eq!(client.stream.call(5, &request).responses[0].error_code, 0);
     client.create_topic();
     client.await_leader();
     assert_eq!(client.metadata_by_id(client.topic_id), ErrorCode::None);
@@ -121,7 +86,7 @@ fn leader_epoch_grows_with_each_term_and_is_checked_first() {
         let epoch = client.list(4, -1).leader_epoch;
         let topic = MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-        let metadata = frame::exchange(&mut client.stream, 12, &request).unwrap();
+        let metadata = client.stream.call(12, &request);
         assert_eq!(metadata.topics[0].partitions[0].leader_epoch, epoch);
         assert_eq!(client.fetch_in(epoch), ErrorCode::None);
         assert_eq!(client.fetch_in(epoch - 1), ErrorCode::FencedLeaderEpoch);
@@ -271,11 +236,6 @@ fn five_batches_of_a_producer_are_remembered() {
     assert_eq!(client.produced(&batch(12)), (ErrorCode::None, 12));
 }
 
-fn now_ms() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    i64::try_from(since.as_millis()).unwrap()
-}
-
 /// Pitfall 23: the state of an idle producer expires. The broker's clock is used if the records have no timestamp. The producer's
 /// next batch is then accepted with any sequence.
 #[test]
@@ -301,8 +261,8 @@ fn idle_producer_goes_on_after_its_state_expired() {
 fn topics_reject_records_that_violate_their_config() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::new(&broker);
-    client.create("compacted", &[("cleanup.policy", "compact")]);
-    client.create("small", &[("max.message.bytes", "200")]);
+    client.stream.create_topic("compacted", 1, &[("cleanup.policy", "compact")]);
+    client.stream.create_topic("small", 1, &[("max.message.bytes", "200")]);
     let with = |key: Option<&[u8]>, compression, bytes: usize| {
         let mut builder = BatchBuilder::default().compression(compression);
         builder.push(NewRecord { key, value: Some(&vec![7; bytes]), ..NewRecord::default() });
@@ -427,13 +387,8 @@ fn messages_of_old_formats_are_rejected() {
 fn responses_keep_the_order_of_requests() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::with_ready_leader(&broker);
-    let produce = |acks, index| {
-        let records = Some(Records::Bytes(mk_batch(0, 1, Compression::None).into_bytes()));
-        let partition = PartitionProduceData { index, records };
-        let topic =
-            TopicProduceData { name: TOPIC.into(), partition_data: vec![partition], ..Default::default() };
-        ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() }
-    };
+    let produce =
+        |acks, index| request::produce((TOPIC, index), acks, mk_batch(0, 1, Compression::None).into_bytes());
     let waiting = FetchRequest { max_wait_ms: 300, min_bytes: 1, ..FetchRequest::default() };
     let metadata = MetadataRequest { topics: Some(vec![]), ..MetadataRequest::default() };
     let mut pipelined = frame::request_bytes(100, 12, &waiting).to_vec();

@@ -1,9 +1,5 @@
 //! Tests the partition APIs that followers, admin tools, and consumers after a leader change use.
 
-use milena_protocol::messages::create_topics::CreatableTopicConfig;
-use milena_protocol::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use milena_protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
 };
@@ -30,17 +26,14 @@ impl Client {
         change(&mut partition);
         let topic = OffsetForLeaderTopic { topic: TOPIC.into(), partitions: vec![partition] };
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: vec![topic] };
-        let mut response = frame::exchange(&mut self.stream, version, &request).unwrap();
+        let mut response = self.stream.call(version, &request);
         let end = response.topics.remove(0).partitions.remove(0);
         (ErrorCode::from(end.error_code), end.leader_epoch, end.end_offset)
     }
 
     /// Sends DeleteRecords. Returns the error code and low watermark.
     fn delete_records(&mut self, version: i16, topic: &str, offset: i64) -> (ErrorCode, i64) {
-        let partition = DeleteRecordsPartition { partition_index: 0, offset };
-        let topic = DeleteRecordsTopic { name: topic.into(), partitions: vec![partition] };
-        let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 30_000 };
-        let mut response = frame::exchange(&mut self.stream, version, &request).unwrap();
+        let mut response = self.stream.call(version, &request::delete_records((topic, 0), offset));
         let deleted = response.topics.remove(0).partitions.remove(0);
         (ErrorCode::from(deleted.error_code), deleted.low_watermark)
     }
@@ -52,7 +45,7 @@ impl Client {
         };
         let request =
             DescribeLogDirsRequest { topics: topics.map(|topics| topics.iter().map(topic).collect()) };
-        let mut response = frame::exchange(&mut self.stream, version, &request).unwrap();
+        let mut response = self.stream.call(version, &request);
         assert_eq!((response.error_code, response.results.len()), (0, 1));
         response.results.remove(0)
     }
@@ -60,22 +53,12 @@ impl Client {
     fn producers(&mut self, topic: &str, index: i32) -> PartitionResponse {
         let topic = TopicRequest { name: topic.into(), partition_indexes: vec![index] };
         let request = DescribeProducersRequest { topics: vec![topic] };
-        let mut response = frame::exchange(&mut self.stream, 0, &request).unwrap();
+        let mut response = self.stream.call(0, &request);
         response.topics.remove(0).partitions.remove(0)
     }
 
     fn create_with_policy(&mut self, topic: &str, policy: &str) {
-        let config = CreatableTopicConfig { name: "cleanup.policy".into(), value: Some(policy.into()) };
-        let topic = CreatableTopic {
-            name: topic.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: vec![config],
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-        let response = frame::exchange(&mut self.stream, 7, &request).unwrap();
-        assert_eq!(response.topics[0].error_code, 0);
+        self.stream.create_topic(topic, 1, &[("cleanup.policy", policy)]);
     }
 }
 
@@ -143,7 +126,7 @@ fn topic_created_again_starts_at_its_own_first_record() {
     assert_eq!(client.delete_records(2, TOPIC, 5), (ErrorCode::None, 5));
     let topic_names = vec![TOPIC.into()];
     let request = DeleteTopicsRequest { topic_names, timeout_ms: 30_000, ..Default::default() };
-    let deleted = frame::exchange(&mut client.stream, 5, &request).unwrap();
+    let deleted = client.stream.call(5, &request);
     assert_eq!(deleted.responses[0].error_code, 0);
     client.create_topic();
     eventually("a leader", TIMEOUT, || (client.list(4, -1).error_code == 0).then_some(()));

@@ -3,14 +3,10 @@
 use std::fs::{self, OpenOptions};
 use std::process::Command;
 
-use milena_protocol::messages::FindCoordinatorRequest;
-use milena_protocol::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use milena_protocol::records::batches;
 use milena_protocol::{ProducerEpoch, ProducerId};
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{Flavor, TestBroker, eventually, legacy, paths};
+use milena_tests::{Flavor, TestBroker, eventually, legacy, paths, request};
 
 use super::{
     TIMESTAMP, TOPIC, batch, call, create_topic, fetch, fetch_bytes, offsets, produce, segment_file,
@@ -29,7 +25,7 @@ fn start() -> TestBroker {
 }
 
 fn init_producer(broker: &TestBroker) -> Producer {
-    let find = FindCoordinatorRequest { key: TRANSACTIONAL_ID.into(), key_type: 1, ..Default::default() };
+    let find = request::find_coordinator(1, TRANSACTIONAL_ID);
     eventually("a producer id", TIMEOUT, || {
         call(broker, 3, &find);
         let response = call(broker, 4, &transactional::init(TRANSACTIONAL_ID, 600_000));
@@ -102,9 +98,7 @@ fn log_opens_after_delete_records_of_a_transaction_and_a_kill() {
             produce(&broker, TOPIC, &record).unwrap()
         };
         assert_eq!(offset, 2);
-        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
-        let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
-        let deleted = call(&broker, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+        let deleted = call(&broker, 2, &request::delete_records((TOPIC, 0), offset));
         assert_eq!(deleted.topics[0].partitions[0].error_code, 0);
         broker.kill();
 

@@ -23,7 +23,7 @@ impl Client {
             ..Default::default()
         };
         eventually("the membership", TIMEOUT, || {
-            self.call(3, &FindCoordinatorRequest { key: GROUP.into(), ..Default::default() });
+            self.call(3, &request::find_coordinator(0, GROUP));
             let response = self.call(1, &join);
             (response.error_code == 0).then_some(response.member_epoch)
         })

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
+use milena_protocol::Timestamp;
 use milena_protocol::messages::ProduceRequest;
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{Records, Timestamp};
-use milena_tests::{ObjectStorage, paths};
+use milena_tests::{ObjectStorage, now_ms, paths, request};
 use serde_json::Value;
 
 use crate::retried::retry;
@@ -64,25 +63,18 @@ pub(super) fn damage(path: &Path, position: fn(usize) -> usize) -> &str {
 
 /// Builds a request with one record, whose timestamp is the current time.
 pub(super) fn produce_request(
-    (topic, index): (&str, i32),
+    partition: (&str, i32),
     mut batch: BatchBuilder,
     key: &str,
     value: Option<&str>,
 ) -> ProduceRequest {
     let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
     batch.push(NewRecord { timestamp: Timestamp(now_ms()), key, value, ..NewRecord::default() });
-    let records = Some(Records::Bytes(batch.build().into_bytes()));
-    let partition_data = vec![PartitionProduceData { index, records }];
-    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
-    ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() }
+    ProduceRequest { timeout_ms: 10_000, ..request::produce(partition, -1, batch.build().into_bytes()) }
 }
 
 pub(super) fn parse_time_ms(time: &Value) -> Option<i64> {
     Some(time.as_str()?.parse::<jiff::Timestamp>().ok()?.as_millisecond())
-}
-
-fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
 }
 
 impl Tiered {

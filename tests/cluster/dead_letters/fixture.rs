@@ -6,13 +6,13 @@ use std::ops::Range;
 
 use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource};
 use milena_protocol::messages::{
-    CreateTopicsRequest, ProduceRequest, ReadShareGroupStateRequest, ShareAcknowledgeRequest,
-    ShareFetchRequest, WriteShareGroupStateRequest, alter_share_group_offsets, create_topics, delete_groups,
-    produce, read_share_group_state, share_acknowledge, share_fetch, write_share_group_state,
+    ReadShareGroupStateRequest, ShareAcknowledgeRequest, ShareFetchRequest, WriteShareGroupStateRequest,
+    alter_share_group_offsets, delete_groups, read_share_group_state, share_acknowledge, share_fetch,
+    write_share_group_state,
 };
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord};
-use milena_protocol::{PartitionIndex, Records, Timestamp, Uuid};
-use milena_tests::{ReadRecord, TestCluster, eventually, frame};
+use milena_protocol::{PartitionIndex, Timestamp, Uuid};
+use milena_tests::{ReadRecord, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 use crate::mirror::data::only;
@@ -43,22 +43,8 @@ pub(super) fn create_topic(
     replicas: &[i32],
     configs: &[(&str, &str)],
 ) {
-    let assignments = (0..partitions).map(|partition_index| create_topics::CreatableReplicaAssignment {
-        partition_index,
-        broker_ids: replicas.to_vec(),
-    });
-    let configs = configs.iter().map(|&(key, value)| create_topics::CreatableTopicConfig {
-        name: key.into(),
-        value: Some(value.into()),
-    });
-    let topic = create_topics::CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: assignments.collect(),
-        configs: configs.collect(),
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+    let assignments = vec![replicas; partitions as usize];
+    let request = request::create_topics([request::assigned_topic(name, &assignments, configs)], 30_000);
     send(cluster, 7, &request, |response| response.topics[0].error_code);
 }
 
@@ -177,11 +163,7 @@ impl Source {
                 headers: &[("trace", None)],
             });
         }
-        let records = Some(Records::Bytes(batch.build().into_bytes()));
-        let partition_data = vec![produce::PartitionProduceData { index: self.index, records }];
-        let topic_data =
-            vec![produce::TopicProduceData { name: self.name.into(), partition_data, ..Default::default() }];
-        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+        let request = request::produce((self.name, self.index), -1, batch.build().into_bytes());
         send(cluster, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
     }
 

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use milena_client::{ConsumerOptions, GroupConsumer, GroupOptions, Reset, Subscription};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use milena_protocol::messages::{ElectLeadersRequest, InitProducerIdRequest, ProduceRequest};
+use milena_protocol::messages::{ElectLeadersRequest, InitProducerIdRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ProducerEpoch, ProducerId, Records, Timestamp};
-use milena_tests::{Flavor, Process, Role, TestCluster, eventually, java, paths};
+use milena_protocol::{ProducerEpoch, ProducerId, Timestamp};
+use milena_tests::{Flavor, Process, Role, TestCluster, eventually, java, now_ms, paths, request};
 
 use super::data::{GROUP, append, await_committed, commit, create_topic, only, read, topic_config};
 use super::pair::{Pair, SETTINGS};
@@ -212,13 +211,9 @@ fn new_producer(cluster: &TestCluster) -> ProducerId {
 /// Sends one record with sequence 0, and returns its offset.
 fn produce_first_batch(cluster: &TestCluster, producer: ProducerId) -> i64 {
     // The state of a producer with an old timestamp would expire.
-    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let mut batch = BatchBuilder::default().producer(producer, ProducerEpoch(0), 0);
-    batch.push(NewRecord { timestamp: Timestamp(i64::try_from(now_ms).unwrap()), ..NewRecord::default() });
-    let records = Some(Records::Bytes(batch.build().into_bytes()));
-    let partition_data = vec![PartitionProduceData { index: 0, records }];
-    let topic_data = vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
-    let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 30_000, topic_data };
+    batch.push(NewRecord { timestamp: Timestamp(now_ms()), ..NewRecord::default() });
+    let request = request::produce((TOPIC, 0), -1, batch.build().into_bytes());
     let response =
         send(cluster, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
     response.responses[0].partition_responses[0].base_offset

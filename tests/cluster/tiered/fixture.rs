@@ -6,17 +6,15 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::LazyLock;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
 use milena_client::admin::{ConfigChange, ConfigResource, NewTopic, OffsetSpec};
 use milena_core::remote::Chunk;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{FetchRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{PartitionIndex, ProducerEpoch, ProducerId, Records, Timestamp, TopicId};
-use milena_tests::{Flavor, ObjectStorage, Role, TestCluster, eventually};
+use milena_tests::{Flavor, ObjectStorage, Role, TestCluster, eventually, now_ms, request};
 
 use super::{PARTITION, TOPIC};
 use crate::TIMEOUT;
@@ -42,8 +40,7 @@ const SETTINGS: [(&str, &str); 7] = [
     ("group.share.min.heartbeat.interval.ms", "200"),
 ];
 
-static START_MS: LazyLock<i64> =
-    LazyLock::new(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap());
+static START_MS: LazyLock<i64> = LazyLock::new(now_ms);
 
 /// Returns the timestamp of the old record at `offset`.
 pub(crate) fn old(offset: i64) -> Timestamp {
@@ -157,11 +154,8 @@ impl Tiered {
                 let (timestamp, value) = (timestamp(offset), offset.to_string());
                 batch.push(NewRecord { timestamp, value: Some(value.as_bytes()), ..NewRecord::default() });
             }
-            let records = Some(Records::Bytes(batch.build().into_bytes()));
-            let partition_data = vec![PartitionProduceData { index: partition.1, records }];
-            let topic_data =
-                vec![TopicProduceData { name: partition.0.into(), partition_data, ..Default::default() }];
-            let request = ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() };
+            let records = batch.build().into_bytes();
+            let request = ProduceRequest { timeout_ms: 10_000, ..request::produce(partition, -1, records) };
             let stored = retry("append a batch", async || {
                 let response = self.cluster.leader(partition).context("no leader")?.send(9, &request)?;
                 let result = &response.responses[0].partition_responses[0];

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use milena_protocol::messages::fetch::{FetchRequest, PartitionData};
 use milena_protocol::records::Record;
-use milena_tests::{TestCluster, eventually, within};
+use milena_tests::{TestCluster, eventually, request, within};
 
 use super::PARTITIONS;
 use crate::TIMEOUT;
@@ -12,10 +12,8 @@ use crate::TIMEOUT;
 /// Fetches all of each partition of `counts` with `read_committed`.
 pub(crate) fn fetch_counts(cluster: &TestCluster) -> impl Iterator<Item = PartitionData> {
     let fetch = |partition: i32| {
-        let partitions =
-            vec![FetchPartition { partition, partition_max_bytes: i32::MAX, ..Default::default() }];
-        let topics = vec![FetchTopic { topic: "counts".into(), partitions, ..Default::default() }];
-        let request = FetchRequest { isolation_level: 1, topics, ..Default::default() };
+        let request =
+            FetchRequest { isolation_level: 1, ..request::fetch(("counts", partition), 0, i32::MAX) };
         let mut response = cluster.leader(("counts", partition))?.send(12, &request).ok()?;
         response.responses.pop()?.partitions.pop().filter(|data| data.error_code == 0)
     };

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use milena_protocol::messages::FindCoordinatorRequest;
 use milena_protocol::{Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use milena_tests::wait::eventually;
-use milena_tests::{frame, transactional};
+use milena_tests::{frame, request, transactional};
 use serde_json::Value;
 
 use super::{Fixture, TIMEOUT, TOPIC};
@@ -17,7 +16,7 @@ const READ_ALL: &str = "consume events --offset start --exit-at-end";
 /// Writes the value `10` in a transaction, and aborts the transaction.
 fn abort_record(fixture: &Fixture) {
     let mut stream = frame::connect(&fixture.broker.bootstrap()).unwrap();
-    let find = FindCoordinatorRequest { key: "id".into(), key_type: 1, ..Default::default() };
+    let find = request::find_coordinator(1, "id");
     let producer = eventually("a producer id", TIMEOUT, || {
         frame::exchange(&mut stream, 3, &find).unwrap();
         let response = frame::exchange(&mut stream, 4, &transactional::init("id", 60_000)).unwrap();

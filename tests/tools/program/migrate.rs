@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use milena_protocol::messages::streams_group_heartbeat::{Subtopology, Topology};
-use milena_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, CreateTopicsRequest, FindCoordinatorRequest, StreamsGroupHeartbeatRequest,
-};
+use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, StreamsGroupHeartbeatRequest};
 use milena_storage::LogDirLock;
-use milena_tests::{Flavor, Role, TestBroker, TestCluster, eventually, frame, legacy};
+use milena_tests::{Flavor, Role, TestBroker, TestCluster, eventually, frame, legacy, request};
 use serde::Deserialize;
 
 use super::Shell;
@@ -62,16 +59,8 @@ impl Findings {
 }
 
 fn create(cluster: &TestCluster, name: &str, partitions: i32, replicas: &[i32]) {
-    let assignments = (0..partitions)
-        .map(|partition_index| CreatableReplicaAssignment { partition_index, broker_ids: replicas.to_vec() });
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: assignments.collect(),
-        configs: Vec::new(),
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
+    let topic = request::assigned_topic(name, &vec![replicas; partitions as usize], &[]);
+    let request = request::create_topics([topic], 60_000);
     assert_eq!(cluster.node(1).send(7, &request).unwrap().topics[0].error_code, 0);
 }
 
@@ -177,8 +166,7 @@ fn settings_of_apache_kafka_are_found_and_groups_block_only_above_a_limit() {
     };
     let mut stream = frame::connect(&bootstrap).unwrap();
     eventually("a streams group", TIMEOUT, || {
-        frame::exchange(&mut stream, 3, &FindCoordinatorRequest { key: "app".into(), ..Default::default() })
-            .unwrap();
+        frame::exchange(&mut stream, 3, &request::find_coordinator(0, "app")).unwrap();
         (frame::exchange(&mut stream, 0, &join).unwrap().error_code == 0).then_some(())
     });
     let file = kafka.data().with_file_name("server.properties");
