@@ -5,8 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use milena_protocol::messages::SaslAuthenticateResponse;
 use milena_tests::identity::{AUDIENCE, ISSUER};
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, IdentityProvider, TestBroker, eventually, frame};
+use milena_tests::{Flavor, IdentityProvider, TestBroker, eventually, frame, listener};
 use serde_json::{Value, json};
 
 use crate::TIMEOUT;
@@ -17,17 +16,9 @@ const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
 /// Starts a broker with a listener that requires an access token.
 fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-    let listeners = format!("{advertised},CONTROLLER://{{controller}}");
-    let own = [
-        ("listeners", &*listeners),
-        ("advertised.listeners", &*advertised),
-        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT"),
-        ("sasl.enabled.mechanisms", "OAUTHBEARER"),
-    ];
+    let own = [("sasl.enabled.mechanisms", "OAUTHBEARER")];
     let settings: Vec<_> = own.iter().chain(settings).copied().collect();
-    (TestBroker::start_with(Flavor::from_env(), &settings).unwrap(), address)
+    listener::start_broker(Flavor::from_env(), ("LOGIN", "SASL_PLAINTEXT"), &settings).unwrap()
 }
 
 fn start_with(provider: &IdentityProvider) -> (TestBroker, String) {

@@ -12,8 +12,7 @@ use milena_protocol::messages::{
     SaslHandshakeRequest,
 };
 use milena_protocol::records::Compression;
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, eventually, frame, request};
+use milena_tests::{Flavor, TestBroker, eventually, frame, listener, request};
 
 use crate::TIMEOUT;
 use crate::records::mk_batch;
@@ -26,20 +25,11 @@ const BOB: &[u8] = b"\0bob\0secret";
 
 /// Starts a broker with a listener that requires SASL PLAIN.
 pub(crate) fn start(settings: &[(&str, &str)]) -> (TestBroker, String) {
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-    let listeners = format!("{advertised},CONTROLLER://{{controller}}");
     let class = "org.apache.kafka.common.security.plain.PlainLoginModule";
     let jaas = format!("{class} required user_alice=\"secret\" user_bob=\"secret\";");
-    let own = [
-        ("listeners", &*listeners),
-        ("advertised.listeners", &*advertised),
-        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT"),
-        ("sasl.enabled.mechanisms", "PLAIN"),
-        ("listener.name.login.plain.sasl.jaas.config", &*jaas),
-    ];
+    let own = [("sasl.enabled.mechanisms", "PLAIN"), ("listener.name.login.plain.sasl.jaas.config", &*jaas)];
     let settings: Vec<_> = own.iter().chain(settings).copied().collect();
-    (TestBroker::start_with(Flavor::from_env(), &settings).unwrap(), address)
+    listener::start_broker(Flavor::from_env(), ("LOGIN", "SASL_PLAINTEXT"), &settings).unwrap()
 }
 
 pub(crate) fn handshake(stream: &mut TcpStream, version: i16, mechanism: &str) -> io::Result<i16> {

@@ -10,8 +10,7 @@ use milena_protocol::messages::describe_delegation_token::{
 };
 use milena_protocol::messages::*;
 use milena_protocol::{Bytes, ErrorCode};
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, eventually};
+use milena_tests::{Flavor, TestBroker, eventually, listener};
 
 use crate::TIMEOUT;
 
@@ -28,18 +27,9 @@ struct Fixture {
 
 impl Fixture {
     fn start(flavor: Flavor) -> Self {
-        let address = format!("127.0.0.1:{}", free_port().unwrap());
-        let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-        let listeners = format!("{advertised},CONTROLLER://{{controller}}");
         let class = "org.apache.kafka.common.security.plain.PlainLoginModule";
         let users = ["alice", "bob", "carol"].map(|user| format!("user_{user}=\"{user}\""));
         let settings = [
-            ("listeners", &*listeners),
-            ("advertised.listeners", &*advertised),
-            (
-                "listener.security.protocol.map",
-                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
-            ),
             ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"),
             ("listener.name.login.plain.sasl.jaas.config", &format!("{class} required {};", users.join(" "))),
             ("listener.name.login.scram-sha-256.sasl.jaas.config", MODULE),
@@ -48,7 +38,9 @@ impl Fixture {
             ("super.users", "User:ANONYMOUS"),
             ("delegation.token.secret.key", "open sesame"),
         ];
-        Self { broker: TestBroker::start_with(flavor, &settings).unwrap(), address }
+        let (broker, address) =
+            listener::start_broker(flavor, ("LOGIN", "SASL_PLAINTEXT"), &settings).unwrap();
+        Self { broker, address }
     }
 
     async fn connect(&self, login: Login) -> Result<Connection, ClientError> {

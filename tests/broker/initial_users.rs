@@ -7,7 +7,7 @@ use milena_client::security::scram::Hash;
 use milena_client::security::{Login, Mechanism};
 use milena_client::{Connection, Options, Security};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, Process, TestBroker, java, paths};
+use milena_tests::{Flavor, Process, java, listener, paths};
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
@@ -97,19 +97,14 @@ async fn users_of_a_formatted_directory_log_in() {
 #[tokio::test(flavor = "multi_thread")]
 async fn jaas_entry_of_a_client_listener_is_not_a_scram_user() {
     let mechanism = Mechanism::Scram(Hash::Sha512);
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-    let listeners = format!("{advertised},CONTROLLER://{{controller}}");
     let jaas = format!("{} required username=\"admin\" password=\"admin-secret\";", mechanism.login_module());
     let settings = [
-        ("listeners", &*listeners),
-        ("advertised.listeners", &*advertised),
-        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT"),
         ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
         ("listener.name.login.scram-sha-512.sasl.jaas.config", &*jaas),
         ("create.users", "alice:secret"),
     ];
-    let _broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
+    let (_broker, address) =
+        listener::start_broker(Flavor::Milena, ("LOGIN", "SASL_PLAINTEXT"), &settings).unwrap();
     assert!(can_authenticate(&address, mechanism, "alice", "secret").await);
     assert!(!can_authenticate(&address, mechanism, "admin", "admin-secret").await);
 }

@@ -6,8 +6,7 @@ use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Connection, Options, Security};
 use milena_protocol::ErrorCode;
 use milena_tests::ca::{Format, TestCa};
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, request};
+use milena_tests::{Flavor, listener, request};
 use tempfile::TempDir;
 
 /// Certificate common names and the principals that Java derives from their subjects. A mapping rule converts simple names to
@@ -50,14 +49,8 @@ async fn subjects_of_certificates_are_users() {
     let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let issued = ca.issue("broker", &["localhost", "127.0.0.1"]).unwrap();
     let keys = issued.key_store(dir.path(), "broker", Format::Pem).unwrap();
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let advertised = format!("PLAINTEXT://{{client}},CERTIFIED://{address}");
-    let listeners = format!("{advertised},CONTROLLER://{{controller}}");
     let users = USERS.map(|(_, user)| format!("User:{user}")).join(";");
     let settings = [
-        ("listeners", &*listeners),
-        ("advertised.listeners", &*advertised),
-        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CERTIFIED:SSL"),
         ("ssl.client.auth", "required"),
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.location", &keys.to_string_lossy()),
@@ -67,7 +60,8 @@ async fn subjects_of_certificates_are_users() {
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", &format!("User:ANONYMOUS;{}", property(&users))),
     ];
-    let _broker = TestBroker::start_with(Flavor::from_env(), &settings).unwrap();
+    let (_broker, address) =
+        listener::start_broker(Flavor::from_env(), ("CERTIFIED", "SSL"), &settings).unwrap();
     for (number, (name, user)) in USERS.into_iter().enumerate() {
         let (store, topic) = (format!("client-{number}"), format!("topic-{number}"));
         ca.issue(name, &[]).unwrap().key_store(dir.path(), &store, Format::Pem).unwrap();

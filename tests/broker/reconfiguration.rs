@@ -6,8 +6,7 @@ use std::process::Command;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig};
 use milena_tests::ca::{Format, TestCa};
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, eventually, frame, paths};
+use milena_tests::{Flavor, TestBroker, eventually, frame, listener, paths};
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
@@ -33,17 +32,7 @@ fn assert_contains(text: &str, part: &str) {
 
 /// Starts a broker with the additional listener SAFE. Returns the broker and the address of that listener.
 fn start(protocol: &str, settings: &[(&str, &str)]) -> (TestBroker, String) {
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let advertised = format!("PLAINTEXT://{{client}},SAFE://{address}");
-    let listeners = format!("{advertised},CONTROLLER://{{controller}}");
-    let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SAFE:{protocol}");
-    let mut all = vec![
-        ("listeners", &*listeners),
-        ("advertised.listeners", &*advertised),
-        ("listener.security.protocol.map", &*protocols),
-    ];
-    all.extend_from_slice(settings);
-    (TestBroker::start_with(Flavor::Milena, &all).unwrap(), address)
+    listener::start_broker(Flavor::Milena, ("SAFE", protocol), settings).unwrap()
 }
 
 #[test]

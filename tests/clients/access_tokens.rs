@@ -6,8 +6,7 @@ use std::process::Command;
 
 use milena_tests::broker::ALLOWED_URLS;
 use milena_tests::identity::{AUDIENCE, CLIENT, ISSUER, SECRET};
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, IdentityProvider, TestBroker, java, paths};
+use milena_tests::{Flavor, IdentityProvider, TestBroker, java, listener, paths};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -24,20 +23,12 @@ struct Fixture {
 
 impl Fixture {
     fn start(provider: &IdentityProvider) -> Self {
-        let address = format!("127.0.0.1:{}", free_port().unwrap());
-        let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-        let listeners = format!("{advertised},CONTROLLER://{{controller}}");
         let handler = format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler");
         let jaas = format!("{PACKAGE}.OAuthBearerLoginModule required;");
-        let broker = TestBroker::start_with(
+        let (broker, address) = listener::start_broker(
             Flavor::from_env(),
+            ("LOGIN", "SASL_PLAINTEXT"),
             &[
-                ("listeners", &listeners),
-                ("advertised.listeners", &advertised),
-                (
-                    "listener.security.protocol.map",
-                    "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
-                ),
                 ("sasl.enabled.mechanisms", "OAUTHBEARER"),
                 ("listener.name.login.oauthbearer.sasl.server.callback.handler.class", &handler),
                 ("listener.name.login.oauthbearer.sasl.jaas.config", &jaas),

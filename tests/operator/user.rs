@@ -11,8 +11,7 @@ use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::{Admin, Options, Security};
 use milena_protocol::ErrorCode;
 use milena_tests::ca::{Format, TestCa};
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, java, paths};
+use milena_tests::{Flavor, TestBroker, java, listener, paths};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -39,14 +38,7 @@ impl SecuredBroker {
     }
 
     pub(crate) fn start_with(protocol: &str, settings: &[(&str, &str)]) -> Result<Self> {
-        let address = format!("127.0.0.1:{}", free_port()?);
-        let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-        let listeners = format!("{advertised},CONTROLLER://{{controller}}");
-        let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:{protocol}");
         let own = [
-            ("listeners", listeners.as_str()),
-            ("advertised.listeners", &advertised),
-            ("listener.security.protocol.map", &protocols),
             ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
             // Apache Kafka requires a JAAS configuration for the listener.
             (
@@ -55,7 +47,7 @@ impl SecuredBroker {
             ),
         ];
         let settings: Vec<_> = own.iter().chain(settings).copied().collect();
-        let broker = TestBroker::start_with(Flavor::from_env(), &settings)?;
+        let (broker, address) = listener::start_broker(Flavor::from_env(), ("LOGIN", protocol), &settings)?;
         Ok(Self { broker, address, _files: None })
     }
 

@@ -15,6 +15,7 @@ pub mod http;
 pub mod identity;
 pub mod java;
 pub mod legacy;
+pub mod listener;
 pub mod network;
 pub mod object_storage;
 pub mod paths;

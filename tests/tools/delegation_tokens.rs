@@ -4,8 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, java, paths};
+use milena_tests::{Flavor, TestBroker, java, listener, paths};
 use tempfile::TempDir;
 
 const CLASS: &str = "org.apache.kafka.tools.DelegationTokenCommand";
@@ -19,16 +18,7 @@ struct Fixture {
 
 impl Fixture {
     fn start(flavor: Flavor) -> Self {
-        let address = format!("127.0.0.1:{}", free_port().unwrap());
-        let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-        let listeners = format!("{advertised},CONTROLLER://{{controller}}");
         let settings = [
-            ("listeners", &*listeners),
-            ("advertised.listeners", &*advertised),
-            (
-                "listener.security.protocol.map",
-                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
-            ),
             ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
             (
                 "listener.name.login.plain.sasl.jaas.config",
@@ -40,7 +30,8 @@ impl Fixture {
             ),
             ("delegation.token.secret.key", "open sesame"),
         ];
-        let broker = TestBroker::start_with(flavor, &settings).unwrap();
+        let (broker, address) =
+            listener::start_broker(flavor, ("LOGIN", "SASL_PLAINTEXT"), &settings).unwrap();
         Self { _broker: broker, dir: TempDir::new().unwrap(), address }
     }
 

@@ -4,8 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use milena_tests::ca::{Format, TestCa};
-use milena_tests::ports::free_port;
-use milena_tests::{Flavor, TestBroker, paths};
+use milena_tests::{Flavor, listener, paths};
 use tempfile::TempDir;
 
 const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -17,19 +16,14 @@ fn tools_use_the_jaas_file_and_the_trust_store_of_kafka_opts() {
     let trust = ca.trust_store(dir.path(), Format::Pem).unwrap();
     let issued = ca.issue("broker", &["127.0.0.1"]).unwrap();
     let keys = issued.key_store(dir.path(), "broker", Format::Pem).unwrap();
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let advertised = format!("PLAINTEXT://{{client}},LOGIN://{address}");
-    let listeners = format!("{advertised},CONTROLLER://{{controller}}");
     let settings = [
-        ("listeners", &*listeners),
-        ("advertised.listeners", &*advertised),
-        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_SSL"),
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.location", &keys.to_string_lossy()),
         ("sasl.enabled.mechanisms", "PLAIN"),
         ("listener.name.login.plain.sasl.jaas.config", &format!("{MODULE} user_alice=secret;")),
     ];
-    let _broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
+    let (_broker, address) =
+        listener::start_broker(Flavor::Milena, ("LOGIN", "SASL_SSL"), &settings).unwrap();
     let jaas = format!("KafkaClient {{ {MODULE} username=alice password=\"${{p}}\"; }};");
     fs::write(dir.path().join("jaas.conf"), jaas).unwrap();
     fs::write(dir.path().join("client"), "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n").unwrap();
