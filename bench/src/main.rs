@@ -15,10 +15,12 @@ mod floor;
 mod frames;
 mod load;
 mod machine;
+mod meter;
 mod network;
 mod report;
 mod rows;
 mod server;
+mod stats;
 mod tools;
 mod usage;
 mod volume;
@@ -32,7 +34,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Parser, Subcommand};
 
 use crate::machine::CpuTicks;
-use crate::rows::{Bench, OPTIONAL_ROWS, ROWS};
+use crate::rows::{Bench, OPTIONAL_ROWS, ROWS, short_row_time};
 use crate::server::{BASELINE, Peer};
 
 /// Compares the performance of Milena and Apache Kafka.
@@ -78,9 +80,9 @@ struct RunOptions {
     /// Measures only Milena.
     #[arg(long)]
     alone: bool,
-    /// How often each row runs. The brokers alternate in going first, and the table shows medians.
-    #[arg(long, default_value_t = 1)]
-    rounds: usize,
+    /// Timed rounds of each row. By default, a short row repeats for a fixed time, and any other row runs once.
+    #[arg(long)]
+    rounds: Option<usize>,
     /// Partition counts for the row `idle-partitions`, separated by commas or spaces. The row always starts with 0.
     #[arg(long, default_value = "1000 10000 100000")]
     partitions: String,
@@ -88,7 +90,7 @@ struct RunOptions {
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     data: PathBuf,
     /// GiB to write and delete before the run, so that the slow first write to a disk image affects no broker.
-    /// The default is 8, or 1 if only optional rows run.
+    /// The default is 8, or 1 if only short or optional rows run.
     #[arg(long)]
     fill: Option<u64>,
 }
@@ -127,7 +129,8 @@ fn run(options: &RunOptions) -> anyhow::Result<()> {
     let peers: &[Peer] = if has_baseline { &[Peer::Baseline, Peer::Milena] } else { peers(options.alone) };
     let mut bench = Bench::new(options.data.clone(), peers, counts.context("parse the partition counts")?);
     let has_default_row = row_names.iter().any(|name| defaults.contains(name));
-    let fill = options.fill.unwrap_or(if has_default_row { 8 } else { 1 });
+    let has_long_row = row_names.iter().any(|name| defaults.contains(name) && short_row_time(name).is_none());
+    let fill = options.fill.unwrap_or(if has_long_row { 8 } else { 1 });
     touch_disk(&options.data, fill).context("write and delete the disk area")?;
     if has_default_row {
         bench.start_brokers()?;
@@ -138,15 +141,10 @@ fn run(options: &RunOptions) -> anyhow::Result<()> {
         if !defaults.contains(name) {
             bench.stop_brokers();
         }
-        for _ in 0..options.rounds {
-            eprintln!("[{:4.0} s] {name}", started.elapsed().as_secs_f64());
-            if let Err(error) = row(&mut bench) {
-                eprintln!("{name} failed: {error:#}");
-                failed.push(*name);
-            }
-            if options.rounds > 1 {
-                bench.alternate();
-            }
+        eprintln!("[{:4.0} s] {name}", started.elapsed().as_secs_f64());
+        if let Err(error) = bench.repeat(*row, short_row_time(name), options.rounds) {
+            eprintln!("{name} failed: {error:#}");
+            failed.push(*name);
         }
     }
     println!("{}\n{}", bench.report.markdown(), machine::describe(ticks));

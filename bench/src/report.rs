@@ -1,7 +1,8 @@
 //! The result table: measurements of both brokers and of the floor, compared with the goals.
 
-use std::collections::BTreeSet;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
+
+use crate::stats::{Ratio, Spread};
 
 /// A value that was not measured. Its cell stays empty.
 pub(crate) const ABSENT: f64 = f64::NAN;
@@ -23,99 +24,130 @@ pub(crate) enum Goal {
 }
 
 impl Goal {
-    /// Returns the goal beside another build of Milena: a rate or a CPU time may be 10 % worse. The label tells which it is.
+    /// Returns the goal beside another build of Milena: a rate or a CPU time may be 5 % worse. The label tells which it is.
     fn against_baseline(self, label: &str) -> Self {
         let measure = label.split_once(" (floor").map_or(label, |(measure, _)| measure);
         match self {
-            _ if measure.ends_with("/s") => Self::AtLeastTimesBaseline(0.9),
-            _ if measure.contains(": CPU ") => Self::AtMostTimesBaseline(1.1),
+            _ if measure.ends_with("/s") => Self::AtLeastTimesBaseline(0.95),
+            _ if measure.contains(": CPU ") => Self::AtMostTimesBaseline(1.05),
             Self::AtMostTimesKafka(_) | Self::AtLeastTimesKafka(_) => Self::None,
             other => other,
         }
     }
 }
 
-/// One measurement.
-#[derive(Debug, Clone)]
-pub(crate) struct Line {
-    pub(crate) label: String,
+impl fmt::Display for Goal {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AtMost(limit) => write!(out, "<= {limit}"),
+            Self::AtMostTimesFloor(factor) => write!(out, "<= {factor} x floor"),
+            Self::AtMostTimesKafka(factor) => write!(out, "<= {factor:.2} x Kafka"),
+            Self::AtLeastTimesKafka(factor) => write!(out, ">= {factor} x Kafka"),
+            Self::AtLeastTimesFloor(factor) => write!(out, ">= {factor} x floor"),
+            Self::AtMostTimesBaseline(factor) => write!(out, "<= {factor} x baseline"),
+            Self::AtLeastTimesBaseline(factor) => write!(out, ">= {factor} x baseline"),
+            Self::None => Ok(()),
+        }
+    }
+}
+
+/// The values of one measurement in one round.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Round {
     /// The value of Kafka, or of the baseline that runs in its place.
     pub(crate) kafka: Option<f64>,
     pub(crate) milena: Option<f64>,
     pub(crate) floor: Option<f64>,
+}
+
+type Column = fn(&Round) -> Option<f64>;
+
+/// One measurement.
+#[derive(Debug, Clone)]
+pub(crate) struct Line {
+    pub(crate) label: String,
     pub(crate) goal: Goal,
+    pub(crate) rounds: Vec<Round>,
 }
 
 impl Line {
-    /// Returns whether the goal is met, or `None` if there is no goal or no value to compare with.
-    fn meets_goal(&self) -> Option<bool> {
-        let milena = self.milena?;
-        match self.goal {
-            Goal::AtMost(limit) => Some(milena <= limit),
-            Goal::AtMostTimesFloor(factor) => Some(milena <= factor * self.floor?),
-            Goal::AtLeastTimesFloor(factor) => Some(milena >= factor * self.floor?),
-            Goal::AtMostTimesKafka(factor) | Goal::AtMostTimesBaseline(factor) => {
-                Some(milena <= factor * self.kafka?)
-            }
-            Goal::AtLeastTimesKafka(factor) | Goal::AtLeastTimesBaseline(factor) => {
-                Some(milena >= factor * self.kafka?)
-            }
-            Goal::None => None,
-        }
+    fn spread(&self, column: Column) -> Option<Spread> {
+        Spread::of(self.rounds.iter().filter_map(column).collect())
     }
 
-    /// Formats the goal.
-    pub(crate) fn goal(&self) -> String {
-        match self.goal {
-            Goal::AtMost(limit) => format!("<= {limit}"),
-            Goal::AtMostTimesFloor(factor) => format!("<= {factor} x floor"),
-            Goal::AtMostTimesKafka(factor) => format!("<= {factor:.2} x Kafka"),
-            Goal::AtLeastTimesKafka(factor) => format!(">= {factor} x Kafka"),
-            Goal::AtLeastTimesFloor(factor) => format!(">= {factor} x floor"),
-            Goal::AtMostTimesBaseline(factor) => format!("<= {factor} x baseline"),
-            Goal::AtLeastTimesBaseline(factor) => format!(">= {factor} x baseline"),
-            Goal::None => String::new(),
-        }
+    /// Returns the ratio of Milena to `base`.
+    fn ratio(&self, base: Column) -> Option<Ratio> {
+        Ratio::of(&self.rounds.iter().filter_map(|round| round.milena.zip(base(round))).collect::<Vec<_>>())
+    }
+
+    /// Returns whether each end of the confidence interval meets the goal, or `None` if there is nothing to compare.
+    fn meets_goal(&self) -> Option<[bool; 2]> {
+        let ends = |base: Column| self.ratio(base).map(|it| it.interval.unwrap_or([it.estimate; 2]));
+        Some(match self.goal {
+            // A count that must be zero must be zero in every round.
+            Goal::AtMost(limit) if limit <= 0.0 => [self.spread(|it| it.milena)?.max <= limit; 2],
+            Goal::AtMost(limit) => [self.spread(|it| it.milena)?.median <= limit; 2],
+            Goal::AtMostTimesFloor(factor) => ends(|it| it.floor)?.map(|end| end <= factor),
+            Goal::AtLeastTimesFloor(factor) => ends(|it| it.floor)?.map(|end| end >= factor),
+            Goal::AtMostTimesKafka(factor) | Goal::AtMostTimesBaseline(factor) => {
+                ends(|it| it.kafka)?.map(|end| end <= factor)
+            }
+            Goal::AtLeastTimesKafka(factor) | Goal::AtLeastTimesBaseline(factor) => {
+                ends(|it| it.kafka)?.map(|end| end >= factor)
+            }
+            Goal::None => return None,
+        })
     }
 
     /// Formats whether the goal is met.
     pub(crate) fn verdict(&self) -> &'static str {
-        self.meets_goal().map_or("", |holds| if holds { "yes" } else { "**no**" })
+        match self.meets_goal() {
+            None => "",
+            Some([true, true]) => "yes",
+            Some([false, false]) => "**no**",
+            Some(_) => "unclear",
+        }
     }
 
-    /// Formats the ratio of Milena's value to `base`.
-    pub(crate) fn ratio(&self, base: Option<f64>) -> String {
-        match (self.milena, base) {
-            (Some(milena), Some(base)) if base > 0.0 => format!("{:.2}", milena / base),
-            _ => String::new(),
+    fn value_cell(&self, column: Column) -> String {
+        match self.spread(column) {
+            None => String::new(),
+            Some(spread) if self.rounds.len() == 1 => number(spread.median),
+            Some(Spread { min, median, max }) => {
+                format!("{} ({} to {})", number(median), number(min), number(max))
+            }
+        }
+    }
+
+    fn ratio_cell(&self, base: Column) -> String {
+        let Some(Ratio { estimate, interval }) = self.ratio(base) else { return String::new() };
+        match interval {
+            None => format!("{estimate:.2} (noise unknown)"),
+            Some([low, high]) if (low..=high).contains(&1.0) => format!("equal ({low:.3} to {high:.3})"),
+            Some([low, high]) => format!("{estimate:.3} ({low:.3} to {high:.3})"),
         }
     }
 
     fn markdown(&self) -> String {
-        format!(
-            "| {} | {} | {} | {} | {} | {} | {} | {} |",
-            self.label,
-            number(self.kafka),
-            number(self.milena),
-            self.ratio(self.kafka),
-            number(self.floor),
-            self.ratio(self.floor),
-            self.goal(),
-            self.verdict()
-        )
+        let cells = [
+            self.value_cell(|it| it.kafka),
+            self.value_cell(|it| it.milena),
+            self.ratio_cell(|it| it.kafka),
+            self.value_cell(|it| it.floor),
+            self.ratio_cell(|it| it.floor),
+        ];
+        let Self { label, goal, rounds } = self;
+        format!("| {label} | {} | {} | {goal} | {} |", rounds.len(), cells.join(" | "), self.verdict())
     }
 }
 
-fn number(value: Option<f64>) -> String {
-    match value {
-        None => String::new(),
-        Some(value) if value >= 1000.0 => format!("{value:.0}"),
-        Some(value) if value >= 100.0 => format!("{value:.1}"),
-        Some(value) => format!("{value:.3}"),
-    }
+/// Formats a value with at least three significant digits.
+fn number(value: f64) -> String {
+    let decimals = if value == 0.0 { 0 } else { (2.0 - value.abs().log10().floor()).max(0.0) as usize };
+    format!("{value:.decimals$}")
 }
 
-/// The result lines so far. Each is printed to stderr when it is added.
+/// The result lines so far. Each is printed to stderr when it gets a round.
 #[derive(Debug)]
 pub(crate) struct Report {
     lines: Vec<Line>,
@@ -127,50 +159,31 @@ impl Report {
         Self { lines: Vec::new(), has_baseline }
     }
 
-    pub(crate) fn push(&mut self, mut line: Line) {
-        if self.has_baseline && line.kafka.is_some() {
-            line.goal = line.goal.against_baseline(&line.label);
+    /// Adds a round to the line with this label.
+    pub(crate) fn push(&mut self, label: &str, goal: Goal, round: Round) {
+        let index = self.lines.iter().position(|line| line.label == label).unwrap_or(self.lines.len());
+        if index == self.lines.len() {
+            let goal =
+                if self.has_baseline && round.kafka.is_some() { goal.against_baseline(label) } else { goal };
+            self.lines.push(Line { label: label.to_owned(), goal, rounds: Vec::new() });
         }
-        eprintln!("{}", line.markdown());
-        self.lines.push(line);
+        self.lines[index].rounds.push(round);
+        eprintln!("{}", self.lines[index].markdown());
     }
 
-    /// Returns a Markdown table with one line for each label.
+    /// Returns a Markdown table and its legend.
     pub(crate) fn markdown(&self) -> String {
         let other = if self.has_baseline { "baseline" } else { "Kafka" };
         let mut table = format!(
-            "| measure | {other} | Milena | / {other} | floor | / floor | to reach | holds |\n\
-             |---|---|---|---|---|---|---|---|\n"
+            "| measure | rounds | {other} | Milena | / {other} | floor | / floor | to reach | holds |\n\
+             |---|---|---|---|---|---|---|---|---|\n"
         );
-        let mut seen = BTreeSet::new();
         for line in &self.lines {
-            if seen.insert(line.label.as_str()) {
-                let _ = writeln!(table, "{}", self.over_rounds(line).markdown());
-            }
+            let _ = writeln!(table, "{}", line.markdown());
         }
         table
-    }
-
-    /// Returns the medians of all lines with the label of `first`. For a count that must be zero, returns the maximum.
-    fn over_rounds(&self, first: &Line) -> Line {
-        let must_be_zero = matches!(first.goal, Goal::AtMost(limit) if limit <= 0.0);
-        let combine = |column: fn(&Line) -> Option<f64>| {
-            let mut values: Vec<f64> =
-                self.lines.iter().filter(|line| line.label == first.label).filter_map(column).collect();
-            values.sort_by(f64::total_cmp);
-            let last = values.len().checked_sub(1)?;
-            Some(if must_be_zero {
-                values[last]
-            } else {
-                values[last / 2].midpoint(values[values.len() / 2])
-            })
-        };
-        Line {
-            kafka: combine(|it| it.kafka),
-            milena: combine(|it| it.milena),
-            floor: combine(|it| it.floor),
-            ..first.clone()
-        }
+            + "\nValues: median (lowest to highest). Ratios: 20 % trimmed geometric mean of the rounds (95 % confidence interval).\n\
+               \"equal\": the interval contains 1. \"unclear\": the interval contains the goal.\n"
     }
 }
 
@@ -178,38 +191,50 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// Returns the lines of a table, without its header, in which the baseline always measures 10.
-    fn table(label: &str, goal: Goal, rounds: &[f64]) -> String {
+    const CPU: &str = "a: CPU s per GiB";
+
+    /// Returns the line of a table in which the baseline always measures `base`.
+    fn line(label: &str, goal: Goal, base: f64, rounds: &[f64]) -> String {
         let mut report = Report::new(true);
         for &value in rounds {
-            report.push(Line {
-                label: label.to_owned(),
-                kafka: Some(10.0),
-                milena: Some(value),
-                floor: None,
-                goal,
-            });
+            report.push(label, goal, Round { kafka: Some(base), milena: Some(value), floor: None });
         }
-        report.markdown().lines().skip(2).collect()
+        report.markdown().lines().nth(2).unwrap().to_owned()
     }
 
     #[test]
-    fn rounds_are_combined_into_their_median() {
-        let expected = "| a: ms | 10.000 | 2.000 | 0.20 |  |  |  |  |";
-        assert_eq!(table("a: ms", Goal::None, &[9.0, 1.0, 2.0]), expected);
-        assert_eq!(table("a: ms", Goal::None, &[3.0, 1.0]), expected);
+    fn a_ratio_inside_the_noise_is_equal_and_shows_its_interval() {
+        let expected = "| a: CPU s per GiB | 4 | 10.0 (10.0 to 10.0) | 10.0 (9.90 to 10.1) | equal (0.982 to 1.018) |  |  \
+                        | <= 1.05 x baseline | yes |";
+        assert_eq!(line(CPU, Goal::None, 10.0, &[9.9, 10.1, 10.1, 9.9]), expected);
+    }
+
+    #[test]
+    fn a_goal_is_decided_only_by_the_whole_interval() {
+        assert!(line(CPU, Goal::None, 10.0, &[9.0, 11.0, 10.0]).ends_with("| unclear |"));
+        let slower = line(CPU, Goal::None, 10.0, &[10.9, 11.0, 11.1]);
+        assert!(slower.contains("| 1.100 (1.075 to 1.125) |") && slower.ends_with("| **no** |"), "{slower}");
+    }
+
+    #[test]
+    fn zero_is_not_compared_and_a_small_value_is_not_printed_as_zero() {
+        assert!(line(CPU, Goal::None, 0.0, &[0.0]).ends_with("| 0 | 0 |  |  |  | <= 1.05 x baseline |  |"));
+        assert!(
+            line(CPU, Goal::None, 0.0002, &[0.0004])
+                .contains("| 0.000200 | 0.000400 | 2.00 (noise unknown) |")
+        );
     }
 
     #[test]
     fn a_loss_in_one_round_misses_the_goal() {
-        assert!(table("lost", Goal::AtMost(0.0), &[0.0, 1.0, 0.0]).ends_with("| **no** |"));
+        assert!(line("lost", Goal::AtMost(0.0), 0.0, &[0.0, 1.0, 0.0]).ends_with("| **no** |"));
     }
 
     #[test]
     fn only_rates_and_cpu_times_are_compared_with_the_baseline() {
-        let line = |label: &str| table(label, Goal::AtMostTimesKafka(0.5), &[8.0]);
-        assert!(line("a: MB/s (floor: sendfile)").ends_with("| >= 0.9 x baseline | **no** |"));
-        assert!(line("a: CPU s per GiB").ends_with("| <= 1.1 x baseline | yes |"));
-        assert!(line("20k/s of 1 KB: p99 ms").ends_with("|  |  |"));
+        let labeled = |label: &str| line(label, Goal::AtMostTimesKafka(0.5), 10.0, &[8.0]);
+        assert!(labeled("a: MB/s (floor: sendfile)").ends_with("| >= 0.95 x baseline | **no** |"));
+        assert!(labeled(CPU).ends_with("| <= 1.05 x baseline | yes |"));
+        assert!(labeled("20k/s of 1 KB: p99 ms").ends_with("|  |  |"));
     }
 }

@@ -19,18 +19,23 @@ mod synced;
 mod transactions;
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
-use crate::report::{Goal, Line, Measure, Report};
+use crate::meter::{Cost, Meter};
+use crate::report::{Goal, Measure, Report, Round};
 use crate::server::{Peer, Server};
 
 /// Bytes per GiB.
 const GIB: f64 = (1_u64 << 30) as f64;
+/// Rounds of a short row that count system calls and context switches. They run first, so they also warm up a JVM.
+const COUNTING_ROUNDS: usize = 3;
+/// Timed rounds of a short row, even if they exceed its time.
+const TIMED_ROUNDS_MIN: usize = 6;
 
-type Row = fn(&mut Bench) -> anyhow::Result<()>;
+pub(crate) type Row = fn(&mut Bench) -> anyhow::Result<()>;
 
 /// The default rows by name, in the order in which they run.
 pub(crate) const ROWS: &[(&str, Row)] = &[
@@ -47,9 +52,12 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("perf-1k", produce::perf_one_kilobyte),
     ("perf-100", produce::perf_hundred_bytes),
     ("perf-100k", produce::perf_hundred_kilobytes),
+    ("perf-consume-1k", consume::perf_one_kilobyte),
+    ("perf-consume-100k", consume::perf_hundred_kilobytes),
     ("end-to-end", latency::end_to_end),
     ("latency", latency::open_loop),
     ("transactions", transactions::producers),
+    ("commit-latency", transactions::commit_latency),
     ("copies", transactions::copies),
     ("recovery", transactions::recovery),
     ("rebalances", groups::rebalances),
@@ -84,6 +92,17 @@ pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
     ("bucket-replica", bucket::tiered::new_replica),
 ];
 
+/// Returns how long a short row repeats by default, or `None` for any other row. Short rows report with [`Bench::record_work`].
+pub(crate) fn short_row_time(name: &str) -> Option<Duration> {
+    let seconds = match name {
+        "produce-1k" | "consume-1k" => 40,
+        "produce-100" | "produce-100k" | "zstd" | "small-batches" | "producers-400" | "consume-100k" => 30,
+        "transactions" => 135,
+        _ => return None,
+    };
+    Some(Duration::from_secs(seconds))
+}
+
 /// The running brokers and the results so far.
 pub(crate) struct Bench {
     pub(crate) data: PathBuf,
@@ -94,15 +113,34 @@ pub(crate) struct Bench {
     brokers: Vec<(Peer, Server)>,
     topics: u32,
     is_reversed: bool,
+    /// The meter of the current round.
+    meter: Meter,
     /// The directories of stopped clusters. Creating files is several times slower right after deleting files.
     ended: Vec<TempDir>,
 }
 
-/// The elapsed time and CPU time of a workload.
+/// The names and goals of a workload of a short row.
 #[derive(Debug, Clone, Copy)]
-struct Cost {
-    seconds: f64,
-    cpu_seconds: f64,
+struct Work<'a> {
+    name: &'a str,
+    rate: Measure,
+    /// The unit of work by which CPU time and counts are divided.
+    unit: &'a str,
+    cpu: Goal,
+}
+
+/// One run of a workload.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    rate: f64,
+    units: f64,
+    cost: Cost,
+}
+
+impl Sample {
+    fn cpu_seconds_per_unit(&self) -> f64 {
+        self.cost.cpu_seconds / self.units
+    }
 }
 
 impl Bench {
@@ -117,6 +155,7 @@ impl Bench {
             brokers: Vec::new(),
             topics: 0,
             is_reversed: false,
+            meter: Meter::Clock,
             ended: Vec::new(),
         }
     }
@@ -133,11 +172,39 @@ impl Bench {
         self.brokers.clear();
     }
 
-    /// Reverses the order in which the peers are measured.
-    pub(crate) fn alternate(&mut self) {
-        self.is_reversed = !self.is_reversed;
-        self.peers.reverse();
-        self.brokers.reverse();
+    /// Runs the rounds of a row, until one fails. `time` is that of a short row, and `rounds` overrides it.
+    pub(crate) fn repeat(
+        &mut self,
+        row: Row,
+        time: Option<Duration>,
+        rounds: Option<usize>,
+    ) -> anyhow::Result<()> {
+        let Some(time) = time else {
+            return (0..rounds.unwrap_or(1)).try_for_each(|round| self.run_round(row, round, Meter::Clock));
+        };
+        let (started, counter) = (Instant::now(), Meter::for_counts());
+        let counting = COUNTING_ROUNDS.min(rounds.unwrap_or(COUNTING_ROUNDS));
+        (0..counting).try_for_each(|round| self.run_round(row, round, counter))?;
+        let needs_more = |done: usize| {
+            let two_more =
+                started.elapsed().mul_f64((counting + done + 2) as f64 / (counting + done).max(1) as f64);
+            rounds
+                .map_or(done < TIMED_ROUNDS_MIN || done % 2 == 1 || two_more <= time, |rounds| done < rounds)
+        };
+        (0..)
+            .take_while(|done| needs_more(*done))
+            .try_for_each(|round| self.run_round(row, round, Meter::Clock))
+    }
+
+    /// Odd rounds reverse the order of the peers, which results in A B B A.
+    fn run_round(&mut self, row: Row, round: usize, meter: Meter) -> anyhow::Result<()> {
+        if self.is_reversed != (round % 2 == 1) {
+            self.is_reversed = !self.is_reversed;
+            self.peers.reverse();
+            self.brokers.reverse();
+        }
+        self.meter = meter;
+        row(self)
     }
 
     /// Calls `work` with each peer and the data directory, and reports the values. If one peer fails, the other still runs.
@@ -212,6 +279,43 @@ impl Bench {
         self.brokers.iter().map(with).collect()
     }
 
+    /// Like [`Bench::each`], but beside a baseline, `work` gets a new broker. The rounds are then independent: neither the memory
+    /// layout of one process nor the deletion of an earlier topic favours one side.
+    fn sample(
+        &mut self,
+        partitions: usize,
+        work: impl Fn(&Server, &str) -> anyhow::Result<Sample>,
+    ) -> anyhow::Result<Vec<(Peer, Sample)>> {
+        if !self.has_baseline() {
+            return self.each(partitions, work);
+        }
+        let with = |peer: Peer| {
+            let broker = Server::start(peer, &self.data)?;
+            broker.create_topic("bench", partitions)?;
+            Ok((peer, work(&broker, "bench").with_context(|| format!("with {}", peer.name()))?))
+        };
+        self.peers().map(with).collect()
+    }
+
+    fn has_baseline(&self) -> bool {
+        self.peers.contains(&Peer::Baseline)
+    }
+
+    /// Reports the rate and the CPU time in a timed round, and the counts in a counting round.
+    fn record_work(&mut self, work: &Work<'_>, results: &[(Peer, Sample)], floor: Option<Sample>) {
+        let (Work { name, rate, unit, cpu }, meter) = (*work, self.meter);
+        let mut record = |measure: &str, value: &dyn Fn(&Sample) -> f64, goal: Goal| {
+            self.record(&format!("{name}: {measure}"), results, floor.as_ref().map(value), value, goal);
+        };
+        if meter == Meter::Clock {
+            record(rate.0, &|it| it.rate, rate.1);
+            record(&format!("CPU s per {unit}"), &Sample::cpu_seconds_per_unit, cpu);
+        }
+        for (index, count) in meter.count_names().iter().enumerate() {
+            record(&format!("{count} per {unit}"), &|it| it.cost.counts[index] / it.units, Goal::None);
+        }
+    }
+
     /// Reports one measurement from the results of [`Bench::each`].
     fn record<T>(
         &mut self,
@@ -226,7 +330,7 @@ impl Bench {
         let other = value_for(Peer::Kafka).or_else(|| value_for(Peer::Baseline));
         let [kafka, milena, floor] =
             [other, value_for(Peer::Milena), floor].map(|value| value.filter(|value| !value.is_nan()));
-        self.report.push(Line { label: label.to_owned(), kafka, milena, floor, goal });
+        self.report.push(label, goal, Round { kafka, milena, floor });
     }
 }
 
@@ -239,9 +343,5 @@ fn show<const N: usize>(source: &str, measures: &[Measure; N], values: [f64; N])
 
 /// Measures the elapsed time of `work` and the CPU time that `server` uses for it. Syncs the disk first.
 fn measure<T>(server: &Server, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, Cost)> {
-    rustix::fs::sync();
-    let (cpu, started) = (server.cpu_seconds()?, Instant::now());
-    let result = work()?;
-    let seconds = started.elapsed().as_secs_f64();
-    Ok((result, Cost { seconds, cpu_seconds: server.cpu_seconds()? - cpu }))
+    Meter::Clock.measure(server.id(), work)
 }

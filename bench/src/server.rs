@@ -16,7 +16,7 @@ pub(crate) use milena_tests::ports::free_port;
 use milena_tests::{Process, frame, paths};
 use tempfile::TempDir;
 
-use crate::usage::{self, Memory};
+use crate::usage;
 
 /// Timeout for a start.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -214,8 +214,8 @@ impl Server {
         usage::cpu_seconds(self.process.id())
     }
 
-    pub(crate) fn memory(&self) -> anyhow::Result<Memory> {
-        usage::memory(self.process.id())
+    pub(crate) fn resident_mib(&self) -> anyhow::Result<f64> {
+        usage::resident_mib(self.process.id())
     }
 
     /// Creates a topic and waits until all its partition leaders are ready.

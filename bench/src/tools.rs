@@ -2,10 +2,8 @@
 
 use std::process::Command;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use milena_tests::paths;
-
-use crate::load::open_loop::Latency;
 
 /// JVM options for a client: enough heap for its buffers, and the default JIT compilers.
 const CLIENT_JVM: &[&str] = &["-Xmx512m", "-Dlog4j2.level=ERROR"];
@@ -40,17 +38,13 @@ pub(crate) fn consumer_performance(address: &str, topic: &str, records: u64) -> 
     Ok(rate.trim().parse()?)
 }
 
-/// Runs EndToEndLatency with `acks=all` and records of 100 bytes. The tool reports only whole milliseconds.
-pub(crate) fn end_to_end_latency(address: &str, topic: &str, records: u64) -> anyhow::Result<Latency> {
+/// Runs EndToEndLatency with `acks=all` and records of 100 bytes. Returns the mean and the p99.9 in milliseconds. The tool rounds
+/// percentiles down to whole milliseconds, so the lower ones are often 0.
+pub(crate) fn end_to_end_latency(address: &str, topic: &str, records: u64) -> anyhow::Result<[f64; 2]> {
     let printed = run("EndToEndLatency", &[address, topic, &records.to_string(), "all", "100"])?;
-    let line = printed.lines().find(|line| line.starts_with("Percentiles")).context("percentiles")?;
-    let values: Vec<f64> = line
-        .split('=')
-        .skip(1)
-        .filter_map(|part| part.trim().split([',', ' ']).next()?.parse().ok())
-        .collect();
-    ensure!(values.len() == 3, "expected three percentiles in {line}");
-    Ok(Latency { p50: values[0], p99: values[1], p999: values[2], responses: records })
+    let after = |name: &str| printed.split_once(name)?.1.split_whitespace().next()?.parse::<f64>().ok();
+    let latencies = after("Avg latency:").zip(after("99.9th ="));
+    latencies.map(|(mean, p999)| [mean, p999]).with_context(|| format!("find the latencies in {printed}"))
 }
 
 fn run(class: &str, arguments: &[&str]) -> anyhow::Result<String> {

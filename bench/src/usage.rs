@@ -1,46 +1,44 @@
-//! Reads the resource usage of a process from `/proc`.
+//! Reads the resource usage of a process.
 
 use std::fs;
+use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 
-/// The time unit of `/proc/PID/stat`: `USER_HZ`, which is 100 on all current Linux systems.
-const TICKS_PER_SECOND: f64 = 100.0;
-
-/// Resident memory in bytes.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Memory {
-    pub(crate) anonymous: f64,
-    pub(crate) file: f64,
-}
-
-/// Returns the user and system CPU time of a process so far, in seconds.
+/// Returns the user and system CPU time of a process so far, in seconds. The clock counts nanoseconds, and includes the threads
+/// that have exited.
 pub(crate) fn cpu_seconds(process: u32) -> anyhow::Result<f64> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let fields = stat.rsplit(')').next().context("find the command in stat")?.split_whitespace();
-    // utime and stime are the fields 14 and 15, the 12th and 13th after the command.
-    let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
-    Ok(ticks as f64 / TICKS_PER_SECOND)
+    let clock = clock_getcpuclockid(Pid::from_raw(process.try_into()?))?;
+    Ok(Duration::from(clock.now()?).as_secs_f64())
 }
 
-/// Returns the resident memory of a process.
-pub(crate) fn memory(process: u32) -> anyhow::Result<Memory> {
-    Ok(Memory { anonymous: status_bytes(process, "RssAnon:")?, file: status_bytes(process, "RssFile:")? })
+/// Returns the resident memory of a process in MiB: its anonymous pages and file pages.
+pub(crate) fn resident_mib(process: u32) -> anyhow::Result<f64> {
+    Ok(status_mib(process, "RssAnon:")? + status_mib(process, "RssFile:")?)
 }
 
-/// Returns the highest resident memory of a process so far, in bytes.
-pub(crate) fn peak_memory(process: u32) -> anyhow::Result<f64> {
-    status_bytes(process, "VmHWM:")
+/// Returns the highest resident memory of a process so far, in MiB.
+pub(crate) fn peak_mib(process: u32) -> anyhow::Result<f64> {
+    status_mib(process, "VmHWM:")
 }
 
-fn status_bytes(process: u32, name: &str) -> anyhow::Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name)).context("find a field in status")?;
-    let kibibytes: f64 = line.trim().trim_end_matches(" kB").parse()?;
-    Ok(kibibytes * 1024.0)
+/// Returns a size from `/proc/PID/status` in MiB.
+pub(crate) fn status_mib(process: u32, name: &str) -> anyhow::Result<f64> {
+    Ok(field(format!("/proc/{process}/status"), name)? / 1024.0)
+}
+
+/// Returns the number in the line of a `/proc` file that starts with `name`.
+pub(crate) fn field(path: impl AsRef<Path>, name: &str) -> anyhow::Result<f64> {
+    let text = fs::read_to_string(path)?;
+    let value =
+        text.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("find {name}"))?;
+    Ok(value.trim().trim_end_matches(" kB").parse()?)
 }
 
 /// Returns the number of open file descriptors of a process.
-pub(crate) fn descriptors(process: u32) -> anyhow::Result<usize> {
-    Ok(fs::read_dir(format!("/proc/{process}/fd"))?.count())
+pub(crate) fn descriptors(process: u32) -> anyhow::Result<f64> {
+    Ok(fs::read_dir(format!("/proc/{process}/fd"))?.count() as f64)
 }

@@ -7,8 +7,9 @@ use super::CaseRun;
 use super::case::CASES;
 use super::clients::FAMILIES;
 use super::history::Impact;
-use crate::report::{Goal, Line};
+use crate::report::{Goal, Line, Round};
 use crate::server::Peer;
+use crate::stats::Spread;
 
 /// Measurements for one peer, case and client over all rounds.
 #[derive(Debug, Default)]
@@ -89,40 +90,19 @@ impl Table {
         times: impl Fn(&Cell) -> Vec<f64>,
     ) -> String {
         let [kafka, milena] = [Peer::Kafka, Peer::Milena]
-            .map(|peer| self.cell(peer, case, family).and_then(|cell| Times::from_samples(times(cell))));
-        let median = |times: &Option<Times>| times.as_ref().map(|times| times.median);
-        let line =
-            Line { label: String::new(), kafka: median(&kafka), milena: median(&milena), floor: None, goal };
-        let format_cell = |times: Option<Times>| {
-            times.map_or(String::new(), |Times { median, worst }| format!("{median:.0} ({worst:.0})"))
-        };
-        format!(
-            "| {} | {} | {} | {} | {} |",
-            format_cell(kafka),
-            format_cell(milena),
-            line.ratio(line.kafka),
-            line.goal(),
-            line.verdict()
-        )
+            .map(|peer| self.cell(peer, case, family).and_then(|cell| Spread::of(times(cell))));
+        let median = |times: Option<Spread>| times.map(|times| times.median);
+        let round = Round { kafka: median(kafka), milena: median(milena), floor: None };
+        let ratio = round.milena.zip(round.kafka).map(|(milena, kafka)| format!("{:.2}", milena / kafka));
+        let verdict = Line { label: String::new(), goal, rounds: vec![round] }.verdict();
+        let [kafka, milena] = [kafka, milena].map(|times| {
+            times.map_or(String::new(), |Spread { median, max, .. }| format!("{median:.0} ({max:.0})"))
+        });
+        format!("| {kafka} | {milena} | {} | {goal} | {verdict} |", ratio.unwrap_or_default())
     }
 
     fn counts(&self, peer: Peer, case: usize, family: &'static str) -> String {
         let format_cell = |cell: &Cell| format!("{}, {}, {}", cell.errors, cell.lost, cell.duplicates);
         self.cell(peer, case, family).map_or(String::new(), format_cell)
-    }
-}
-
-/// In milliseconds.
-#[derive(Debug)]
-struct Times {
-    median: f64,
-    worst: f64,
-}
-
-impl Times {
-    fn from_samples(mut times: Vec<f64>) -> Option<Self> {
-        times.sort_by(f64::total_cmp);
-        // With an even count, use the higher of the two middle values.
-        Some(Self { median: *times.get(times.len() / 2)?, worst: *times.last()? })
     }
 }

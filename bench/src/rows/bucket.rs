@@ -15,7 +15,6 @@ use milena_tests::object_storage::{FaultProxy, Operation, S3Request, SeaweedFs};
 
 use super::Bench;
 use super::cluster::max_over_brokers;
-use super::process::MIB;
 use crate::cluster::{Cluster, SpreadTopic, wait_for};
 use crate::frames::{ProduceFrame, Shape};
 use crate::load::open_loop::OpenLoop;
@@ -163,7 +162,7 @@ fn await_backup(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 fn peak_mib(cluster: &Cluster) -> anyhow::Result<f64> {
-    Ok(max_over_brokers(cluster, usage::peak_memory)? / MIB)
+    max_over_brokers(cluster, usage::peak_mib)
 }
 
 /// Kills the nodes, and frees their disk space without deleting a file.

@@ -51,7 +51,6 @@ const OPEN_LOOP: OpenLoop = OpenLoop {
 const MANY: usize = 1000;
 const SETTLE: Duration = Duration::from_secs(8);
 const IDLE: Duration = Duration::from_secs(20);
-const MIB: f64 = (1 << 20) as f64;
 const THIRD: f64 = 1.0 / 3.0;
 
 /// The measurements of one peer. Per-broker values are the maximum over its brokers.
@@ -113,7 +112,7 @@ fn measure(cluster: &Cluster, data: &Path) -> anyhow::Result<Figures> {
     await_leaders(cluster, "many", MANY)?;
     let known_s = started.elapsed().as_secs_f64();
     thread::sleep(SETTLE);
-    let descriptors = max_over_brokers(cluster, |process| Ok(usage::descriptors(process)? as f64))?;
+    let descriptors = max_over_brokers(cluster, usage::descriptors)?;
     let idle_percent = idle_percent(cluster, IDLE)?;
     let started_s = cluster.started_in.as_secs_f64();
     Ok(Figures {
@@ -188,10 +187,7 @@ pub(super) fn idle_percent(cluster: &Cluster, duration: Duration) -> anyhow::Res
 }
 
 pub(super) fn resident_mib(cluster: &Cluster) -> anyhow::Result<f64> {
-    max_over_brokers(cluster, |process| {
-        let memory = usage::memory(process)?;
-        Ok((memory.anonymous + memory.file) / MIB)
-    })
+    max_over_brokers(cluster, usage::resident_mib)
 }
 
 /// Returns the maximum of `figure` over all brokers.

@@ -13,10 +13,11 @@ use milena_tests::{http, within};
 
 use super::Bench;
 use super::latency::OPEN_LOOP;
-use super::process::MIB;
 use crate::load::open_loop::OpenLoop;
-use crate::report::{Goal, Line};
+use crate::report::{ABSENT, Goal, Round};
 use crate::server::{Server, free_port};
+use crate::stats::Spread;
+use crate::usage::status_mib;
 
 const TOPICS: usize = 20_000;
 const GROUPS: usize = 2000;
@@ -76,13 +77,11 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
         })?);
     }
     let mut record = |label: &str, milena, floor, goal| {
-        bench.report.push(Line {
-            label: format!("console: {label}"),
-            kafka: None,
-            milena: Some(milena),
-            floor,
+        bench.report.push(
+            &format!("console: {label}"),
             goal,
-        });
+            Round { kafka: None, milena: Some(milena), floor },
+        );
     };
     for page in PAGES {
         let slowest = clicks.iter().filter(|click| click.0 == page).map(|click| click.1).fold(0.0, f64::max);
@@ -99,19 +98,9 @@ pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
     record("median page, KiB", median(sizes), None, Goal::None);
     let assets = click(&address, "style.css")?.2 + click(&address, "tail.js")?.2;
     record("style sheet and script, KiB", assets as f64 / 1024.0, None, Goal::None);
-    let (with, without) = (idle.memory()?, bare.memory()?);
-    record(
-        "additional anonymous memory of an idle broker, MiB",
-        (with.anonymous - without.anonymous) / MIB,
-        None,
-        Goal::AtMost(1.0),
-    );
-    record(
-        "additional file pages of an idle broker, MiB",
-        (with.file - without.file) / MIB,
-        None,
-        Goal::None,
-    );
+    let more = |name: &str| anyhow::Ok(status_mib(idle.id(), name)? - status_mib(bare.id(), name)?);
+    record("additional anonymous memory of an idle broker, MiB", more("RssAnon:")?, None, Goal::AtMost(1.0));
+    record("additional file pages of an idle broker, MiB", more("RssFile:")?, None, Goal::None);
     Ok(())
 }
 
@@ -181,7 +170,6 @@ fn click(address: &str, page: &'static str) -> anyhow::Result<Click> {
     Ok((page, began.elapsed().as_secs_f64() * 1000.0, response.body.len()))
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+fn median(values: Vec<f64>) -> f64 {
+    Spread::of(values).map_or(ABSENT, |spread| spread.median)
 }

@@ -1,90 +1,76 @@
 //! Measures consuming, with the native load generator and with Kafka's ConsumerPerformance.
 
-use super::{Bench, Cost, GIB, measure};
+use super::{Bench, GIB, Sample, Work, measure};
 use crate::frames::Shape;
-use crate::load::Totals;
 use crate::load::fetch::Fetch;
 use crate::load::produce::Produce;
-use crate::report::Goal;
+use crate::meter::Meter;
+use crate::report::{ABSENT, Goal};
 use crate::server::Server;
 use crate::tools;
 
 const PARTITIONS: usize = 4;
-/// How many times the native reader reads the whole topic.
-const PASSES: u64 = 2;
-const MB: f64 = (1 << 20) as f64;
-
-/// The results of both readers.
-struct ConsumeResults {
-    native: (Totals, Cost),
-    /// Rate in MB/s as reported by the tool.
-    tool: (f64, Cost),
-}
+/// The size of the topic for the native reader, and how many times it reads the whole topic.
+const NATIVE_BYTES: u64 = 128 << 20;
+const PASSES: u64 = 4;
+/// The size of the topic for ConsumerPerformance, whose JVM needs time to warm up.
+const TOOL_BYTES: u64 = 1500 << 20;
+const RATE: (&str, Goal) = ("MB/s", Goal::AtLeastTimesKafka(1.0));
 
 pub(super) fn one_kilobyte(bench: &mut Bench) -> anyhow::Result<()> {
-    consume(bench, "1 KB", Shape::new(1024, 64 << 10), 24_000, 0.5)
+    native(bench, "consume 1 KB", Shape::new(1024, 64 << 10), Goal::AtMost(0.5))
 }
 
 pub(super) fn hundred_kilobytes(bench: &mut Bench) -> anyhow::Result<()> {
-    consume(bench, "100 KB", Shape::new(100_000, 1), 16_000, 0.4)
+    native(bench, "consume 100 KB", Shape::new(100_000, 1), Goal::AtMost(0.4))
 }
 
-fn consume(bench: &mut Bench, size: &str, shape: Shape, requests: u64, cpu_goal: f64) -> anyhow::Result<()> {
-    let (records, bytes) =
-        (requests * shape.batch_records, requests * shape.batch_records * shape.record_bytes as u64);
+pub(super) fn perf_one_kilobyte(bench: &mut Bench) -> anyhow::Result<()> {
+    perf(bench, "ConsumerPerformance 1 KB", Shape::new(1024, 64 << 10), Goal::AtMost(0.5))
+}
+
+pub(super) fn perf_hundred_kilobytes(bench: &mut Bench) -> anyhow::Result<()> {
+    perf(bench, "ConsumerPerformance 100 KB", Shape::new(100_000, 1), Goal::AtMost(0.4))
+}
+
+/// Returns the load that writes about `bytes` bytes.
+fn fill(shape: Shape, bytes: u64) -> Produce {
     let load =
-        Produce { shape, partitions: PARTITIONS, connections: 4, in_flight: 4, requests, checked: true };
-    let fetch =
-        Fetch { partitions: PARTITIONS, partition_bytes: bytes * PASSES / PARTITIONS as u64, checked: true };
-    let results = bench.each(PARTITIONS, |broker, topic| {
-        load.run(&[&broker.address], topic)?;
-        let native = measure(broker, || fetch.run(&broker.address, topic))?;
-        let tool = measure(broker, || tools::consumer_performance(&broker.address, topic, records))?;
-        Ok(ConsumeResults { native, tool })
+        Produce { shape, partitions: PARTITIONS, connections: 4, in_flight: 4, requests: 0, checked: true };
+    Produce { requests: bytes / load.frame_bytes(), ..load }
+}
+
+fn native(bench: &mut Bench, name: &str, shape: Shape, cpu: Goal) -> anyhow::Result<()> {
+    let meter = bench.meter;
+    let read = |server: &Server, topic: &str, checked: bool| {
+        let partition_bytes = NATIVE_BYTES * PASSES / PARTITIONS as u64;
+        let fetch = Fetch { partitions: PARTITIONS, partition_bytes, checked };
+        let (totals, cost) = meter.measure(server.id(), || fetch.run(&server.address, topic))?;
+        let units = totals.bytes as f64 / GIB;
+        anyhow::Ok(Sample { rate: units * 1024.0 / cost.seconds, units, cost })
+    };
+    let results = bench.sample(PARTITIONS, |broker, topic| {
+        fill(shape, NATIVE_BYTES).run(&[&broker.address], topic)?;
+        read(broker, topic, true)
     })?;
-    let floors = ["pread", "sendfile"].map(|mode| {
-        let server = Server::floor(mode, &bench.data)?;
-        let fetch = Fetch { checked: false, ..fetch };
-        measure(&server, || fetch.run(&server.address, "floor"))
-    });
-    let [pread, sendfile] = floors;
-    let (pread, sendfile) = (pread?, sendfile?);
-    let rate = |(totals, cost): &(Totals, Cost)| totals.bytes as f64 / MB / cost.seconds;
-    let cpu = |(totals, cost): &(Totals, Cost)| cost.cpu_seconds / (totals.bytes as f64 / GIB);
-    bench.record(
-        &format!("consume {size}: MB/s (floor: sendfile)"),
-        &results,
-        Some(rate(&sendfile)),
-        |result: &ConsumeResults| rate(&result.native),
-        Goal::AtLeastTimesKafka(1.0),
-    );
-    bench.record(
-        &format!("consume {size}: CPU s per GiB (floor: sendfile)"),
-        &results,
-        Some(cpu(&sendfile)),
-        |result: &ConsumeResults| cpu(&result.native),
-        Goal::AtMost(cpu_goal),
-    );
-    bench.record(
-        &format!("consume {size}: CPU s per GiB (floor: pread)"),
-        &results,
-        Some(cpu(&pread)),
-        |result: &ConsumeResults| cpu(&result.native),
-        Goal::None,
-    );
-    bench.record(
-        &format!("ConsumerPerformance {size}: MB/s"),
-        &results,
-        None,
-        |result: &ConsumeResults| result.tool.0,
-        Goal::AtLeastTimesKafka(1.0),
-    );
-    bench.record(
-        &format!("ConsumerPerformance {size}: CPU s per GiB"),
-        &results,
-        None,
-        |result: &ConsumeResults| result.tool.1.cpu_seconds / (bytes as f64 / GIB),
-        Goal::AtMost(cpu_goal),
-    );
+    let floor = |mode: &str| read(&Server::floor(mode, &bench.data)?, "floor", false);
+    let sendfile = (!bench.has_baseline()).then(|| floor("sendfile")).transpose()?;
+    let pread = (sendfile.is_some() && meter == Meter::Clock).then(|| floor("pread")).transpose()?;
+    bench.record_work(&Work { name, rate: RATE, unit: "GiB", cpu }, &results, sendfile);
+    if let Some(pread) = pread {
+        let (label, cpu) = (format!("{name}: CPU s per GiB (floor: pread)"), Sample::cpu_seconds_per_unit);
+        bench.record(&label, &results, Some(cpu(&pread)), cpu, Goal::None);
+    }
+    Ok(())
+}
+
+fn perf(bench: &mut Bench, name: &str, shape: Shape, cpu: Goal) -> anyhow::Result<()> {
+    let results = bench.each(PARTITIONS, |broker, topic| {
+        let totals = fill(shape, TOOL_BYTES).run(&[&broker.address], topic)?;
+        let (rate, cost) =
+            measure(broker, || tools::consumer_performance(&broker.address, topic, totals.records))?;
+        Ok([rate, cost.cpu_seconds / (totals.bytes as f64 / GIB)])
+    })?;
+    bench.record_measures(name, &[RATE, ("CPU s per GiB", cpu)], &results, [ABSENT; 2]);
     Ok(())
 }

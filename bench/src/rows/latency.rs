@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::Bench;
 use crate::frames::Shape;
-use crate::load::open_loop::{Latency, OpenLoop};
-use crate::report::Goal;
-use crate::server::{Peer, Server};
+use crate::load::open_loop::OpenLoop;
+use crate::report::{ABSENT, Goal};
+use crate::server::Server;
 use crate::tools;
 
 const PARTITIONS: usize = 4;
-const THIRD: f64 = 1.0 / 3.0;
+const THIRD: Goal = Goal::AtMostTimesKafka(1.0 / 3.0);
 /// 20,000 records of 1 KB per second, ten per request.
 pub(super) const OPEN_LOOP: OpenLoop = OpenLoop {
     shape: Shape { batch_records: 10, acks: -1, ..Shape::ONE_KILOBYTE },
@@ -25,26 +25,21 @@ pub(super) const OPEN_LOOP: OpenLoop = OpenLoop {
 const END_TO_END_RECORDS: u64 = 20_000;
 
 pub(super) fn open_loop(bench: &mut Bench) -> anyhow::Result<()> {
-    let results = bench.each(PARTITIONS, |broker, topic| OPEN_LOOP.run(&[&broker.address], topic))?;
-    let server = Server::floor("produce", &bench.data)?;
-    let floor = OpenLoop { checked: false, ..OPEN_LOOP }.run(&[&server.address], "floor")?;
-    record_latency(bench, "produce 20k/s of 1 KB, acks=all, open loop", &results, Some(floor));
+    let run = |server: &Server, topic: &str, checked: bool| {
+        let latency = OpenLoop { checked, ..OPEN_LOOP }.run(&[&server.address], topic)?;
+        anyhow::Ok([latency.p50, latency.p99, latency.p999])
+    };
+    let results = bench.each(PARTITIONS, |broker, topic| run(broker, topic, true))?;
+    let floor = run(&Server::floor("produce", &bench.data)?, "floor", false)?;
+    let measures = ["p50 ms", "p99 ms", "p99.9 ms"].map(|name| (name, THIRD));
+    bench.record_measures("produce 20k/s of 1 KB, acks=all, open loop", &measures, &results, floor);
     Ok(())
 }
 
 pub(super) fn end_to_end(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench
         .each(1, |broker, topic| tools::end_to_end_latency(&broker.address, topic, END_TO_END_RECORDS))?;
-    record_latency(bench, "EndToEndLatency, acks=all", &results, None);
+    let measures = [("mean ms", THIRD), ("p99.9 ms", THIRD)];
+    bench.record_measures("EndToEndLatency, acks=all", &measures, &results, [ABSENT; 2]);
     Ok(())
-}
-
-fn record_latency(bench: &mut Bench, label: &str, results: &[(Peer, Latency)], floor: Option<Latency>) {
-    type Quantile = fn(&Latency) -> f64;
-    let quantiles: [(&str, Quantile); 3] =
-        [("p50", |latency| latency.p50), ("p99", |latency| latency.p99), ("p99.9", |latency| latency.p999)];
-    let goal = Goal::AtMostTimesKafka(THIRD);
-    for (name, quantile) in quantiles {
-        bench.record(&format!("{label}: {name} ms"), results, floor.as_ref().map(quantile), quantile, goal);
-    }
 }

@@ -10,7 +10,6 @@ use milena_protocol::messages::consumer_group_heartbeat::{
 use milena_protocol::messages::{FindCoordinatorRequest, ListGroupsRequest};
 use milena_tests::frame;
 
-use super::process::MIB;
 use super::{Bench, measure};
 use crate::cluster::{Cluster, wait_for};
 use crate::server::Server;
@@ -57,7 +56,7 @@ pub(super) fn costs<M: Send>(
     beat: Beat<M>,
 ) -> anyhow::Result<[f64; 3]> {
     const ROUNDS: usize = 10;
-    let resident = || server.memory().map(|memory| (memory.anonymous + memory.file) / MIB);
+    let resident = || server.resident_mib();
     let idle = resident()?;
     create_offsets_topic(&server.address)?;
     let mut members = join_all(&server.address)?;

@@ -28,7 +28,6 @@ use crate::usage;
 const MIRROR: &str = "bench";
 const TOPIC: &str = "mirrored";
 const PARTITIONS: usize = 12;
-const MIB: f64 = (1 << 20) as f64;
 /// Batches of 64 KiB.
 const LARGE: Shape = Shape { batch_records: 63, acks: -1, ..Shape::ONE_KILOBYTE };
 const BACKLOG_BYTES: u64 = 3 << 30;
@@ -117,7 +116,7 @@ fn copy(peer: Peer, data: &Path, heavy: OpenLoop) -> anyhow::Result<[f64; 5]> {
         let light = progress::lag(LIGHT, &source.address, &target.address)?;
         prepare_cache(data)?;
         let heavy = progress::lag(heavy, &source.address, &target.address)?;
-        let memory = usage::peak_memory(process)? / MIB;
+        let memory = usage::peak_mib(process)?;
         anyhow::Ok([rate, memory, light.p99_ms, heavy.p99_ms, heavy.records_per_second])
     };
     if peer == Peer::Kafka {

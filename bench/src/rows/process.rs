@@ -5,13 +5,11 @@ use std::time::Duration;
 use super::Bench;
 use crate::report::Goal;
 use crate::server::{Peer, Server};
-use crate::usage::Memory;
 
 /// Idle time before memory is measured.
 const IDLE: Duration = Duration::from_secs(3);
 /// Number of Milena starts. The slowest is reported. Kafka takes seconds to start, so it starts only once.
 const STARTS: usize = 5;
-pub(super) const MIB: f64 = (1 << 20) as f64;
 
 /// Measures the time from process start to the first Metadata response. Kafka's storage formatting is not included.
 pub(super) fn start(bench: &mut Bench) -> anyhow::Result<()> {
@@ -40,9 +38,8 @@ pub(super) fn loaded_memory(bench: &mut Bench) -> anyhow::Result<()> {
 }
 
 fn record_memory(bench: &mut Bench, label: &str, limit: f64) -> anyhow::Result<()> {
-    let memory = |(peer, broker): &(Peer, Server)| anyhow::Ok((*peer, broker.memory()?));
+    let memory = |(peer, broker): &(Peer, Server)| anyhow::Ok((*peer, broker.resident_mib()?));
     let results = bench.brokers.iter().map(memory).collect::<anyhow::Result<Vec<_>>>()?;
-    let total = |memory: &Memory| (memory.anonymous + memory.file) / MIB;
-    bench.record(label, &results, None, total, Goal::AtMost(limit));
+    bench.record(label, &results, None, |mib: &f64| *mib, Goal::AtMost(limit));
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use milena_protocol::records::Compression;
 
-use super::{Bench, Cost, GIB, measure};
+use super::{Bench, Cost, GIB, Sample, Work, measure};
 use crate::frames::Shape;
 use crate::load::Totals;
 use crate::load::produce::Produce;
@@ -10,7 +10,7 @@ use crate::report::Goal;
 use crate::server::Server;
 use crate::tools;
 
-/// The warm-up sends the number of requests divided by this value, so that a JVM has compiled its hot code.
+/// The warm-up sends the number of requests divided by this value, so that the logs and buffers exist.
 const WARM_UP_PART: u64 = 3;
 /// Base settings for most rows. Each row sets its shape and number of requests.
 const LOAD: Produce = Produce {
@@ -59,62 +59,66 @@ struct Native {
 
 pub(super) fn one_kilobyte(bench: &mut Bench) -> anyhow::Result<()> {
     let shape = Shape::new(1024, 64 << 10);
-    let load = Produce { shape, requests: 2 << 14, ..LOAD };
+    let load = Produce { shape, requests: 4096, ..LOAD };
     let (rate, cpu) = (Goal::AtLeastTimesKafka(3.0), Goal::AtMostTimesFloor(1.7));
     native(bench, &Native { name: "produce 1 KB, batches of 64 KiB", load, per: Per::Gib, rate, cpu })
 }
 
 pub(super) fn hundred_bytes(bench: &mut Bench) -> anyhow::Result<()> {
-    let load = Produce { shape: Shape::new(100, 64 << 10), requests: 1 << 14, ..LOAD };
+    let load = Produce { shape: Shape::new(100, 64 << 10), requests: 4096, ..LOAD };
     let (rate, cpu) = (Goal::None, Goal::AtMost(2.0));
     native(bench, &Native { name: "produce 100 B, batches of 64 KiB", load, per: Per::Gib, rate, cpu })
 }
 
 pub(super) fn hundred_kilobytes(bench: &mut Bench) -> anyhow::Result<()> {
-    let load = Produce { shape: Shape::new(100_000, 1), requests: 20_000, ..LOAD };
+    let load = Produce { shape: Shape::new(100_000, 1), requests: 4000, ..LOAD };
     let (rate, cpu) = (Goal::None, Goal::AtMostTimesFloor(1.5));
     native(bench, &Native { name: "produce 100 KB", load, per: Per::Gib, rate, cpu })
 }
 
 pub(super) fn zstd(bench: &mut Bench) -> anyhow::Result<()> {
     let shape = Shape { compression: Compression::Zstd, ..Shape::new(1024, 64 << 10) };
-    let load = Produce { shape, requests: 16_000, ..LOAD };
+    let load = Produce { shape, requests: 4000, ..LOAD };
     let (rate, cpu) = (Goal::None, Goal::AtMost(1.5));
     native(bench, &Native { name: "produce 1 KB, zstd", load, per: Per::MillionRecords, rate, cpu })
 }
 
 pub(super) fn small_batches(bench: &mut Bench) -> anyhow::Result<()> {
     let shape = Shape { batches: 10, ..Shape::new(1400, 1) };
-    let load = Produce { shape, partitions: 10, requests: 50_000, ..LOAD };
+    let load = Produce { shape, partitions: 10, requests: 12_000, ..LOAD };
     let (name, per) = ("produce batches of 1.5 KB, ten a request", Per::MillionBatches);
     native(bench, &Native { name, load, per, rate: Goal::None, cpu: Goal::AtMost(2.5) })
 }
 
 pub(super) fn many_producers(bench: &mut Bench) -> anyhow::Result<()> {
     let shape = Shape { keyed: true, batch_records: 10, ..Shape::new(100, 1) };
-    let load = Produce { shape, partitions: 10, connections: 400, in_flight: 1, requests: 200_000, ..LOAD };
+    let load = Produce { shape, partitions: 10, connections: 400, in_flight: 1, requests: 40_000, ..LOAD };
     let (name, per) = ("400 producers, ten keyed records of 100 B a request", Per::MillionBatches);
     native(bench, &Native { name, load, per, rate: Goal::None, cpu: Goal::None })
 }
 
 fn native(bench: &mut Bench, row: &Native) -> anyhow::Result<()> {
-    let results = bench.each(row.load.partitions, |broker, topic| run(broker, topic, row.load))?;
-    // A broker writes each batch of a request to a different file.
-    let floor =
-        Server::floor_with("produce", &bench.data, &["--files", &row.load.shape.batches.to_string()])?;
-    let floor = run(&floor, "floor", Produce { checked: false, ..row.load })?;
-    let rate = |(totals, cost): &(Totals, Cost)| totals.records as f64 / cost.seconds;
-    let cpu = |(totals, cost): &(Totals, Cost)| cost.cpu_seconds / row.per.units(totals, &row.load);
-    bench.record(&format!("{}: records/s", row.name), &results, Some(rate(&floor)), rate, row.rate);
-    let label = format!("{}: CPU s per {}", row.name, row.per.name());
-    bench.record(&label, &results, Some(cpu(&floor)), cpu, row.cpu);
+    let meter = bench.meter;
+    let run = |server: &Server, topic: &str, load: Produce| {
+        Produce { requests: load.requests / WARM_UP_PART, ..load }.run(&[&server.address], topic)?;
+        server.touch_memory(load.requests * load.frame_bytes())?;
+        let (totals, cost) = meter.measure(server.id(), || load.run(&[&server.address], topic))?;
+        anyhow::Ok(Sample {
+            rate: totals.records as f64 / cost.seconds,
+            units: row.per.units(&totals, &load),
+            cost,
+        })
+    };
+    let results = bench.sample(row.load.partitions, |broker, topic| run(broker, topic, row.load))?;
+    let floor = (!bench.has_baseline()).then(|| {
+        // A broker writes each batch of a request to a different file.
+        let floor =
+            Server::floor_with("produce", &bench.data, &["--files", &row.load.shape.batches.to_string()])?;
+        run(&floor, "floor", Produce { checked: false, ..row.load })
+    });
+    let work = Work { name: row.name, rate: ("records/s", row.rate), unit: row.per.name(), cpu: row.cpu };
+    bench.record_work(&work, &results, floor.transpose()?);
     Ok(())
-}
-
-fn run(server: &Server, topic: &str, load: Produce) -> anyhow::Result<(Totals, Cost)> {
-    Produce { requests: load.requests / WARM_UP_PART, ..load }.run(&[&server.address], topic)?;
-    server.touch_memory(load.requests * load.frame_bytes())?;
-    measure(server, || load.run(&[&server.address], topic))
 }
 
 pub(super) fn perf_one_kilobyte(bench: &mut Bench) -> anyhow::Result<()> {

@@ -217,8 +217,10 @@ pub(super) fn acls(bench: &mut Bench) -> anyhow::Result<()> {
     let label = "produce 100 B a request over TLS: CPU us a request";
     bench.record(&format!("{label}, 1 ACL"), &results, None, |both: &[f64; 2]| both[0], Goal::None);
     bench.record(&format!("{label}, 10,000 ACLs"), &results, None, |both: &[f64; 2]| both[1], Goal::None);
-    let more = |both: &[f64; 2]| (both[1] - both[0]).max(0.0);
-    bench.record("10,000 ACLs: additional CPU us a request", &results, None, more, Goal::AtMost(1.0));
+    // The difference is near 0 and can be negative, so a ratio to the other broker has no meaning.
+    let own: Vec<_> = results.into_iter().filter(|(peer, _)| *peer == Peer::Milena).collect();
+    let more = |both: &[f64; 2]| both[1] - both[0];
+    bench.record("10,000 ACLs: additional CPU us a request", &own, None, more, Goal::AtMost(1.0));
     Ok(())
 }
 

@@ -8,15 +8,16 @@ use std::time::Instant;
 use anyhow::Context;
 use milena_tests::paths;
 
-use super::{Bench, Cost, measure};
-use crate::report::Goal;
-use crate::server::Server;
+use super::{Bench, Sample, Work, measure};
+use crate::report::{ABSENT, Goal};
+use crate::server::{Peer, Server};
 
 const SECONDS: &str = "8";
 const PARTITIONS: usize = 6;
 /// Number of transactional ids that the coordinator must load after a restart.
 const IDS: &str = "10000";
 const THIRD: Goal = Goal::AtMostTimesKafka(1.0 / 3.0);
+const TWICE: Goal = Goal::AtLeastTimesKafka(2.0);
 
 /// The totals of one run of the producers.
 #[derive(Debug, Clone, Copy)]
@@ -25,13 +26,6 @@ struct RunTotals {
     records: f64,
     seconds: f64,
     p99_ms: f64,
-    cost: Cost,
-}
-
-impl RunTotals {
-    fn cpu_ms_each(&self) -> f64 {
-        self.cost.cpu_seconds * 1000.0 / self.transactions
-    }
 }
 
 fn run(
@@ -43,34 +37,47 @@ fn run(
 ) -> anyhow::Result<RunTotals> {
     let mut program = Command::new(paths::cache().join("clients/franz"));
     program.args([&server.address, topic, "measure", mode, seconds, producers]);
-    let (printed, cost) = measure(server, || milena_tests::java::run(program, ""))?;
+    let printed = milena_tests::java::run(program, "")?;
     let numbers: Vec<f64> = printed.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [transactions, records, seconds, _, p99_ms] = numbers[..] else {
         anyhow::bail!("expected five numbers, got {printed}");
     };
-    Ok(RunTotals { transactions, records, seconds, p99_ms, cost })
+    Ok(RunTotals { transactions, records, seconds, p99_ms })
 }
 
 /// Measures transactional producers without consumers.
 pub(super) fn producers(bench: &mut Bench) -> anyhow::Result<()> {
-    for (label, mode, producers) in [
+    // Kafka completes few transactions in one second, so the start of the producers would dominate its cost.
+    let (meter, seconds) = (bench.meter, if bench.peers.contains(&Peer::Kafka) { "3" } else { "1" });
+    for (name, mode, producers) in [
         ("commits every 100 ms, 4 producers", "interval", "4"),
         ("one record a transaction, 16 producers", "single", "16"),
         ("one record a transaction, 1,000 producers", "single", "1000"),
     ] {
-        let results = bench.each(PARTITIONS, |server, topic| run(server, topic, mode, SECONDS, producers))?;
-        let rate = |totals: &RunTotals| match mode {
-            "interval" => totals.records / totals.seconds,
-            _ => totals.transactions / totals.seconds,
+        // A transaction of 100 ms is not a fixed amount of work, so its unit is the record. Otherwise, each record is a transaction.
+        let (rate, unit, unit_records) = match mode {
+            "interval" => ("records/s", "million records", 1e6),
+            _ => ("transactions/s", "1,000 transactions", 1e3),
         };
-        let unit = if mode == "interval" { "records/s" } else { "transactions/s" };
-        bench.record(&format!("{label}: {unit}"), &results, None, rate, Goal::AtLeastTimesKafka(2.0));
-        let cpu = format!("{label}: CPU ms per transaction");
-        bench.record(&cpu, &results, None, RunTotals::cpu_ms_each, THIRD);
+        let results = bench.sample(PARTITIONS, |server, topic| {
+            // A new broker creates its transaction log first.
+            run(server, topic, "begin", "0", "200")?;
+            let (totals, cost) =
+                meter.measure(server.id(), || run(server, topic, mode, seconds, producers))?;
+            Ok(Sample { rate: totals.records / totals.seconds, units: totals.records / unit_records, cost })
+        })?;
+        bench.record_work(&Work { name, rate: (rate, TWICE), unit, cpu: THIRD }, &results, None);
     }
+    Ok(())
+}
+
+/// Measures the latency of commits at a fixed rate.
+pub(super) fn commit_latency(bench: &mut Bench) -> anyhow::Result<()> {
     for producers in ["16", "1000"] {
-        let results =
-            bench.each(PARTITIONS, |server, topic| run(server, topic, "paced", SECONDS, producers))?;
+        let results = bench.each(PARTITIONS, |server, topic| {
+            rustix::fs::sync();
+            run(server, topic, "paced", SECONDS, producers)
+        })?;
         let label = format!("400 transactions a second of {producers} producers: p99 of a commit, ms");
         bench.record(&label, &results, None, |totals: &RunTotals| totals.p99_ms, THIRD);
     }
@@ -79,18 +86,15 @@ pub(super) fn producers(bench: &mut Bench) -> anyhow::Result<()> {
 
 /// Measures consume-transform-produce with 500 records per transaction.
 pub(super) fn copies(bench: &mut Bench) -> anyhow::Result<()> {
-    let label = "copies with offsets, 2 copiers";
     let results = bench.each(PARTITIONS, |server, topic| {
         let copies = format!("{topic}-copies");
         server.create_topic(&copies, PARTITIONS)?;
-        let totals = run(server, topic, "copy", SECONDS, "2")?;
+        let (totals, cost) = measure(server, || run(server, topic, "copy", SECONDS, "2"))?;
         server.delete_topic(&copies)?;
-        Ok(totals)
+        Ok([totals.records / totals.seconds, cost.cpu_seconds * 1000.0 / totals.transactions])
     })?;
-    let rate = |totals: &RunTotals| totals.records / totals.seconds;
-    bench.record(&format!("{label}: records/s"), &results, None, rate, Goal::AtLeastTimesKafka(2.0));
-    let cpu = format!("{label}: CPU ms per transaction");
-    bench.record(&cpu, &results, None, RunTotals::cpu_ms_each, THIRD);
+    let measures = [("records/s", TWICE), ("CPU ms per transaction", THIRD)];
+    bench.record_measures("copies with offsets, 2 copiers", &measures, &results, [ABSENT; 2]);
     Ok(())
 }
 
@@ -99,6 +103,7 @@ pub(super) fn recovery(bench: &mut Bench) -> anyhow::Result<()> {
     let mut results = Vec::new();
     for (peer, server) in std::mem::take(&mut bench.brokers) {
         run(&server, "none", "begin", "0", IDS).with_context(|| format!("with {}", peer.name()))?;
+        rustix::fs::sync();
         let killed = Instant::now();
         let server = server.restart()?;
         run(&server, "none", "begin", "0", "200")?;
