@@ -162,9 +162,8 @@ impl FetchFrame {
         self.bytes[self.offset_at..][..8].copy_from_slice(&offset.to_be_bytes());
     }
 
-    /// Returns the offset after the last complete batch in the response, and the size of the records in bytes. Assumes the
-    /// version 11 layout with one partition and no aborted transactions.
-    pub(crate) fn read(&self, response: &[u8]) -> anyhow::Result<(Option<i64>, usize)> {
+    /// Parses a response. Assumes the version 11 layout with one partition and no aborted transactions.
+    pub(crate) fn read(&self, response: &[u8]) -> anyhow::Result<Fetched> {
         let partition = 4 + 4 + 2 + 4 + 4 + 2 + self.topic_bytes + 4;
         let fields =
             response.get(partition..partition + 42).context("the fetch response has no partition")?;
@@ -177,8 +176,18 @@ impl FetchFrame {
             next = Some(header.next_offset().0);
             records = rest;
         }
-        Ok((next, bytes))
+        Ok(Fetched { next, high_watermark: i64::from_be_bytes(fields[6..14].try_into()?), bytes })
     }
+}
+
+/// The contents of a Fetch response.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Fetched {
+    /// The offset after the last complete batch.
+    pub(crate) next: Option<i64>,
+    pub(crate) high_watermark: i64,
+    /// The size of the records.
+    pub(crate) bytes: usize,
 }
 
 /// A xorshift generator. It is good enough for record contents and gives the same sequence in every run.

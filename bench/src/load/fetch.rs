@@ -56,10 +56,10 @@ async fn connection(
         read_frame(&mut reader, &mut response).await?;
         let mut bytes = response.len();
         if load.checked {
-            let (next, records) = frame.read(&response)?;
-            bytes = records;
-            // At the end of the data, restart from offset 0.
-            offset = next.unwrap_or(0);
+            let fetched = frame.read(&response)?;
+            bytes = fetched.bytes;
+            // Restart from offset 0 at the end of the data, because a fetch there would wait for records.
+            offset = fetched.next.filter(|next| *next < fetched.high_watermark).unwrap_or(0);
         }
         totals += Totals { requests: 1, records: 0, bytes: bytes as u64 };
     }

@@ -82,7 +82,7 @@ fn read_partition(address: &str, mut request: FetchFrame, end: i64) -> anyhow::R
         request.set_offset(offset);
         stream.write_all(&request.bytes)?;
         let response = frame::read_frame(&mut stream)?;
-        offset = request.read(&response)?.0.unwrap_or(offset);
+        offset = request.read(&response)?.next.unwrap_or(offset);
     }
     Ok(())
 }
