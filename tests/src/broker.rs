@@ -271,6 +271,16 @@ pub(crate) fn spawn(
         command.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
         command.arg(allowed_urls(directory)?).arg("kafka.Kafka");
     }
+    spawn_command(command, directory, variables, host)
+}
+
+/// Like [`spawn`], with the command line of a broker up to its properties file.
+pub(crate) fn spawn_command(
+    mut command: Command,
+    directory: &Path,
+    variables: &[(&str, &str)],
+    host: Option<&Host>,
+) -> io::Result<Process> {
     command.arg(directory.join("server.properties")).current_dir(directory);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KAFKA_")) {
         command.env_remove(name);

@@ -3,6 +3,7 @@
 //! The voters are static, or optionally dynamic if all nodes start with the same flavor. Every node can be formatted
 //! independently. Node ids start at 1. The output and the data of the processes are kept when a test fails.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -127,11 +128,30 @@ impl TestCluster {
         settings: &[(&str, &str)],
         network: Option<Network>,
     ) -> anyhow::Result<Self> {
-        let directory = TempDir::with_prefix("milena-cluster-")?;
         let settings = SETTINGS.iter().chain(settings);
         let settings = settings.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let mut cluster = Self { nodes: Vec::new(), recorded_voters, directory: None, settings, network };
-        let mut hosts = cluster.network.iter().flat_map(Network::hosts).cloned();
+        let cluster = Self { nodes: Vec::new(), recorded_voters, directory: None, settings, network };
+        cluster.with_nodes(TempDir::with_prefix("milena-cluster-")?, first, nodes)
+    }
+
+    /// Configures `count` combined Milena nodes in `directory`, with default settings instead of those of the tests.
+    pub fn prepare_default(
+        directory: TempDir,
+        count: usize,
+        network: Option<Network>,
+    ) -> anyhow::Result<Self> {
+        let settings = vec![("controller.listener.names".to_owned(), "CONTROLLER".to_owned())];
+        let cluster = Self { nodes: Vec::new(), recorded_voters: None, directory: None, settings, network };
+        cluster.with_nodes(directory, 1, &vec![(Role::Combined, Flavor::Milena); count])
+    }
+
+    fn with_nodes(
+        mut self,
+        directory: TempDir,
+        first: i32,
+        nodes: &[(Role, Flavor)],
+    ) -> anyhow::Result<Self> {
+        let mut hosts = self.network.iter().flat_map(Network::hosts).cloned();
         for (id, (role, flavor)) in (first..).map(NodeId).zip(nodes.iter().copied()) {
             let dir = directory.path().join(format!("node-{id}"));
             fs::create_dir(&dir)?;
@@ -143,6 +163,7 @@ impl TestCluster {
                 role,
                 flavor,
                 release: Release::default(),
+                command_line: Vec::new(),
                 host,
                 dir,
                 port,
@@ -151,16 +172,16 @@ impl TestCluster {
                 process,
                 previous_output: output_lines,
             };
-            cluster.nodes.push(node);
+            self.nodes.push(node);
         }
-        cluster.directory = Some(directory);
-        for node in &cluster.nodes {
-            cluster.write_properties(node)?;
+        self.directory = Some(directory);
+        for node in &self.nodes {
+            self.write_properties(node)?;
             if node.flavor == Flavor::Kafka {
                 format_with(node.release, &node.dir, &[])?;
             }
         }
-        Ok(cluster)
+        Ok(self)
     }
 
     /// Returns all nodes, ordered by id.
@@ -211,6 +232,11 @@ impl TestCluster {
     /// Changes the implementation that a node runs from its next start. The directories stay the same.
     pub fn set_flavor(&mut self, id: i32, flavor: Flavor) {
         self.node_mut(id).flavor = flavor;
+    }
+
+    /// Sets the program and the arguments with which a node starts. The path of its properties follows them.
+    pub fn set_command_line(&mut self, id: i32, command_line: Vec<OsString>) {
+        self.node_mut(id).command_line = command_line;
     }
 
     /// Starts every node that is not running, without waiting.
@@ -377,6 +403,11 @@ impl TestCluster {
     /// Kills all nodes and keeps their directories and output. Returns the directory that holds them.
     pub fn keep(mut self) -> Option<PathBuf> {
         self.end_and_keep()
+    }
+
+    /// Kills all nodes and returns the directory that holds their files. Dropping it deletes them.
+    pub fn into_directory(mut self) -> TempDir {
+        self.directory.take().expect("a cluster has its directory until it ends")
     }
 
     fn end_and_keep(&mut self) -> Option<PathBuf> {

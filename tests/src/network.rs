@@ -89,6 +89,15 @@ impl Network {
         ));
     }
 
+    /// Connects the host with this `number`, from 1, to the switch or disconnects it. Unlike a cut, this affects the test process too.
+    ///
+    /// # Panics
+    /// If the host does not exist.
+    pub fn set_connected(&self, number: i32, is_connected: bool) {
+        let master = if is_connected { "master switch" } else { "nomaster" };
+        run_or_panic(&format!("ip -n {} link set port{number} {master}", self.switch));
+    }
+
     /// Removes all cuts, so that every host can reach every other host again.
     ///
     /// # Panics

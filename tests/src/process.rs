@@ -1,6 +1,7 @@
 //! A child process whose output is captured and which is killed when the test ends.
 
 use std::io::{BufRead, BufReader, Read};
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -17,6 +18,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to keep reading the output after a process has exited. One of its children may keep the pipes open for longer.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time limit for the script of a [`Guard`] to make or undo its change. Freezing a disk first writes all dirty pages.
+const GUARD_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A running program.
 #[derive(Debug)]
@@ -140,6 +144,42 @@ impl Drop for Process {
             let output = &lines[lines.len().saturating_sub(SHOWN_LINES_MAX)..];
             eprintln!("last output of process {}:\n{}", self.id(), output.join("\n"));
         }
+    }
+}
+
+/// A script that changes the machine, and undoes the change when its standard input closes.
+///
+/// That happens when this value is dropped, and also when this process is killed. The script has its own process group, so that
+/// Ctrl-C does not reach it.
+#[derive(Debug)]
+pub struct Guard(Process);
+
+impl Guard {
+    /// Starts the script and waits until it prints the line `ready`. The error contains its output.
+    pub fn start(mut command: Command, ready: &str) -> anyhow::Result<Self> {
+        command.process_group(0);
+        let mut guard = Self(Process::start_held(command)?);
+        let is_ready = within(GUARD_TIMEOUT, || {
+            let has_ended = guard.0.ended().is_some();
+            let is_ready = guard.0.lines().iter().any(|line| line == ready);
+            (is_ready || has_ended).then_some(is_ready)
+        });
+        anyhow::ensure!(is_ready == Some(true), "no line {ready:?} in {:?}", guard.0.lines());
+        Ok(guard)
+    }
+
+    /// Undoes the change. The error contains the output of the script.
+    pub fn undo(&mut self) -> anyhow::Result<()> {
+        self.0.release();
+        let status = within(GUARD_TIMEOUT, || self.0.ended());
+        anyhow::ensure!(status.is_some_and(|status| status.success()), "{:?}", self.0.lines());
+        Ok(())
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        self.undo().ok();
     }
 }
 

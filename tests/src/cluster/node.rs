@@ -1,18 +1,19 @@
 //! One process of a cluster, and the requests that tests send to it.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context;
 use milena_protocol::messages::describe_quorum::{RequestPartitionData, RequestTopicData};
-use milena_protocol::messages::{
-    DescribeQuorumRequest, MetadataRequest, MetadataResponse, metadata::MetadataRequestTopic,
-};
+use milena_protocol::messages::metadata::{MetadataRequestTopic, MetadataResponsePartition};
+use milena_protocol::messages::{DescribeQuorumRequest, MetadataRequest, MetadataResponse};
 use milena_protocol::{NodeId, Request};
 
 use super::Role;
-use crate::broker::{Flavor, spawn};
+use crate::broker::{Flavor, spawn, spawn_command};
 use crate::java::Release;
 use crate::network::Host;
 use crate::{Process, frame, http};
@@ -25,6 +26,8 @@ pub struct Node {
     pub(super) flavor: Flavor,
     /// The release that runs while the flavor is Kafka.
     pub(super) release: Release,
+    /// The program and its arguments. If empty, the flavor selects them.
+    pub(super) command_line: Vec<OsString>,
     /// The node's separate host, or `None` if it runs directly on this machine.
     pub(super) host: Option<Host>,
     pub(super) dir: PathBuf,
@@ -95,6 +98,12 @@ impl Node {
         self.send(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
     }
 
+    /// Returns true if the node's Metadata response lists partitions of `topic`, and `is_expected` holds for each.
+    pub fn reports_all(&self, topic: &str, is_expected: impl Fn(&MetadataResponsePartition) -> bool) -> bool {
+        let topic = self.metadata(&[topic]).ok().and_then(|mut response| response.topics.pop());
+        topic.is_some_and(|topic| !topic.partitions.is_empty() && topic.partitions.iter().all(is_expected))
+    }
+
     /// Returns the ids of the brokers in the node's Metadata response.
     pub fn brokers(&self) -> io::Result<BTreeSet<i32>> {
         Ok(self.metadata(&[])?.brokers.iter().map(|broker| broker.node_id).collect())
@@ -136,7 +145,15 @@ impl Node {
 
     pub(super) fn launch(&mut self, variables: &[(&str, &str)]) -> io::Result<()> {
         self.end(Process::kill);
-        self.process = Some(spawn(self.flavor, self.release, &self.dir, variables, self.host.as_ref())?);
+        let host = self.host.as_ref();
+        self.process = Some(match self.command_line.split_first() {
+            None => spawn(self.flavor, self.release, &self.dir, variables, host)?,
+            Some((program, arguments)) => {
+                let mut command = Command::new(program);
+                command.args(arguments);
+                spawn_command(command, &self.dir, variables, host)?
+            }
+        });
         Ok(())
     }
 

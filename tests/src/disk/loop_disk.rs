@@ -2,18 +2,18 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::Duration;
 
-use super::{privileged, unmount};
-use crate::{Process, within};
+use super::privileged;
+use crate::process::Guard;
 
-/// Time limit to freeze or thaw. Freezing first writes all dirty pages.
-const TIMEOUT: Duration = Duration::from_secs(90);
-const MOUNT: &str =
-    r#"mkfs.ext4 -q "$0" && mount -o loop "$0" "$1" && chmod 777 "$1" && rmdir "$1/lost+found""#;
+/// Mounts a new file system in the image `$0` on the directory `$1`. Unmounts it when standard input closes, so also if the test is
+/// killed. Lazy initialization would write to the device during a measurement.
+const MOUNT: &str = r#"trap '' HUP INT TERM PIPE
+mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 "$0" && mount -o loop "$0" "$1" || exit 1
+chmod 777 "$1" && rmdir "$1/lost+found" && echo is-mounted && read -r line
+umount -l "$1""#;
 /// Freezes the directory `$0` if it is on the device `$1`. Thaws it when standard input closes, so also if the test is killed.
 const FREEZE: &str = r#"trap '' HUP INT TERM PIPE
 cd "$0" && [ "$(stat -c %d .)" = "$1" ] && fsfreeze --freeze . || exit 1
@@ -26,6 +26,7 @@ fsfreeze --unfreeze ."#;
 pub struct LoopDisk {
     dir: PathBuf,
     device: u64,
+    _mount: Guard,
 }
 
 impl LoopDisk {
@@ -39,11 +40,12 @@ impl LoopDisk {
         fs::create_dir_all(dir).expect("create the mount point");
         File::create(&image).and_then(|file| file.set_len(bytes)).expect("create the image");
         let parent = device();
-        let status = privileged("sh").args(["-c", MOUNT]).arg(&image).arg(dir).status();
-        assert_ne!(device(), parent, "mounting a file system requires root, or sudo without a password");
-        let disk = Self { dir: dir.to_owned(), device: device() };
-        assert!(status.is_ok_and(|status| status.success()), "cannot prepare {}", dir.display());
-        disk
+        let mut command = privileged("sh");
+        command.args(["-c", MOUNT]).arg(&image).arg(dir);
+        let mount = Guard::start(command, "is-mounted")
+            .expect("mounting a file system requires root, or sudo without a password");
+        assert_ne!(device(), parent, "{} is not mounted", dir.display());
+        Self { dir: dir.to_owned(), device: device(), _mount: mount }
     }
 
     /// Blocks every write until the result is dropped. A process with a blocked write cannot exit, so drop the result first.
@@ -53,27 +55,18 @@ impl LoopDisk {
     #[must_use]
     pub fn freeze(&self) -> Frozen {
         let mut command = privileged("sh");
-        command.args(["-c", FREEZE]).arg(&self.dir).arg(self.device.to_string()).process_group(0);
-        let mut frozen = Frozen(Process::start_held(command).expect("start a shell"));
-        frozen.0.line_with("is-frozen", TIMEOUT);
-        frozen
-    }
-}
-
-impl Drop for LoopDisk {
-    fn drop(&mut self) {
-        unmount(&self.dir);
+        command.args(["-c", FREEZE]).arg(&self.dir).arg(self.device.to_string());
+        Frozen(Guard::start(command, "is-frozen").expect("freeze the disk"))
     }
 }
 
 /// Thaws a [`LoopDisk`] when it is dropped.
 #[derive(Debug)]
-pub struct Frozen(Process);
+pub struct Frozen(Guard);
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        self.0.release();
-        let is_thawed = within(TIMEOUT, || self.0.ended()).is_some_and(|status| status.success());
-        assert!(is_thawed || thread::panicking(), "cannot thaw the disk: {:?}", self.0.lines());
+        let thawed = self.0.undo();
+        assert!(thawed.is_ok() || thread::panicking(), "cannot thaw the disk: {thawed:?}");
     }
 }
