@@ -327,6 +327,7 @@ demo: compile kubernetes quick-images ## an example application, from kubectl ap
 
 BENCH_RUN = $(if $(BASELINE),MILENA_BASELINE="$(BASELINE)") $(RELEASE)/milena-bench run $(if $(ALONE),--alone) \
 	$(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PARTITIONS),--partitions "$(PARTITIONS)")
+BENCH_WITHOUT_KAFKA = $(BENCH_RUN) $(if $(ALONE)$(BASELINE),,--alone)
 
 .PHONY: bench-build
 bench-build: setup kafka
@@ -336,7 +337,7 @@ bench-build: setup kafka
 .PHONY: bench
 bench: bench-build ## Milena against Apache Kafka, a table of ratios; ROWS="..." chooses, ALONE=1 leaves Kafka out, BASELINE=binary replaces it
 	$(BENCH_RUN) --rows "$(ROWS)"
-	$(if $(ROWS),,python3 bench/partitions.py $(or $(MILENA_BROKER),$(RELEASE)/milena-broker))
+	$(if $(ROWS),,$(BENCH_WITHOUT_KAFKA) --rows partitions)
 
 .PHONY: bench-disks
 bench-disks: bench-build ## slow and frozen disks, beside Apache Kafka; as root
@@ -365,8 +366,9 @@ bench-failover: bench-build ## what clients notice when one of three brokers fai
 	$(RELEASE)/milena-bench failover --cases "$(CASES)" --rounds $(or $(ROUNDS),3) --kafka-rounds $(or $(KAFKA_ROUNDS),1) $(if $(ALONE),--alone)
 
 .PHONY: bench-partitions
-bench-partitions: build ## what 10,000 partitions cost: descriptors, memory, idle CPU, both kinds of start
-	python3 bench/partitions.py $(RELEASE)/milena-broker
+bench-partitions: ## what 10,000 partitions cost: descriptors, memory, idle CPU, both kinds of start
+	cargo build --release --locked -p milena-broker -p milena-bench
+	$(BENCH_WITHOUT_KAFKA) --rows partitions
 
 .PHONY: bench-steps
 bench-steps: ## the steps of produce and fetch: timed, and counted in instructions if valgrind is installed
@@ -374,8 +376,9 @@ bench-steps: ## the steps of produce and fetch: timed, and counted in instructio
 	@bench/instructions.sh
 
 .PHONY: bench-tools
-bench-tools: build kafka ## what a call of a command-line tool costs, Kafka's and ours
-	python3 bench/tools.py $(RELEASE)/milena
+bench-tools: kafka ## what a call of a command-line tool costs, Kafka's and ours
+	cargo build --release --locked -p milena-broker -p milena-tools -p milena-bench
+	$(BENCH_RUN) --rows tools --fill 0
 
 .PHONY: bench-rolls
 bench-rolls: setup kafka kubernetes images ## what clients notice when brokers get a new image: COUNT=20
@@ -399,8 +402,8 @@ bench-in-place: setup build kafka kafka-3.9 kafka-4.1 ## the longest client gap 
 
 .PHONY: bench-start
 bench-start: ## start-up time and idle memory of the broker
-	cargo build --release --locked -p milena-broker
-	bench/start.sh $(RELEASE)/milena-broker
+	cargo build --release --locked -p milena-broker -p milena-bench
+	$(BENCH_WITHOUT_KAFKA) --rows "start idle" --fill 0
 
 # Two lanes of about the same length. The tests with pods wait most of the time, so the tests that compile run beside them.
 # `kubernetes-check` compares the whole machine, so it runs alone.

@@ -1,178 +1,120 @@
-//! A cluster of three combined broker and controller nodes with default settings, running Milena or Apache Kafka.
+//! A [`TestCluster`] of combined nodes with default settings, release binaries and Kafka's usual JVM options.
 //!
-//! The nodes listen on loopback, or each node runs in a separate network namespace ([`Network`]). Node ids start at 1.
+//! Its waits poll more often than those of the tests, because their duration is measured. They return errors instead of
+//! panicking, so that the other rows still run.
 
 mod spread;
 
-use std::ffi::OsStr;
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::ffi::OsString;
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use milena_protocol::Request;
 use milena_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::messages::describe_quorum::{RequestPartitionData, RequestTopicData};
 use milena_protocol::messages::elect_leaders::TopicPartitions;
-use milena_protocol::messages::metadata::{MetadataRequestTopic, MetadataResponsePartition};
 use milena_protocol::messages::{
-    AlterPartitionReassignmentsRequest, CreateTopicsRequest, DescribeQuorumRequest, ElectLeadersRequest,
-    MetadataRequest,
+    AlterPartitionReassignmentsRequest, CreateTopicsRequest, ElectLeadersRequest,
 };
-use milena_tests::{Process, frame};
+use milena_tests::{Flavor, Network, Node, Process, TestCluster};
 use tempfile::TempDir;
 
 pub(crate) use self::spread::SpreadTopic;
-use crate::network::Network;
-use crate::server::{CLUSTER_ID, KAFKA_JVM, Peer, broker_binary, format_kafka, free_port, kafka_classes};
+use crate::server::{KAFKA_JVM, Peer, binary, kafka_classes};
 
 pub(crate) const NODES: i32 = 3;
 /// Timeout for a start, a clean shutdown or a leader change.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Milena starts within some tens of milliseconds.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const TIMEOUT_MS: i32 = 60_000;
 const PREFERRED: i8 = 0;
 
-/// One broker process.
-#[derive(Debug)]
-pub(crate) struct Node {
-    pub(crate) id: i32,
-    /// `host:port` for clients and brokers.
-    pub(crate) address: String,
-    /// `host:port` of the metrics. Only Milena listens on it.
-    pub(crate) http_address: String,
-    controller_address: String,
-    dir: PathBuf,
-    process: Option<Process>,
+/// The differences from three nodes on loopback.
+#[derive(Debug, Default)]
+pub(crate) struct Setup<'a> {
+    pub(crate) is_single: bool,
+    pub(crate) network: Option<Network>,
+    pub(crate) variables: &'a [(&'a str, &'a str)],
+    pub(crate) arguments: &'a [&'a str],
 }
 
 /// A running cluster. Dropping it stops the nodes.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) peer: Peer,
-    pub(crate) nodes: Vec<Node>,
     /// Time from the start of the first process until every node lists all brokers in Metadata.
     pub(crate) started_in: Duration,
-    network: Option<Network>,
-    variables: Vec<(String, String)>,
-    // Must be dropped after the processes.
-    directory: TempDir,
+    addresses: Vec<String>,
+    inner: TestCluster,
+}
+
+impl Deref for Cluster {
+    type Target = TestCluster;
+
+    fn deref(&self) -> &TestCluster {
+        &self.inner
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut TestCluster {
+        &mut self.inner
+    }
 }
 
 impl Cluster {
-    /// Starts the nodes with their files under `data`. They listen on loopback if `network` is `None`.
-    pub(crate) fn start(peer: Peer, data: &Path, network: Option<Network>) -> anyhow::Result<Self> {
-        Self::start_on(peer, data, network, &[])
+    /// Starts three nodes on loopback, with their files under `data`.
+    pub(crate) fn start(peer: Peer, data: &Path) -> anyhow::Result<Self> {
+        Self::start_with(peer, data, Setup::default(), |_| String::new())
     }
 
-    /// Like `start`, with the given log directory for each node that has an entry in `log_dirs`.
-    pub(crate) fn start_on(
+    /// Like `start`. `properties` returns additional lines for the properties of a node.
+    pub(crate) fn start_with(
         peer: Peer,
         data: &Path,
-        network: Option<Network>,
-        log_dirs: &[PathBuf],
+        setup: Setup<'_>,
+        properties: impl Fn(&Node) -> String,
     ) -> anyhow::Result<Self> {
-        Self::start_nodes(peer, data, network, log_dirs, "", &[])
-    }
-
-    /// Starts the nodes on loopback, with extra lines for their properties.
-    pub(crate) fn start_with(peer: Peer, data: &Path, extra: &str) -> anyhow::Result<Self> {
-        Self::start_nodes(peer, data, None, &[], extra, &[])
-    }
-
-    /// Starts Milena on loopback, with extra lines for its properties and with environment variables.
-    pub(crate) fn milena_with(data: &Path, extra: &str, variables: &[(&str, &str)]) -> anyhow::Result<Self> {
-        Self::start_nodes(Peer::Milena, data, None, &[], extra, variables)
-    }
-
-    fn start_nodes(
-        peer: Peer,
-        data: &Path,
-        network: Option<Network>,
-        log_dirs: &[PathBuf],
-        extra: &str,
-        variables: &[(&str, &str)],
-    ) -> anyhow::Result<Self> {
-        let directory = TempDir::with_prefix_in("milena-bench-", data)?;
-        let mut nodes = Vec::new();
-        for id in 1..=NODES {
-            let dir = directory.path().join(format!("node-{id}"));
-            fs::create_dir(&dir)?;
-            let address = || {
-                let host = network.as_ref().map(|network| network.address(id.unsigned_abs()).to_string());
-                anyhow::Ok(format!("{}:{}", host.as_deref().unwrap_or("127.0.0.1"), free_port()?))
-            };
-            let (address, controller_address) = (address()?, address()?);
-            let http_address = format!("127.0.0.1:{}", free_port()?);
-            nodes.push(Node { id, address, http_address, controller_address, dir, process: None });
+        let count = if setup.is_single { 1 } else { NODES };
+        let directory = TempDir::with_prefix_in("milena-bench-", data.canonicalize()?)?;
+        let mut inner = TestCluster::prepare_default(directory, count as usize, setup.network)?;
+        for id in 1..=count {
+            let text = properties(inner.node(id));
+            inner.configure(id, &text.lines().filter_map(|line| line.split_once('=')).collect::<Vec<_>>())?;
+            let mut command_line = program(peer, inner.node(id).dir())?;
+            command_line.extend(setup.arguments.iter().map(OsString::from));
+            inner.set_command_line(id, command_line);
+            inner.set_flavor(id, if peer == Peer::Kafka { Flavor::Kafka } else { Flavor::Milena });
+            inner.format(id)?;
         }
-        let voters = nodes.iter().map(|node| format!("{}@{}", node.id, node.controller_address));
-        let voters = voters.collect::<Vec<_>>().join(",");
-        for (index, node) in nodes.iter().enumerate() {
-            let log_dir = log_dirs.get(index).cloned().unwrap_or_else(|| node.default_log_dir());
-            node.write_properties(&voters, &log_dir, extra)?;
-            if peer == Peer::Kafka {
-                format_kafka(&node.properties(), &[])?;
-            }
-        }
-        let started_in = Duration::ZERO;
-        let variables = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let mut cluster = Self { peer, nodes, started_in, network, variables, directory };
-        let started = Instant::now();
-        (1..=NODES).try_for_each(|id| cluster.launch(id))?;
-        cluster.await_all()?;
+        let addresses = inner.nodes().iter().map(Node::bootstrap).collect();
+        let (mut cluster, started) =
+            (Self { peer, started_in: Duration::ZERO, addresses, inner }, Instant::now());
+        (1..=count).try_for_each(|id| cluster.launch_with(id, setup.variables))?;
+        cluster.await_ready()?;
         cluster.started_in = started.elapsed();
         Ok(cluster)
     }
 
     /// Stops the nodes and returns the directory that contains their files.
     pub(crate) fn end(self) -> TempDir {
-        self.directory
-    }
-
-    /// Starts a stopped node without waiting until it is ready.
-    pub(crate) fn launch(&mut self, id: i32) -> anyhow::Result<()> {
-        let program = match self.peer {
-            Peer::Kafka => PathBuf::from("java"),
-            Peer::Milena | Peer::Baseline => broker_binary(self.peer)?,
-        };
-        let mut command = self.command(id, program.as_os_str());
-        if self.peer == Peer::Kafka {
-            command.args(KAFKA_JVM).args(kafka_classes()).arg("kafka.Kafka");
-        }
-        command.envs(self.variables.clone());
-        let node = self.node_mut(id);
-        command.arg(node.properties()).current_dir(&node.dir);
-        command.env("CLUSTER_ID", CLUSTER_ID).env("MILENA_HTTP_LISTEN", &node.http_address);
-        node.process = Some(Process::start(command)?);
-        Ok(())
-    }
-
-    fn command(&self, id: i32, program: &OsStr) -> Command {
-        match &self.network {
-            Some(network) => network.command(id.unsigned_abs(), program),
-            None => Command::new(program),
-        }
-    }
-
-    /// Returns the comma-separated `host:port` of all brokers.
-    pub(crate) fn bootstrap(&self) -> String {
-        self.addresses().join(",")
+        self.inner.into_directory()
     }
 
     /// Returns the `host:port` of each broker, in the order of the node ids.
     pub(crate) fn addresses(&self) -> Vec<&str> {
-        self.nodes.iter().map(|node| node.address.as_str()).collect()
+        self.addresses.iter().map(String::as_str).collect()
     }
 
-    pub(crate) fn node(&self, id: i32) -> &Node {
-        &self.nodes[(id - 1) as usize]
+    pub(crate) fn address(&self, id: i32) -> &str {
+        &self.addresses[(id - 1) as usize]
     }
 
-    fn node_mut(&mut self, id: i32) -> &mut Node {
-        &mut self.nodes[(id - 1) as usize]
+    pub(crate) fn process(&self, id: i32) -> anyhow::Result<&Process> {
+        self.node(id).process().context("the node is not running")
     }
 
     /// Returns a node other than `id`.
@@ -180,177 +122,125 @@ impl Cluster {
         self.node(id % NODES + 1)
     }
 
-    pub(crate) fn kill(&mut self, id: i32) {
-        if let Some(mut process) = self.node_mut(id).process.take() {
-            process.kill();
-        }
-    }
-
     /// Waits for a node to exit after it received a stop signal.
     pub(crate) fn await_end(&mut self, id: i32) -> anyhow::Result<()> {
-        let Some(mut process) = self.node_mut(id).process.take() else { return Ok(()) };
-        wait_for("a clean shutdown", || process.ended().map(|_| ()))
-    }
-
-    /// Blocks all network traffic to and from the node.
-    pub(crate) fn cut(&self, id: i32) -> anyhow::Result<()> {
-        self.network.as_ref().context("the cluster has no network namespaces")?.cut(id.unsigned_abs())
-    }
-
-    pub(crate) fn heal(&self, id: i32) -> anyhow::Result<()> {
-        self.network.as_ref().context("the cluster has no network namespaces")?.heal(id.unsigned_abs())
+        wait_for("a clean shutdown", || (self.process(id).is_err() || self.has_ended(id)).then_some(()))
     }
 
     /// Waits until every node lists all brokers in Metadata.
-    pub(crate) fn await_all(&mut self) -> anyhow::Result<()> {
-        for node in &mut self.nodes {
-            wait_for("all brokers in Metadata", || {
-                let ended = node.process.as_mut().and_then(Process::ended);
-                assert!(ended.is_none(), "node {} ended with {ended:?}", node.id);
-                node.brokers().is_ok_and(|count| count == NODES as usize).then_some(())
+    pub(crate) fn await_ready(&mut self) -> anyhow::Result<()> {
+        let count = self.addresses.len();
+        for id in 1..=count as i32 {
+            wait_every(START_POLL_INTERVAL, "all brokers in Metadata", || {
+                (self.has_ended(id) || self.node(id).brokers().is_ok_and(|ids| ids.len() == count))
+                    .then_some(())
             })?;
+            ensure!(!self.has_ended(id), "node {id} exited:\n{}", self.node(id).lines().join("\n"));
         }
         Ok(())
     }
 
-    /// Returns the active controller as reported by the given node.
-    pub(crate) fn controller(&self, node_id: i32) -> anyhow::Result<i32> {
-        wait_for("an active controller", || self.node(node_id).controller())
+    pub(crate) fn active_controller(&self) -> anyhow::Result<i32> {
+        wait_for("an active controller", || self.node(1).controller().ok().flatten())
     }
 
-    /// Creates a topic with three replicas and waits until all replicas are in sync.
+    /// Returns a topic with a replica on every node.
+    pub(crate) fn new_topic(&self, name: &str, partitions: usize) -> CreatableTopic {
+        let (num_partitions, replication_factor) = (partitions as i32, self.addresses.len() as i16);
+        CreatableTopic { name: name.into(), num_partitions, replication_factor, ..Default::default() }
+    }
+
+    /// Creates a topic without waiting for its leaders.
+    pub(crate) fn request_topic(&self, topic: CreatableTopic) -> anyhow::Result<()> {
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, validate_only: false };
+        let response = self.node(1).send(7, &request)?;
+        ensure!(response.topics.iter().all(|topic| topic.error_code == 0), "topic rejected: {response:?}");
+        Ok(())
+    }
+
+    /// Creates a topic with a replica on every node, and waits until all replicas are in sync.
     pub(crate) fn create_topic(&self, name: &str, partitions: usize) -> anyhow::Result<()> {
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: partitions as i32,
-            replication_factor: NODES as i16,
-            ..Default::default()
-        };
-        let topics = vec![topic];
-        let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
-        let response = self.node(1).request(7, &request)?;
-        ensure!(
-            response.topics.iter().all(|topic| topic.error_code == 0),
-            "topic {name} was rejected: {response:?}"
-        );
+        self.request_topic(self.new_topic(name, partitions))?;
         self.await_in_sync(name)
     }
 
     /// Waits until every node reports that all replicas of the topic are in sync.
     pub(crate) fn await_in_sync(&self, topic: &str) -> anyhow::Result<()> {
-        let has_full_isr = |partition: &MetadataResponsePartition| {
-            partition.isr_nodes.len() == partition.replica_nodes.len()
-        };
-        self.nodes.iter().try_for_each(|node| {
+        self.nodes().iter().try_for_each(|node| {
             wait_for("replicas in sync", || {
-                let partitions = node.partitions(topic)?;
-                (!partitions.is_empty() && partitions.iter().all(has_full_isr)).then_some(())
+                node.reports_all(topic, |it| it.isr_nodes.len() == it.replica_nodes.len()).then_some(())
             })
         })
     }
 
+    /// Returns true if another node than `failed` reports other leaders for all partitions of the topic.
+    pub(crate) fn has_replaced(&self, topic: &str, failed: i32) -> bool {
+        self.other(failed).reports_all(topic, |it| it.leader_id >= 0 && it.leader_id != failed)
+    }
+
     /// Makes `leader(partition)` the leader of each partition. The topic must have a replica on every node.
     pub(crate) fn lead(&self, topic: &str, leader: impl Fn(i32) -> i32) -> anyhow::Result<()> {
-        let partitions = self.node(1).partitions(topic).context("the topic is not in Metadata")?;
-        let indexes: Vec<i32> = partitions.iter().map(|partition| partition.partition_index).collect();
+        let listed = self.node(1).metadata(&[topic])?.topics.pop().context("the topic is not in Metadata")?;
+        let indexes = 0..listed.partitions.len() as i32;
         let replicas = |first: i32| (0..NODES).map(|step| (first - 1 + step) % NODES + 1).collect();
-        let reassignment = indexes.iter().map(|&partition_index| ReassignablePartition {
+        let partitions = indexes.clone().map(|partition_index| ReassignablePartition {
             partition_index,
             replicas: Some(replicas(leader(partition_index))),
         });
-        let reassignment = ReassignableTopic { name: topic.into(), partitions: reassignment.collect() };
-        let request = AlterPartitionReassignmentsRequest {
-            timeout_ms: TIMEOUT_MS,
-            topics: vec![reassignment],
-            ..Default::default()
-        };
-        self.node(1).request(0, &request)?;
-        let elected = TopicPartitions { topic: topic.into(), partitions: indexes };
-        wait_for("the requested leaders", || {
-            let topic_partitions = Some(vec![elected.clone()]);
-            let request =
-                ElectLeadersRequest { election_type: PREFERRED, topic_partitions, timeout_ms: TIMEOUT_MS };
-            self.node(1).request(2, &request).ok()?;
-            self.nodes.iter().all(|node| node.reports_leaders(topic, &leader)).then_some(())
+        let topics = vec![ReassignableTopic { name: topic.into(), partitions: partitions.collect() }];
+        let request =
+            AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
+        self.node(1).send(0, &request)?;
+        self.elect(topic, indexes.collect(), leader)
+    }
+
+    /// Elects the preferred leaders until every node reports `leader(partition)` for each partition.
+    fn elect(&self, topic: &str, partitions: Vec<i32>, leader: impl Fn(i32) -> i32) -> anyhow::Result<()> {
+        let topic_partitions = Some(vec![TopicPartitions { topic: topic.into(), partitions }]);
+        let request =
+            ElectLeadersRequest { election_type: PREFERRED, topic_partitions, timeout_ms: TIMEOUT_MS };
+        let is_led = |node: &Node| node.reports_all(topic, |it| it.leader_id == leader(it.partition_index));
+        wait_for("the preferred leaders", || {
+            let is_done = self.nodes().iter().all(is_led);
+            if !is_done {
+                self.node(1).send(2, &request).ok()?;
+            }
+            is_done.then_some(())
         })
     }
 }
 
-impl Node {
-    pub(crate) fn default_log_dir(&self) -> PathBuf {
-        self.dir.join("data")
+/// Returns the command line that starts the broker of `peer`.
+fn program(peer: Peer, directory: &Path) -> anyhow::Result<Vec<OsString>> {
+    if peer == Peer::Kafka {
+        let classes = kafka_classes();
+        let options = KAFKA_JVM.iter().copied().chain(classes.iter().map(String::as_str));
+        return Ok(["java"].into_iter().chain(options).chain(["kafka.Kafka"]).map(OsString::from).collect());
     }
-
-    fn properties(&self) -> PathBuf {
-        self.dir.join("server.properties")
-    }
-
-    fn write_properties(&self, voters: &str, log_dir: &Path, extra: &str) -> anyhow::Result<()> {
-        let Self { id, address, controller_address, .. } = self;
-        let properties = format!(
-            "node.id={id}\nprocess.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
-             listeners=PLAINTEXT://{address},CONTROLLER://{controller_address}\n\
-             advertised.listeners=PLAINTEXT://{address}\ncontroller.listener.names=CONTROLLER\n\
-             inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\n{extra}",
-            log_dir.display()
-        );
-        Ok(fs::write(self.properties(), properties)?)
-    }
-
-    /// Returns the running process.
-    pub(crate) fn process(&self) -> anyhow::Result<&Process> {
-        self.process.as_ref().context("the node is not running")
-    }
-
-    pub(crate) fn request<R: Request>(&self, version: i16, request: &R) -> std::io::Result<R::Response> {
-        frame::exchange(&mut frame::connect(&self.address)?, version, request)
-    }
-
-    fn brokers(&self) -> std::io::Result<usize> {
-        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        Ok(self.request(12, &request)?.brokers.len())
-    }
-
-    /// Returns the partitions of a topic from this node's Metadata response, if available.
-    pub(crate) fn partitions(&self, topic: &str) -> Option<Vec<MetadataResponsePartition>> {
-        let named = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
-        let topics = Some(vec![named]);
-        let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
-        Some(self.request(12, &request).ok()?.topics.pop()?.partitions)
-    }
-
-    pub(crate) fn reports_leaders(&self, topic: &str, leader: impl Fn(i32) -> i32) -> bool {
-        let is_led =
-            |partition: &MetadataResponsePartition| partition.leader_id == leader(partition.partition_index);
-        self.partitions(topic).is_some_and(|partitions| partitions.iter().all(is_led))
-    }
-
-    /// Returns true if this node reports a leader other than `failed` for every partition of the topic.
-    pub(crate) fn reports_other_leaders(&self, topic: &str, failed: i32) -> bool {
-        let is_led =
-            |partition: &MetadataResponsePartition| partition.leader_id >= 0 && partition.leader_id != failed;
-        self.partitions(topic)
-            .is_some_and(|partitions| !partitions.is_empty() && partitions.iter().all(is_led))
-    }
-
-    /// Returns the leader of the metadata quorum as reported by this node.
-    pub(crate) fn controller(&self) -> Option<i32> {
-        let partitions = vec![RequestPartitionData { partition_index: 0 }];
-        let topics = vec![RequestTopicData { topic_name: "__cluster_metadata".into(), partitions }];
-        let response = self.request(1, &DescribeQuorumRequest { topics }).ok()?;
-        let mut leaders = response.topics.iter().flat_map(|topic| &topic.partitions);
-        leaders.find(|led| led.error_code == 0 && led.leader_id > 0).map(|led| led.leader_id)
-    }
+    // With this name, the multi-call program `milena` is a broker too.
+    let link = directory.join("milena-broker");
+    std::os::unix::fs::symlink(binary(peer, "milena-broker")?, &link)?;
+    Ok(vec![link.into()])
 }
 
 /// Polls until `probe` returns a value.
-pub(crate) fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+pub(crate) fn wait_for<T>(what: &str, probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+    wait_every(POLL_INTERVAL, what, probe)
+}
+
+/// Like [`wait_for`], with a pause of `interval`.
+pub(crate) fn wait_every<T>(
+    interval: Duration,
+    what: &str,
+    mut probe: impl FnMut() -> Option<T>,
+) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         if let Some(found) = probe() {
             return Ok(found);
         }
         ensure!(started.elapsed() < WAIT_TIMEOUT, "{what}: not within {WAIT_TIMEOUT:?}");
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(interval);
     }
 }

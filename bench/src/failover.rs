@@ -17,14 +17,14 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use milena_tests::Network;
 
 use self::case::{CASES, Fault, Victim};
 use self::clients::{Client, FAMILIES, PARTITIONS};
 use self::history::Impact;
 use self::table::Table;
-use crate::cluster::{Cluster, NODES, wait_for};
-use crate::network::Network;
+use crate::cluster::{Cluster, NODES, Setup, wait_for};
 use crate::server::Peer;
 
 /// How long a paused or disconnected process stays unreachable.
@@ -72,7 +72,9 @@ fn measure(
     data: &Path,
     table: &mut Table,
 ) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(peer, data, Some(Network::new(NODES.unsigned_abs())?))?;
+    ensure!(rustix::process::geteuid().is_root(), "network namespaces require root");
+    let setup = Setup { network: Some(Network::start(NODES as usize)), ..Setup::default() };
+    let mut cluster = Cluster::start_with(peer, data, setup, |_| String::new())?;
     FAMILIES.iter().try_for_each(|family| cluster.create_topic(family, PARTITIONS))?;
     let mut clients =
         FAMILIES.map(|family| Client::start(family, &cluster)).into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -110,7 +112,7 @@ fn measure(
 /// Runs one case and then restores the cluster.
 fn run_case(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyhow::Result<CaseRun> {
     let case = &CASES[index];
-    let controller = cluster.controller(1)?;
+    let controller = cluster.active_controller()?;
     let victim = if case.victim == Victim::Leader { controller % NODES + 1 } else { controller };
     let leader = |partition: i32| match case.victim {
         Victim::Controller => (controller + partition % (NODES - 1)) % NODES + 1,
@@ -123,14 +125,13 @@ fn run_case(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyh
     thread::sleep(REST);
     let (start_us, started) = (now_us(), Instant::now());
     inject(case.fault, victim, cluster)?;
-    let other = cluster.other(victim).id;
     if case.victim != Victim::Leader {
-        wait_for("another controller", || cluster.node(other).controller().filter(|id| *id != victim))?;
+        wait_for("another controller", || {
+            cluster.other(victim).controller().ok()?.filter(|id| *id != victim)
+        })?;
     }
     for family in FAMILIES {
-        wait_for("other leaders", || {
-            cluster.node(other).reports_other_leaders(family, victim).then_some(())
-        })?;
+        wait_for("other leaders", || cluster.has_replaced(family, victim).then_some(()))?;
     }
     let replaced_ms = started.elapsed().as_secs_f64() * 1000.0;
     if !case.fault.ends_process() {
@@ -145,25 +146,25 @@ fn run_case(index: usize, cluster: &mut Cluster, clients: &mut [Client]) -> anyh
         cluster.await_end(victim)?;
         cluster.launch(victim)?;
     }
-    cluster.await_all()?;
+    cluster.await_ready()?;
     FAMILIES.iter().try_for_each(|family| cluster.await_in_sync(family))?;
     Ok(CaseRun { case: index, time, replaced_ms })
 }
 
 fn inject(fault: Fault, victim: i32, cluster: &mut Cluster) -> anyhow::Result<()> {
     match fault {
-        Fault::Stop => cluster.node(victim).process()?.signal("TERM"),
+        Fault::Stop => cluster.process(victim)?.signal("TERM"),
         Fault::Kill => cluster.kill(victim),
-        Fault::Pause => cluster.node(victim).process()?.signal("STOP"),
-        Fault::Cut => cluster.cut(victim)?,
+        Fault::Pause => cluster.process(victim)?.signal("STOP"),
+        Fault::Cut => cluster.network().context("no network")?.set_connected(victim, false),
     }
     Ok(())
 }
 
 fn end_fault(fault: Fault, victim: i32, cluster: &Cluster) -> anyhow::Result<()> {
     match fault {
-        Fault::Pause => cluster.node(victim).process()?.signal("CONT"),
-        Fault::Cut => cluster.heal(victim)?,
+        Fault::Pause => cluster.process(victim)?.signal("CONT"),
+        Fault::Cut => cluster.network().context("no network")?.set_connected(victim, true),
         Fault::Stop | Fault::Kill => {}
     }
     Ok(())

@@ -16,7 +16,6 @@ mod frames;
 mod load;
 mod machine;
 mod meter;
-mod network;
 mod report;
 mod rows;
 mod server;

@@ -1,6 +1,7 @@
 //! The benchmark rows, their order, and helpers to run and report them.
 
 mod bucket;
+mod calls;
 mod cluster;
 mod cold;
 mod console;
@@ -10,6 +11,7 @@ mod groups;
 mod latency;
 mod members;
 mod mirror;
+mod partitions;
 mod process;
 mod produce;
 mod scale;
@@ -73,6 +75,8 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
 
 /// Rows that run only when they are named, after [`ROWS`]. They start their own brokers. Those with loop devices require root.
 pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
+    ("partitions", partitions::partitions),
+    ("tools", calls::calls),
     ("synced", synced::synced),
     ("streams", streams::streams),
     ("mirror", mirror::mirror),
@@ -308,11 +312,15 @@ impl Bench {
             self.record(&format!("{name}: {measure}"), results, floor.as_ref().map(value), value, goal);
         };
         if meter == Meter::Clock {
-            record(rate.0, &|it| it.rate, rate.1);
+            record(rate.0, &|it: &Sample| it.rate, rate.1);
             record(&format!("CPU s per {unit}"), &Sample::cpu_seconds_per_unit, cpu);
         }
         for (index, count) in meter.count_names().iter().enumerate() {
-            record(&format!("{count} per {unit}"), &|it| it.cost.counts[index] / it.units, Goal::None);
+            record(
+                &format!("{count} per {unit}"),
+                &|it: &Sample| it.cost.counts[index] / it.units,
+                Goal::None,
+            );
         }
     }
 

@@ -6,24 +6,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
-use milena_protocol::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, ListOffsetsRequest, MetadataRequest,
-    create_topics::CreatableTopic,
-    list_offsets::{ListOffsetsPartition, ListOffsetsTopic},
-};
+use anyhow::{Context, bail, ensure};
+use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::{DeleteTopicsRequest, ListOffsetsRequest};
 pub(crate) use milena_tests::ports::free_port;
 use milena_tests::{Process, frame, paths};
 use tempfile::TempDir;
 
+use crate::cluster::{Cluster, Setup, wait_for};
 use crate::usage;
 
-/// Timeout for a start.
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The environment variable with the binary of [`Peer::Baseline`].
 pub(crate) const BASELINE: &str = "MILENA_BASELINE";
-pub(crate) const CLUSTER_ID: &str = "bWlsZW5hLWJlbmNoLTAwMA";
 /// The JVM options that `kafka-server-start.sh` uses.
 pub(crate) const KAFKA_JVM: &[&str] = &[
     "-Xmx1G",
@@ -35,8 +29,8 @@ pub(crate) const KAFKA_JVM: &[&str] = &[
     "-XX:+ExplicitGCInvokesConcurrent",
     "-Djava.awt.headless=true",
 ];
-const SETTINGS: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
-    inter.broker.listener.name=PLAINTEXT\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=5\n\
+/// The settings of a single broker.
+const SETTINGS: &str = "offsets.topic.replication.factor=1\noffsets.topic.num.partitions=5\n\
     transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
     share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n\
     group.consumer.min.session.timeout.ms=12000\n\
@@ -63,89 +57,81 @@ impl Peer {
     }
 }
 
-/// A running server process with a temporary directory. Dropping it stops the process.
+/// A single broker or a floor program, with a temporary directory. Dropping it stops the process.
 #[derive(Debug)]
 pub(crate) struct Server {
-    process: Process,
-    peer: Option<Peer>,
     pub(crate) address: String,
-    /// The address of `/livez` and `/readyz`. Only Milena listens on it.
-    pub(crate) http_address: String,
-    /// Time from the start of the process to its first response.
+    /// Time from the start of a broker to its first response.
     pub(crate) started_in: Duration,
-    directory: TempDir,
+    process_id: u32,
+    running: Running,
+}
+
+#[derive(Debug)]
+enum Running {
+    Broker(Box<Cluster>),
+    Floor(Box<Process>, TempDir),
 }
 
 impl Server {
     /// Starts a broker with its files under `data` and waits until its Metadata response lists a broker.
     pub(crate) fn start(peer: Peer, data: &Path) -> anyhow::Result<Self> {
-        Self::start_with(peer, data, |_| String::new())
+        Self::start_with(peer, data, &[], |_| String::new())
     }
 
-    /// Like `start`, with extra settings that are built from the client and controller addresses.
+    /// Like `start`, with extra arguments, and with extra settings that are built from the client and controller addresses.
     pub(crate) fn start_with(
         peer: Peer,
         data: &Path,
-        extra: impl FnOnce([&str; 2]) -> String,
+        arguments: &[&str],
+        extra: impl Fn([&str; 2]) -> String,
     ) -> anyhow::Result<Self> {
-        let (address, directory) = Self::prepare(peer, data, extra)?;
-        Self::launch(peer, address, directory, &[])
+        let setup = Setup { is_single: true, arguments, ..Setup::default() };
+        let cluster = Cluster::start_with(peer, data, setup, |node| {
+            format!("{SETTINGS}{}", extra([&node.bootstrap(), &node.controller_address()]))
+        })?;
+        let (address, process_id) = (cluster.address(1).to_owned(), cluster.process(1)?.id());
+        Ok(Self {
+            address,
+            started_in: cluster.started_in,
+            process_id,
+            running: Running::Broker(Box::new(cluster)),
+        })
     }
 
-    /// Starts Milena with extra arguments.
-    pub(crate) fn milena_with(data: &Path, arguments: &[&str]) -> anyhow::Result<Self> {
-        let (address, directory) = Self::prepare(Peer::Milena, data, |_| String::new())?;
-        Self::launch(Peer::Milena, address, directory, arguments)
-    }
-
-    /// Creates a directory with the broker configuration. Returns the client address and the directory.
-    fn prepare(
-        peer: Peer,
-        data: &Path,
-        extra: impl FnOnce([&str; 2]) -> String,
-    ) -> anyhow::Result<(String, TempDir)> {
-        let directory = TempDir::with_prefix_in("milena-bench-", data)?;
-        let ports = [free_port()?, free_port()?];
-        let properties = directory.path().join("server.properties");
-        let [client, controller] = ports.map(|port| format!("127.0.0.1:{port}"));
-        let logs = directory.path().join("data");
-        let listeners = format!(
-            "listeners=PLAINTEXT://{client},CONTROLLER://{controller}\nadvertised.listeners=PLAINTEXT://{client}\n\
-             controller.quorum.bootstrap.servers={controller}\nlog.dirs={}\n{SETTINGS}{}",
-            logs.display(),
-            extra([&client, &controller])
-        );
-        fs::write(&properties, listeners)?;
-        if peer == Peer::Kafka {
-            format_kafka(&properties, &["--standalone"])?;
-        }
-        Ok((client, directory))
-    }
-
-    fn launch(peer: Peer, address: String, directory: TempDir, arguments: &[&str]) -> anyhow::Result<Self> {
-        let mut command = match peer {
-            Peer::Kafka => kafka(),
-            Peer::Milena | Peer::Baseline => Command::new(broker_binary(peer)?),
-        };
-        command.arg(directory.path().join("server.properties")).args(arguments);
-        let http_address = format!("127.0.0.1:{}", free_port()?);
-        command.env("CLUSTER_ID", CLUSTER_ID).env("MILENA_HTTP_LISTEN", &http_address);
-        let started =
-            Self::run(command, address, directory, |address| brokers(address).is_ok_and(|count| count > 0));
-        Ok(Self { peer: Some(peer), http_address, ..started? })
+    /// Returns the broker as a cluster of one node.
+    pub(crate) fn broker(&self) -> anyhow::Result<&Cluster> {
+        let Running::Broker(cluster) = &self.running else { bail!("a floor program is not a broker") };
+        Ok(cluster)
     }
 
     /// Kills the process and returns the directory that contains its files.
-    pub(crate) fn kill(mut self) -> TempDir {
-        self.process.kill();
-        self.directory
+    pub(crate) fn kill(self) -> TempDir {
+        match self.running {
+            Running::Broker(cluster) => cluster.end(),
+            Running::Floor(mut process, directory) => {
+                process.kill();
+                directory
+            }
+        }
     }
 
-    /// Kills the broker and restarts it with the same directory.
-    pub(crate) fn restart(self) -> anyhow::Result<Self> {
-        let Self { mut process, peer, address, directory, .. } = self;
-        process.kill();
-        Self::launch(peer.context("cannot restart a floor program")?, address, directory, &[])
+    /// Shuts the broker down cleanly.
+    pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
+        let Running::Broker(cluster) = &mut self.running else { bail!("cannot stop a floor program") };
+        cluster.process(1)?.signal("TERM");
+        cluster.await_end(1)
+    }
+
+    /// Kills the broker if it is running, and starts it with the same directory.
+    pub(crate) fn restart(&mut self) -> anyhow::Result<()> {
+        let Running::Broker(cluster) = &mut self.running else { bail!("cannot restart a floor program") };
+        cluster.kill(1);
+        let started = Instant::now();
+        cluster.launch(1)?;
+        cluster.await_ready()?;
+        (self.started_in, self.process_id) = (started.elapsed(), cluster.process(1)?.id());
+        Ok(())
     }
 
     /// Starts this program again as a floor program in `mode`.
@@ -167,75 +153,51 @@ impl Server {
         let address = format!("127.0.0.1:{}", free_port()?);
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["floor", mode, &address]).arg(directory.path().join("file")).args(arguments);
-        Self::run(command, address, directory, |address| frame::connect(address).is_ok())
-    }
-
-    fn run(
-        command: Command,
-        address: String,
-        directory: TempDir,
-        is_ready: impl Fn(&str) -> bool,
-    ) -> anyhow::Result<Self> {
-        let started = Instant::now();
-        let mut process = Process::start(command)?;
-        while !is_ready(&address) {
-            let ended = process.ended();
-            ensure!(ended.is_none(), "exited with {ended:?} during startup:\n{}", process.lines().join("\n"));
-            ensure!(started.elapsed() < TIMEOUT, "did not respond within {TIMEOUT:?}");
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        let mut process = Box::new(Process::start(command)?);
+        wait_for("a floor program", || {
+            (process.ended().is_some() || frame::connect(&address).is_ok()).then_some(())
+        })?;
+        ensure!(process.ended().is_none(), "the floor program exited:\n{}", process.lines().join("\n"));
+        let process_id = process.id();
         Ok(Self {
-            process,
-            peer: None,
             address,
-            http_address: String::new(),
-            started_in: started.elapsed(),
-            directory,
+            started_in: Duration::ZERO,
+            process_id,
+            running: Running::Floor(process, directory),
         })
     }
 
     /// Returns the process id.
     pub(crate) fn id(&self) -> u32 {
-        self.process.id()
+        self.process_id
     }
 
     /// Returns the directory of the server's files. A broker's logs are in its subdirectory `data` by default.
     pub(crate) fn directory(&self) -> &Path {
-        self.directory.path()
+        match &self.running {
+            Running::Broker(cluster) => cluster.node(1).dir(),
+            Running::Floor(_, directory) => directory.path(),
+        }
     }
 
     /// See [`touch_memory`].
     pub(crate) fn touch_memory(&self, bytes: u64) -> anyhow::Result<()> {
-        touch_memory(self.directory.path(), bytes)
+        touch_memory(self.directory(), bytes)
     }
 
     /// Returns the user and system CPU time so far, in seconds.
     pub(crate) fn cpu_seconds(&self) -> anyhow::Result<f64> {
-        usage::cpu_seconds(self.process.id())
+        usage::cpu_seconds(self.process_id)
     }
 
     pub(crate) fn resident_mib(&self) -> anyhow::Result<f64> {
-        usage::resident_mib(self.process.id())
+        usage::resident_mib(self.process_id)
     }
 
     /// Creates a topic and waits until all its partition leaders are ready.
     pub(crate) fn create_topic(&self, name: &str, partitions: usize) -> anyhow::Result<()> {
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: partitions as i32,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let response = frame::exchange(&mut frame::connect(&self.address)?, 5, &request)?;
-        let failed = response.topics.iter().find(|topic| topic.error_code != 0);
-        ensure!(failed.is_none(), "topic {name} was rejected: {failed:?}");
-        let deadline = Instant::now() + TIMEOUT;
-        while leaders(&self.address, name, partitions)? < partitions {
-            ensure!(Instant::now() < deadline, "topic {name} has no leaders");
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(())
+        self.broker()?.create_topic(name, partitions)?;
+        wait_for("leaders", || (leaders(&self.address, name, partitions).ok()? == partitions).then_some(()))
     }
 
     pub(crate) fn delete_topic(&self, name: &str) -> anyhow::Result<()> {
@@ -254,41 +216,21 @@ pub(crate) fn touch_memory(data: &Path, bytes: u64) -> anyhow::Result<()> {
     Ok((0..bytes >> 20).try_for_each(|_| file.write_all(&part))?)
 }
 
-fn kafka() -> Command {
-    let mut command = Command::new("java");
-    command.args(KAFKA_JVM).args(kafka_classes()).arg("kafka.Kafka");
-    command
-}
-
-/// Formats the directory of an Apache Kafka node.
-pub(crate) fn format_kafka(properties: &Path, extra: &[&str]) -> anyhow::Result<()> {
-    let properties = properties.to_string_lossy();
-    let arguments = ["format", "-t", CLUSTER_ID, "-c", &*properties];
-    milena_tests::java::tool("kafka.tools.StorageTool", &[&arguments[..], extra].concat()).map(drop)
-}
-
 /// Returns the JVM arguments that set Kafka's classpath and reduce logging.
 pub(crate) fn kafka_classes() -> [String; 3] {
     let classes = format!("{}/*", paths::cache().join("kafka/libs").display());
     ["-Dlog4j2.level=ERROR".to_owned(), "-cp".to_owned(), classes]
 }
 
-/// Returns the binary that the peer's environment variable names, otherwise the release binary next to this program.
-pub(crate) fn broker_binary(peer: Peer) -> anyhow::Result<PathBuf> {
-    let variable = if peer == Peer::Baseline { BASELINE } else { "MILENA_BROKER" };
-    if let Some(path) = std::env::var_os(variable) {
-        // The nodes of a cluster run in other working directories.
-        return fs::canonicalize(path).with_context(|| format!("find the binary in {variable}"));
-    }
-    let binary = std::env::current_exe()?.with_file_name("milena-broker");
-    ensure!(binary.exists(), "{} is missing", binary.display());
-    Ok(binary)
-}
-
-/// Returns the number of brokers in a Metadata response.
-pub(crate) fn brokers(address: &str) -> std::io::Result<usize> {
-    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-    Ok(frame::exchange(&mut frame::connect(address)?, 9, &request)?.brokers.len())
+/// Returns the binary of the baseline, or the program `name` of Milena. That is the one in its environment variable, such as
+/// `MILENA_BROKER`, or otherwise the one next to this program.
+pub(crate) fn binary(peer: Peer, name: &str) -> anyhow::Result<PathBuf> {
+    let variable =
+        if peer == Peer::Baseline { BASELINE.to_owned() } else { name.to_uppercase().replace('-', "_") };
+    let path =
+        std::env::var_os(variable).map_or(std::env::current_exe()?.with_file_name(name), PathBuf::from);
+    // Brokers run in other working directories.
+    fs::canonicalize(&path).with_context(|| format!("find {}", path.display()))
 }
 
 /// Counts the partitions whose leader serves ListOffsets. Metadata can list a leader before that broker has become leader.

@@ -8,7 +8,7 @@ use milena_tests::within;
 
 use super::clients::{Client, FAMILIES, PARTITIONS};
 use super::{REST, now_us, readback};
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{Cluster, NODES, Setup};
 use crate::report::{ABSENT, Goal, Measure};
 use crate::server::Peer;
 use crate::volume::Volume;
@@ -28,9 +28,11 @@ pub(crate) const MEASURES: [Measure; 7] = [
 
 /// Runs the case on a new cluster. The broker leads a third of the partitions.
 pub(crate) fn measure(peer: Peer, data: &Path, is_controller: bool) -> anyhow::Result<[f64; 7]> {
-    let mut volumes = (0..NODES).map(|_| Volume::mount(data)).collect::<anyhow::Result<Vec<_>>>()?;
-    let log_dirs: Vec<_> = volumes.iter().map(Volume::log_dir).collect();
-    let cluster = Cluster::start_on(peer, data, None, &log_dirs)?;
+    let volumes = (0..NODES).map(|_| Volume::mount(data)).collect::<anyhow::Result<Vec<_>>>()?;
+    let volume = |id: i32| &volumes[(id - 1) as usize];
+    let cluster = Cluster::start_with(peer, data, Setup::default(), |node| {
+        format!("log.dirs={}", volume(node.id()).path.display())
+    })?;
     for family in FAMILIES {
         cluster.create_topic(family, PARTITIONS)?;
         cluster.lead(family, |partition| partition % NODES + 1)?;
@@ -43,11 +45,11 @@ pub(crate) fn measure(peer: Peer, data: &Path, is_controller: bool) -> anyhow::R
     // This ends the last gap of the healthy period before the fault can extend it.
     clients.iter_mut().try_for_each(|client| client.await_acks(healthy.end))?;
 
-    let controller = cluster.controller(1)?;
-    let victim = if is_controller { controller } else { cluster.other(controller).id };
-    let frozen = volumes[(victim - 1) as usize].freeze()?;
+    let controller = cluster.active_controller()?;
+    let victim = if is_controller { controller } else { cluster.other(controller).id() };
+    let frozen = volume(victim).disk.freeze();
     let started = Instant::now();
-    let is_replaced = |family: &str| cluster.other(victim).reports_other_leaders(family, victim);
+    let is_replaced = |family: &str| cluster.has_replaced(family, victim);
     let moved_s =
         within(FROZEN, || FAMILIES.into_iter().all(is_replaced).then(|| started.elapsed().as_secs_f64()));
     thread::sleep(FROZEN.saturating_sub(started.elapsed()));

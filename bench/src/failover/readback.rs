@@ -17,9 +17,10 @@ const BYTES_MAX: i32 = 4 << 20;
 /// Returns how often each record number occurs in the topic.
 pub(super) fn copies(cluster: &Cluster, topic: &str) -> anyhow::Result<BTreeMap<u64, usize>> {
     let mut copies = BTreeMap::new();
-    for partition in cluster.node(1).partitions(topic).context("the topic is not in Metadata")? {
-        let leader = cluster.node(partition.leader_id);
-        read(&leader.address, topic, partition.partition_index, &mut copies)?;
+    for partition in
+        cluster.node(1).metadata(&[topic])?.topics.pop().context("the topic is not in Metadata")?.partitions
+    {
+        read(cluster.address(partition.leader_id), topic, partition.partition_index, &mut copies)?;
     }
     Ok(copies)
 }

@@ -15,7 +15,7 @@ use milena_tests::object_storage::{FaultProxy, Operation, S3Request, SeaweedFs};
 
 use super::Bench;
 use super::cluster::max_over_brokers;
-use crate::cluster::{Cluster, SpreadTopic, wait_for};
+use crate::cluster::{Cluster, Setup, SpreadTopic, wait_every};
 use crate::frames::{ProduceFrame, Shape};
 use crate::load::open_loop::OpenLoop;
 use crate::load::produce::Produce;
@@ -84,7 +84,9 @@ impl Bucket {
     fn start_nodes(&self, data: &Path, extra: &str) -> anyhow::Result<Cluster> {
         let keys = self.storage.keys().into_iter();
         let lines: Vec<String> = keys.map(|(key, value)| format!("{key}={value}\n")).collect();
-        Cluster::milena_with(data, &(lines.concat() + extra), &self.storage.variables())
+        let variables = self.storage.variables();
+        let setup = Setup { variables: &variables, ..Setup::default() };
+        Cluster::start_with(Peer::Milena, data, setup, |_| lines.concat() + extra)
     }
 
     /// Starts an idle cluster with a backup of [`main_topic`].
@@ -141,15 +143,9 @@ fn frames(topic: &SpreadTopic, shape: &Shape) -> anyhow::Result<Vec<Vec<ProduceF
     Ok(frames)
 }
 
-/// Like [`wait_for`], with longer pauses.
-fn poll<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-    wait_for(what, || {
-        let found = probe();
-        if found.is_none() {
-            thread::sleep(POLL_PAUSE);
-        }
-        found
-    })
+/// Polls with long pauses until `probe` returns a value.
+fn poll<T>(what: &str, probe: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+    wait_every(POLL_PAUSE, what, probe)
 }
 
 /// Waits until the backup has all records that were acknowledged before this call.

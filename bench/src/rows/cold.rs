@@ -54,9 +54,9 @@ const MEASURES: [Measure; 4] = [
 pub(super) fn plain(bench: &mut Bench) -> anyhow::Result<()> {
     let floor = floor(&bench.data)?;
     bench.compare("six cold readers", &MEASURES, floor, |peer, data| {
-        let mut volume = Volume::mount(data)?;
+        let volume = Volume::mount(data)?;
         let server = Server::start(peer, &volume.path)?;
-        replay(peer, &mut volume, &server, Target::from(&server.address))
+        replay(peer, &volume, &server, Target::from(&server.address))
     })
 }
 
@@ -64,13 +64,13 @@ pub(super) fn tls(bench: &mut Bench) -> anyhow::Result<()> {
     let (keys, floor) = (Keys::new()?, floor(&bench.data)?);
     let connector = keys.anonymous()?;
     bench.compare("six cold readers over TLS", &MEASURES, floor, |peer, data| {
-        let mut volume = Volume::mount(data)?;
+        let volume = Volume::mount(data)?;
         let broker = SecuredBroker::start(peer, &volume.path, &keys.ca, &keys.node, "SSL")?;
-        replay(peer, &mut volume, &broker.server, Target { address: &broker.address, tls: Some(&connector) })
+        replay(peer, &volume, &broker.server, Target { address: &broker.address, tls: Some(&connector) })
     })
 }
 
-fn replay(peer: Peer, volume: &mut Volume, server: &Server, target: Target<'_>) -> anyhow::Result<[f64; 4]> {
+fn replay(peer: Peer, volume: &Volume, server: &Server, target: Target<'_>) -> anyhow::Result<[f64; 4]> {
     server.create_topic(COLD, READERS)?;
     server.create_topic(HOT, PRODUCER.partitions)?;
     let partition_bytes = FILL.run(&[&server.address], COLD)?.bytes / READERS as u64;
@@ -81,7 +81,7 @@ fn replay(peer: Peer, volume: &mut Volume, server: &Server, target: Target<'_>) 
         ALONE.run(&[target], HOT)?;
     }
     rustix::fs::sync();
-    volume.limit(server.id(), DISK_BYTES_PER_SECOND)?;
+    let _limit = volume.limit(server.id(), DISK_BYTES_PER_SECOND)?;
     let alone = ALONE.run(&[target], HOT)?.p99;
     // As for the floor, the reads follow at once. A hypervisor can take back free memory, and its next use then stops a core.
     (0..READERS).try_for_each(|index| evict(&server.directory().join(format!("data/{COLD}-{index}"))))?;
@@ -95,12 +95,12 @@ fn replay(peer: Peer, volume: &mut Volume, server: &Server, target: Target<'_>) 
 
 /// One process sends a cold file from start to end, while another process receives the producer's requests.
 fn floor(data: &Path) -> anyhow::Result<[f64; 4]> {
-    let mut volume = Volume::mount(data)?;
+    let volume = Volume::mount(data)?;
     let (reader, writer) =
         (Server::floor("sendfile", &volume.path)?, Server::floor("produce", &volume.path)?);
     evict(reader.directory())?;
-    volume.limit(reader.id(), DISK_BYTES_PER_SECOND)?;
-    volume.limit(writer.id(), DISK_BYTES_PER_SECOND)?;
+    let _reader_limit = volume.limit(reader.id(), DISK_BYTES_PER_SECOND)?;
+    let _writer_limit = volume.limit(writer.id(), DISK_BYTES_PER_SECOND)?;
     let fetch = Fetch { partitions: 1, partition_bytes: FILE_BYTES, checked: false };
     let duration = Duration::from_secs(FILE_BYTES / DISK_BYTES_PER_SECOND);
     let target = Target::from(&reader.address);

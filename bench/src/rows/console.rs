@@ -15,7 +15,7 @@ use super::Bench;
 use super::latency::OPEN_LOOP;
 use crate::load::open_loop::OpenLoop;
 use crate::report::{ABSENT, Goal, Round};
-use crate::server::{Server, free_port};
+use crate::server::{Peer, Server, free_port};
 use crate::stats::Spread;
 use crate::usage::status_mib;
 
@@ -58,7 +58,9 @@ type Click = (&'static str, f64, usize);
 
 pub(super) fn console(bench: &mut Bench) -> anyhow::Result<()> {
     let [address, unused] = [free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
-    let start = |listen: &str| Server::milena_with(&bench.data, &["--console-listen", listen]);
+    let start = |listen: &str| {
+        Server::start_with(Peer::Milena, &bench.data, &["--console-listen", listen], |_| String::new())
+    };
     let (broker, idle, bare) = (start(&address)?, start(&unused)?, start("")?);
     broker.create_topic("load", LOAD.partitions)?;
     tokio::runtime::Runtime::new()?.block_on(fill(&broker.address))?;

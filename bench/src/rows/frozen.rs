@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
-use milena_tests::{frame, http};
+use milena_tests::frame;
 
 use super::Bench;
 use crate::cluster::wait_for;
 use crate::failover::hung_disk;
 use crate::frames::{ProduceFrame, Shape};
 use crate::report::{ABSENT, Goal, Measure};
-use crate::server::{Peer, Server, brokers};
+use crate::server::{Peer, Server};
 use crate::volume::Volume;
 
 /// Longer than the defaults of `log.dir.stall.timeout.ms` and `broker.session.timeout.ms`.
@@ -60,12 +60,12 @@ pub(super) fn controller(bench: &mut Bench) -> anyhow::Result<()> {
 
 /// Freezes the directory with the index `frozen`. Directory 0 contains the metadata log.
 fn one_of_two(peer: Peer, data: &Path, frozen: usize) -> anyhow::Result<[f64; 6]> {
-    let mut volumes = [Volume::mount(data)?, Volume::mount(data)?];
-    let dirs = volumes.each_ref().map(Volume::log_dir);
-    let server = Server::start_with(peer, data, |_| {
+    let volumes = [Volume::mount(data)?, Volume::mount(data)?];
+    let dirs = volumes.each_ref().map(|volume| &volume.path);
+    let server = Server::start_with(peer, data, &[], |_| {
         format!("log.dirs={},{}\n", dirs[0].display(), dirs[1].display())
     })?;
-    let (address, http_address) = (server.address.as_str(), server.http_address.as_str());
+    let (address, node) = (server.address.as_str(), server.broker()?.node(1));
     let is_written =
         |topic: &str| write(address, topic).is_ok_and(|response| ProduceFrame::check(&response).is_ok());
     for topic in TOPICS {
@@ -80,13 +80,13 @@ fn one_of_two(peer: Peer, data: &Path, frozen: usize) -> anyhow::Result<[f64; 6]
     let probes: [Probe<'_>; 5] = [
         &|| is_written(other),
         &|| write(address, blocked).is_ok(),
-        &|| brokers(address).is_ok(),
-        &|| http::send_request(http_address, "GET /livez", "", &[]).is_ok_and(|it| it.status == 200),
-        &|| http::send_request(http_address, "GET /readyz", "", &[]).is_ok(),
+        &|| node.brokers().is_ok(),
+        &|| node.page("/livez").is_ok_and(|(status, _)| status == 200),
+        &|| node.page("/readyz").is_ok(),
     ];
     // Kafka has no HTTP endpoints.
     let count = if peer == Peer::Kafka { 3 } else { probes.len() };
-    let (mut values, thawed) = probe_frozen(&mut volumes[frozen], FROZEN, &probes[..count])?;
+    let (mut values, thawed) = probe_frozen(&volumes[frozen], FROZEN, &probes[..count])?;
     wait_for("a write after the thaw", || is_written(blocked).then_some(()))?;
     values[probes.len()] = thawed.elapsed().as_secs_f64() * 1000.0;
     Ok(values)
@@ -94,20 +94,20 @@ fn one_of_two(peer: Peer, data: &Path, frozen: usize) -> anyhow::Result<[f64; 6]
 
 /// The floor writes to one volume while another is frozen.
 fn floor(data: &Path) -> anyhow::Result<[f64; 6]> {
-    let (mut frozen, other) = (Volume::mount(data)?, Volume::mount(data)?);
+    let (frozen, other) = (Volume::mount(data)?, Volume::mount(data)?);
     let server = Server::floor("produce", &other.path)?;
     let address = server.address.as_str();
     let probe: Probe<'_> = &|| write(address, "floor").is_ok();
-    Ok(probe_frozen(&mut frozen, FLOOR_FROZEN, &[probe])?.0)
+    Ok(probe_frozen(&frozen, FLOOR_FROZEN, &[probe])?.0)
 }
 
 /// Runs all probes at once while the volume is frozen. Returns their longest waits and the time of the thaw.
 fn probe_frozen(
-    volume: &mut Volume,
+    volume: &Volume,
     duration: Duration,
     probes: &[Probe<'_>],
 ) -> anyhow::Result<([f64; 6], Instant)> {
-    let frozen = volume.freeze()?;
+    let frozen = volume.disk.freeze();
     let end = Instant::now() + duration;
     thread::scope(|scope| {
         let threads: Vec<_> =

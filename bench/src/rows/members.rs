@@ -29,7 +29,7 @@ pub(super) type Beat<M> = fn(&mut TcpStream, &mut M) -> Option<()>;
 pub(super) fn members(bench: &mut Bench) -> anyhow::Result<()> {
     let results = bench.peers().map(|peer| {
         let [memory, of_groups, heartbeat] = consumer_costs(&Server::start(peer, &bench.data)?)?;
-        let [elected, loaded] = failover(Cluster::start(peer, &bench.data, None)?)?;
+        let [elected, loaded] = failover(Cluster::start(peer, &bench.data)?)?;
         Ok((peer, [memory, of_groups, heartbeat, elected, loaded]))
     });
     let results: Vec<_> = results.collect::<anyhow::Result<_>>()?;
@@ -71,20 +71,22 @@ pub(super) fn costs<M: Send>(
 
 /// One of three brokers coordinates all groups, and is not the active controller. The next broker takes over all of them.
 fn failover(mut cluster: Cluster) -> anyhow::Result<[f64; 2]> {
-    let coordinator = cluster.other(cluster.controller(1)?).id;
+    let coordinator = cluster.other(cluster.active_controller()?).id();
     cluster.create_topic(TOPIC, PARTITIONS)?;
-    create_offsets_topic(&cluster.node(coordinator).address)?;
+    create_offsets_topic(cluster.address(coordinator))?;
     cluster.await_in_sync(OFFSETS)?;
     cluster.lead(OFFSETS, |_| coordinator)?;
-    let mut members = join_all(&cluster.node(coordinator).address)?;
+    let mut members = join_all(cluster.address(coordinator))?;
     let killed = Instant::now();
     cluster.kill(coordinator);
-    let successor = cluster.other(coordinator);
-    wait_for("a new coordinator", || successor.reports_leaders(OFFSETS, |_| successor.id).then_some(()))?;
+    let successor = cluster.other(coordinator).id();
+    wait_for("a new coordinator", || {
+        cluster.node(successor).reports_all(OFFSETS, |it| it.leader_id == successor).then_some(())
+    })?;
     let elected = killed.elapsed().as_secs_f64();
-    wait_for("loaded groups", || are_stable(&successor.address).then_some(()))?;
+    wait_for("loaded groups", || are_stable(cluster.address(successor)).then_some(()))?;
     let loaded = killed.elapsed().as_secs_f64();
-    beat_all(&successor.address, &mut members, beat)
+    beat_all(cluster.address(successor), &mut members, beat)
         .then_some([elected, loaded - elected])
         .context("heartbeats to the new coordinator")
 }

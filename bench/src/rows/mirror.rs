@@ -10,9 +10,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use milena_client::{Admin, Options};
-use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 
 use super::Bench;
@@ -78,7 +77,7 @@ pub(super) fn mirror(bench: &mut Bench) -> anyhow::Result<()> {
 
 /// Returns the records per second that a leader with one follower acknowledges with `acks=all`.
 fn follower_rate(data: &Path) -> anyhow::Result<f64> {
-    let cluster = Cluster::start(Peer::Milena, data, None)?;
+    let cluster = Cluster::start(Peer::Milena, data)?;
     let assign = |partition_index| CreatableReplicaAssignment { partition_index, broker_ids: vec![1, 2] };
     let topic = CreatableTopic {
         name: TOPIC.into(),
@@ -87,10 +86,8 @@ fn follower_rate(data: &Path) -> anyhow::Result<f64> {
         assignments: (0..PARTITIONS as i32).map(assign).collect(),
         configs: Vec::new(),
     };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-    let response = cluster.node(1).request(7, &request)?;
-    ensure!(response.topics.iter().all(|topic| topic.error_code == 0), "{TOPIC} was rejected: {response:?}");
-    let leader = cluster.node(1).address.as_str();
+    cluster.request_topic(topic)?;
+    let leader = cluster.address(1);
     await_topic(leader)?;
     let step = Produce { requests: 1 << 12, ..BACKLOG };
     step.run(&[leader], TOPIC)?;

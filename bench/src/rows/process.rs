@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Bench;
-use crate::report::Goal;
+use crate::report::{ABSENT, Goal};
 use crate::server::{Peer, Server};
 
 /// Idle time before memory is measured.
@@ -13,17 +13,20 @@ const STARTS: usize = 5;
 
 /// Measures the time from process start to the first Metadata response. Kafka's storage formatting is not included.
 pub(super) fn start(bench: &mut Bench) -> anyhow::Result<()> {
-    let mut results = Vec::new();
-    for peer in bench.peers() {
+    let measures =
+        [("s with an empty directory", Goal::AtMost(0.1)), ("s after a clean shutdown", Goal::None)];
+    bench.compare("start to the first response", &measures, [ABSENT; 2], |peer, data| {
+        let (mut first, mut again) = (Duration::ZERO, Duration::ZERO);
         let count = if peer == Peer::Kafka { 1 } else { STARTS };
-        let mut slowest = Duration::ZERO;
         for _ in 0..count {
-            slowest = slowest.max(Server::start(peer, &bench.data)?.started_in);
+            let mut server = Server::start(peer, data)?;
+            first = first.max(server.started_in);
+            server.stop()?;
+            server.restart()?;
+            again = again.max(server.started_in);
         }
-        results.push((peer, slowest));
-    }
-    bench.record("start to the first response, s", &results, None, Duration::as_secs_f64, Goal::AtMost(0.1));
-    Ok(())
+        Ok([first.as_secs_f64(), again.as_secs_f64()])
+    })
 }
 
 /// Measures memory before any load, provided that only the `start` row ran earlier.

@@ -108,7 +108,7 @@ pub(super) fn active(bench: &mut Bench) -> anyhow::Result<()> {
 
 impl GrowingCluster {
     fn start(peer: Peer, data: &Path) -> anyhow::Result<Self> {
-        let cluster = Cluster::start(peer, data, None)?;
+        let cluster = Cluster::start(peer, data)?;
         let paced = SpreadTopic { name: TOPIC.to_owned(), numbers: 0..LOAD.partitions };
         paced.create(&cluster, &[])?;
         Ok(Self { cluster, paced, added: Vec::new() })
@@ -124,14 +124,14 @@ impl GrowingCluster {
         for &count in counts {
             if let Some(id) = killed {
                 self.cluster.launch(id)?;
-                self.cluster.await_all()?;
+                self.cluster.await_ready()?;
                 self.topics().try_for_each(|topic| topic.restore(&self.cluster))?;
             }
             let added_s = self.grow(count)?;
             let WriteCost { cpu_us, p99_ms } = self.write_paced()?;
             let times = cpu_us / steps.first().map_or(cpu_us, |alone| alone[0]);
             let (idle, memory) = (idle_percent(&self.cluster, IDLE)?, resident_mib(&self.cluster)?);
-            let victim = self.cluster.other(self.cluster.controller(1)?).id;
+            let victim = self.cluster.other(self.cluster.active_controller()?).id();
             killed = (count > 0).then_some(victim);
             let failover = killed.map_or(Ok([ABSENT; 2]), |id| self.kill(id));
             let [led_s, served_s] = failover.as_ref().copied().unwrap_or([ABSENT; 2]);
@@ -189,9 +189,8 @@ impl GrowingCluster {
     fn kill(&mut self, id: i32) -> anyhow::Result<[f64; 2]> {
         let started = Instant::now();
         self.cluster.kill(id);
-        let other = self.cluster.other(id);
         for topic in self.topics() {
-            wait_for("other leaders", || other.reports_other_leaders(&topic.name, id).then_some(()))?;
+            wait_for("other leaders", || self.cluster.has_replaced(&topic.name, id).then_some(()))?;
         }
         let led_s = started.elapsed().as_secs_f64();
         self.topics().try_for_each(|topic| topic.await_served(&self.cluster))?;

@@ -68,7 +68,7 @@ impl SecuredBroker {
     ) -> anyhow::Result<Self> {
         let address = format!("localhost:{}", free_port()?);
         let one_line = |pem: &str| pem.trim().replace('\n', "\\n");
-        let server = Server::start_with(peer, data, |[client, controller]| {
+        let server = Server::start_with(peer, data, &[], |[client, controller]| {
             let mut text = String::new();
             let advertised = format!("PLAINTEXT://{client},SECURED://{address}");
             writeln!(

@@ -39,7 +39,7 @@ pub(super) fn streams(bench: &mut Bench) -> anyhow::Result<()> {
 }
 
 fn start(peer: Peer, data: &Path) -> anyhow::Result<Server> {
-    let server = Server::start_with(peer, data, |_| SETTINGS.to_owned())?;
+    let server = Server::start_with(peer, data, &[], |_| SETTINGS.to_owned())?;
     TOPICS.iter().try_for_each(|topic| server.create_topic(topic, PARTITIONS))?;
     Ok(server)
 }

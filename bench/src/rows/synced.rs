@@ -32,7 +32,7 @@ pub(super) fn synced(bench: &mut Bench) -> anyhow::Result<()> {
     let servers = Server::replicated_floor(&bench.data, &["--sync"])?;
     let floor = latencies(&[servers[0].address.as_str()], false)?;
     bench.compare("flush.messages=1, three replicas, 1 KB", &MEASURES, floor, |peer, data| {
-        let cluster = Cluster::start(peer, data, None)?;
+        let cluster = Cluster::start(peer, data)?;
         let topic = |name: &str| SpreadTopic { name: name.to_owned(), numbers: 0..SLOW.partitions };
         if peer == Peer::Kafka {
             // The JVMs compile their hot code.

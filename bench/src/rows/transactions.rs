@@ -101,14 +101,13 @@ pub(super) fn copies(bench: &mut Bench) -> anyhow::Result<()> {
 /// Measures the time from killing a broker until it serves all 10,000 transactional ids again.
 pub(super) fn recovery(bench: &mut Bench) -> anyhow::Result<()> {
     let mut results = Vec::new();
-    for (peer, server) in std::mem::take(&mut bench.brokers) {
-        run(&server, "none", "begin", "0", IDS).with_context(|| format!("with {}", peer.name()))?;
+    for (peer, server) in &mut bench.brokers {
+        run(server, "none", "begin", "0", IDS).with_context(|| format!("with {}", peer.name()))?;
         rustix::fs::sync();
         let killed = Instant::now();
-        let server = server.restart()?;
-        run(&server, "none", "begin", "0", "200")?;
-        results.push((peer, killed.elapsed().as_secs_f64()));
-        bench.brokers.push((peer, server));
+        server.restart()?;
+        run(server, "none", "begin", "0", "200")?;
+        results.push((*peer, killed.elapsed().as_secs_f64()));
     }
     let label = "killed with 10,000 transactional ids: s until 200 of all partitions are served";
     bench.record(label, &results, None, |seconds: &f64| *seconds, THIRD);

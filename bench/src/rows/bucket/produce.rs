@@ -103,7 +103,7 @@ impl Setup {
     fn start(variant: Variant, data: &Path) -> anyhow::Result<Self> {
         let bucket = match variant {
             Variant::NoBucket => {
-                let cluster = Cluster::start(Peer::Milena, data, None)?;
+                let cluster = Cluster::start(Peer::Milena, data)?;
                 create_main_topic(&cluster)?;
                 return Ok(Self { variant, cluster, bucket: None });
             }

@@ -9,11 +9,11 @@ use anyhow::{Context, anyhow, ensure};
 use milena_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::{FindCoordinatorRequest, ListOffsetsRequest};
-use milena_tests::{frame, http};
+use milena_tests::{Node, frame};
 use serde_json::Value;
 
 use super::{REPLICATED, poll};
-use crate::cluster::{Cluster, Node, SpreadTopic, WAIT_TIMEOUT};
+use crate::cluster::{Cluster, SpreadTopic, WAIT_TIMEOUT};
 use crate::frames::{FetchFrame, ProduceFrame, Shape};
 
 /// Special timestamps of ListOffsets.
@@ -35,8 +35,8 @@ pub(super) fn offsets(cluster: &Cluster, topic: &SpreadTopic, timestamp: i64) ->
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
     poll("the offsets of all partitions", || {
         let mut found = BTreeMap::<i32, i64>::new();
-        for node in &cluster.nodes {
-            let partitions = node.request(8, &request).ok()?.topics.pop()?.partitions;
+        for node in cluster.nodes() {
+            let partitions = node.send(8, &request).ok()?.topics.pop()?.partitions;
             let led = partitions.iter().filter(|partition| partition.error_code == 0);
             found.extend(led.map(|partition| (partition.partition_index, partition.offset)));
         }
@@ -51,8 +51,8 @@ pub(super) fn write_to_all(cluster: &Cluster, topic: &SpreadTopic) -> anyhow::Re
     let request = ProduceFrame::new(&topic.name, 0, count, &shape)?;
     poll("a write to every partition", || {
         let mut streams = Vec::new();
-        for node in &cluster.nodes {
-            let mut stream = frame::connect(&node.address).ok()?;
+        for node in cluster.nodes() {
+            let mut stream = frame::connect(&node.bootstrap()).ok()?;
             stream.write_all(&request.bytes).ok()?;
             streams.push(stream);
         }
@@ -67,7 +67,7 @@ pub(super) fn read(cluster: &Cluster, topic: &SpreadTopic, ends: &[i64]) -> anyh
     thread::scope(|scope| {
         let mut readers = Vec::new();
         for (index, &end) in topic.indexes().zip(ends) {
-            let address = cluster.node(topic.leader(index)).address.as_str();
+            let address = cluster.address(topic.leader(index));
             let request = FetchFrame::new(&topic.name, index as usize, FETCH_BYTES_MAX)?;
             readers.push(scope.spawn(move || read_partition(address, request, end)));
         }
@@ -99,8 +99,8 @@ pub(super) fn join(cluster: &Cluster, topic: &SpreadTopic, member: &str) -> anyh
         ..Default::default()
     };
     poll("the assignment of a group member", || {
-        let found = cluster.node(1).request(3, &find).ok().filter(|found| found.error_code == 0)?;
-        let assignment = cluster.node(found.node_id).request(1, &heartbeat).ok()?.assignment?;
+        let found = cluster.node(1).send(3, &find).ok().filter(|found| found.error_code == 0)?;
+        let assignment = cluster.node(found.node_id).send(1, &heartbeat).ok()?.assignment?;
         (assignment.topic_partitions.first()?.partitions.len() == topic.numbers.len()).then_some(())
     })
 }
@@ -111,7 +111,7 @@ pub(super) fn backup_status(node: &Node) -> anyhow::Result<Value> {
 
 /// Returns the highest backup lag that a node reports.
 pub(super) fn lag_seconds(cluster: &Cluster) -> anyhow::Result<f64> {
-    cluster.nodes.iter().try_fold(0.0_f64, |highest, node| {
+    cluster.nodes().iter().try_fold(0.0_f64, |highest, node| {
         let status = backup_status(node)?;
         Ok(highest.max(status["lagSeconds"].as_f64().context("the node reports no lag")?))
     })
@@ -120,7 +120,7 @@ pub(super) fn lag_seconds(cluster: &Cluster) -> anyhow::Result<f64> {
 /// Returns the sum of the given series over all nodes.
 pub(super) fn metrics_sum(cluster: &Cluster, series: &[&str]) -> anyhow::Result<f64> {
     let mut sum = 0.0;
-    for node in &cluster.nodes {
+    for node in cluster.nodes() {
         let metrics = page(node, "/metrics")?;
         for &name in series {
             let value = metrics.lines().find_map(|line| line.strip_prefix(name));
@@ -131,7 +131,7 @@ pub(super) fn metrics_sum(cluster: &Cluster, series: &[&str]) -> anyhow::Result<
 }
 
 fn page(node: &Node, path: &str) -> anyhow::Result<String> {
-    let response = http::send_request(&node.http_address, &format!("GET {path}"), "", &[])?;
-    ensure!(response.status == 200, "{path} has the status {}", response.status);
-    Ok(response.body)
+    let (status, body) = node.page(path)?;
+    ensure!(status == 200, "{path} has the status {status}");
+    Ok(body)
 }

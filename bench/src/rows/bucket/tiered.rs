@@ -168,8 +168,7 @@ pub(in crate::rows) fn new_replica(bench: &mut Bench) -> anyhow::Result<()> {
 
 /// Returns the size of the leader's segments, or `None` if one is deleted meanwhile.
 fn local_bytes(cluster: &Cluster, topic: &SpreadTopic, index: i32) -> Option<u64> {
-    let directory =
-        cluster.node(topic.leader(index)).default_log_dir().join(format!("{}-{index}", topic.name));
+    let directory = cluster.node(topic.leader(index)).dir().join(format!("data/{}-{index}", topic.name));
     let mut bytes = 0;
     for entry in fs::read_dir(directory).ok()? {
         let path = entry.ok()?.path();
@@ -189,10 +188,10 @@ fn set_replicas(cluster: &Cluster, topic: &SpreadTopic, count: usize) -> anyhow:
     let topics =
         vec![ReassignableTopic { name: topic.name.as_str().into(), partitions: partitions.collect() }];
     let request = AlterPartitionReassignmentsRequest { timeout_ms: 60_000, topics, ..Default::default() };
-    let response = cluster.node(1).request(0, &request)?;
-    for node in &cluster.nodes {
+    let response = cluster.node(1).send(0, &request)?;
+    for node in cluster.nodes() {
         poll("the new replicas", || {
-            node.partitions(&topic.name)?.iter().all(|it| it.isr_nodes.len() == count).then_some(())
+            node.reports_all(&topic.name, |it| it.isr_nodes.len() == count).then_some(())
         })
         .with_context(|| format!("after {response:?}"))?;
     }

@@ -11,7 +11,7 @@ use milena_protocol::messages::describe_mirrors::DescribedTopic;
 use milena_tests::{frame, within};
 
 use super::{TOPIC, admin, create_mirror};
-use crate::cluster::{Cluster, WAIT_TIMEOUT, wait_for};
+use crate::cluster::{Cluster, Setup, WAIT_TIMEOUT, wait_for};
 use crate::frames::{ProduceFrame, Shape};
 use crate::load::block_on;
 use crate::report::{ABSENT, Goal, Measure};
@@ -30,7 +30,7 @@ pub(super) fn measure(peer: Peer, data: &Path) -> anyhow::Result<[f64; 2]> {
     let source = start_source(data)?;
     let target = start_target(peer, data, &source)?;
     let started = Instant::now();
-    block_on(admin(&target.node(1).address).promote_topics(&[TOPIC], WAIT_TIMEOUT))??;
+    block_on(admin(target.address(1)).promote_topics(&[TOPIC], WAIT_TIMEOUT))??;
     await_writable(&target)?;
     let promotion = started.elapsed();
     // A deletion of these files would slow down the next cluster.
@@ -39,7 +39,7 @@ pub(super) fn measure(peer: Peer, data: &Path) -> anyhow::Result<[f64; 2]> {
     let target = start_target(peer, data, &source)?;
     let _source_files = source.kill();
     let started = Instant::now();
-    block_on(admin(&target.node(1).address).fail_over_topics(&[TOPIC]))??;
+    block_on(admin(target.address(1)).fail_over_topics(&[TOPIC]))??;
     await_writable(&target)?;
     Ok([promotion.as_secs_f64(), started.elapsed().as_secs_f64()])
 }
@@ -60,8 +60,10 @@ fn start_source(data: &Path) -> anyhow::Result<Server> {
 
 /// Starts a cluster and waits until its copy is complete.
 fn start_target(peer: Peer, data: &Path, source: &Server) -> anyhow::Result<Cluster> {
-    let target = Cluster::start_with(peer, data, "default.replication.factor=3\nmin.insync.replicas=2\n")?;
-    let address = &target.node(1).address;
+    let target = Cluster::start_with(peer, data, Setup::default(), |_| {
+        "default.replication.factor=3\nmin.insync.replicas=2\n".to_owned()
+    })?;
+    let address = target.address(1);
     create_mirror(&source.address, address)?;
     await_described(&target, |topic| {
         topic.partitions.iter().filter(|it| it.end.0 == 1).count() == PARTITIONS
@@ -80,7 +82,7 @@ fn has_offsets(address: &str) -> bool {
 fn await_described(target: &Cluster, is_ready: impl Fn(&DescribedTopic) -> bool) -> anyhow::Result<()> {
     let mut last = None;
     let ready = within(WAIT_TIMEOUT, || {
-        let mirror = block_on(admin(&target.node(1).address).describe_mirrors(None)).ok()?.ok()?.pop()?;
+        let mirror = block_on(admin(target.address(1)).describe_mirrors(None)).ok()?.ok()?.pop()?;
         let topic = mirror.topics.first();
         last = Some((mirror.error.clone(), topic.map(|it| (it.state.clone(), it.error.clone()))));
         is_ready(topic?).then_some(())
@@ -91,7 +93,7 @@ fn await_described(target: &Cluster, is_ready: impl Fn(&DescribedTopic) -> bool)
 fn await_writable(target: &Cluster) -> anyhow::Result<()> {
     await_described(target, |topic| &*topic.state == "promoted")?;
     wait_for("a write to every partition", || {
-        let accepted = target.nodes.iter().map(|node| write(&node.address).ok());
+        let accepted = target.nodes().iter().map(|node| write(&node.bootstrap()).ok());
         (accepted.sum::<Option<usize>>()? == PARTITIONS).then_some(())
     })
 }
