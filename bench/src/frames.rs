@@ -10,6 +10,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::records::{BATCH_HEADER_BYTES, BatchBuilder, BatchHeader, Compression, NewRecord};
 use milena_protocol::{Records, Request, Timestamp, frames};
+use milena_tests::Random;
 
 /// Position of the correlation id in a request that includes its size prefix.
 const CORRELATION_ID_AT: usize = 8;
@@ -105,12 +106,12 @@ impl ProduceFrame {
 }
 
 fn build_batch(shape: &Shape, seed: u64) -> bytes::Bytes {
-    let mut random = Random(seed + 1);
+    let mut random = Random::new(seed, 0);
     let mut builder = BatchBuilder::default().compression(shape.compression);
     let timestamp = now();
     for _ in 0..shape.batch_records {
-        let value: Vec<u8> = (0..shape.record_bytes).map(|_| b'A' + (random.next() % 26) as u8).collect();
-        let key = format!("truck-{:05}", random.next() % 10_000);
+        let value: Vec<u8> = (0..shape.record_bytes).map(|_| b'A' + random.below(26) as u8).collect();
+        let key = format!("truck-{:05}", random.below(10_000));
         let key = shape.keyed.then_some(key.as_bytes());
         builder.push(NewRecord { timestamp, key, value: Some(&value), headers: &[] });
     }
@@ -188,16 +189,4 @@ pub(crate) struct Fetched {
     pub(crate) high_watermark: i64,
     /// The size of the records.
     pub(crate) bytes: usize,
-}
-
-/// A xorshift generator. It is good enough for record contents and gives the same sequence in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 >> 11
-    }
 }

@@ -24,9 +24,7 @@ mod tools;
 mod usage;
 mod volume;
 
-use std::fs::File;
-use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
@@ -34,7 +32,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::machine::CpuTicks;
 use crate::rows::{Bench, OPTIONAL_ROWS, ROWS, short_row_time};
-use crate::server::{BASELINE, Peer};
+use crate::server::{BASELINE, Peer, temporary_file};
 
 /// Compares the performance of Milena and Apache Kafka.
 #[derive(Debug, Parser)]
@@ -130,7 +128,7 @@ fn run(options: &RunOptions) -> anyhow::Result<()> {
     let has_default_row = row_names.iter().any(|name| defaults.contains(name));
     let has_long_row = row_names.iter().any(|name| defaults.contains(name) && short_row_time(name).is_none());
     let fill = options.fill.unwrap_or(if has_long_row { 8 } else { 1 });
-    touch_disk(&options.data, fill).context("write and delete the disk area")?;
+    temporary_file(&options.data, fill << 30)?.sync_data().context("write and delete the disk area")?;
     if has_default_row {
         bench.start_brokers()?;
     }
@@ -156,11 +154,4 @@ fn words(list: &str) -> Vec<&str> {
 
 fn peers(alone: bool) -> &'static [Peer] {
     if alone { &[Peer::Milena] } else { &Peer::BOTH }
-}
-
-fn touch_disk(data: &Path, gibibytes: u64) -> anyhow::Result<()> {
-    let mut file: File = tempfile::tempfile_in(data)?;
-    let part = vec![1; 1 << 20];
-    (0..gibibytes << 10).try_for_each(|_| file.write_all(&part))?;
-    Ok(file.sync_data()?)
 }

@@ -211,9 +211,14 @@ impl Server {
 /// Writes and deletes a file as large as the next workload. A virtual machine returns unused memory to its host, and the next
 /// access to that memory is several times slower. This keeps that cost out of the server's measurement.
 pub(crate) fn touch_memory(data: &Path, bytes: u64) -> anyhow::Result<()> {
-    let mut file = tempfile::tempfile_in(data)?;
-    let part = vec![1; 1 << 20];
-    Ok((0..bytes >> 20).try_for_each(|_| file.write_all(&part))?)
+    temporary_file(data, bytes).map(drop)
+}
+
+/// Writes a file of this size under `data`. Dropping it deletes the file.
+pub(crate) fn temporary_file(data: &Path, bytes: u64) -> anyhow::Result<fs::File> {
+    let (mut file, part) = (tempfile::tempfile_in(data)?, vec![1; 1 << 20]);
+    (0..bytes >> 20).try_for_each(|_| file.write_all(&part))?;
+    Ok(file)
 }
 
 /// Returns the JVM arguments that set Kafka's classpath and reduce logging.

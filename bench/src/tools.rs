@@ -3,10 +3,8 @@
 use std::process::Command;
 
 use anyhow::Context;
-use milena_tests::paths;
 
-/// JVM options for a client: enough heap for its buffers, and the default JIT compilers.
-const CLIENT_JVM: &[&str] = &["-Xmx512m", "-Dlog4j2.level=ERROR"];
+use crate::server::kafka_classes;
 
 /// Runs ProducerPerformance and returns its final rate in records per second. `client` holds producer properties.
 pub(crate) fn producer_performance(
@@ -49,7 +47,7 @@ pub(crate) fn end_to_end_latency(address: &str, topic: &str, records: u64) -> an
 
 fn run(class: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("java");
-    command.args(CLIENT_JVM).arg("-cp").arg(format!("{}/*", paths::cache().join("kafka/libs").display()));
+    command.arg("-Xmx512m").args(kafka_classes());
     command.arg(format!("org.apache.kafka.tools.{class}")).args(arguments);
     milena_tests::java::run(command, "")
 }

@@ -2,11 +2,11 @@
 
 use milena_protocol::records::Compression;
 
-use super::{Bench, Cost, GIB, Sample, Work, measure};
+use super::{Bench, GIB, Sample, Work, measure};
 use crate::frames::Shape;
 use crate::load::Totals;
 use crate::load::produce::Produce;
-use crate::report::Goal;
+use crate::report::{ABSENT, Goal};
 use crate::server::Server;
 use crate::tools;
 
@@ -138,15 +138,11 @@ fn perf(bench: &mut Bench, size: &str, records: u64, record_bytes: usize) -> any
     let client = ["acks=1", "batch.size=65536"];
     let results = bench.each(1, |broker, topic| {
         broker.touch_memory(records * record_bytes as u64)?;
-        measure(broker, || {
-            tools::producer_performance(&broker.address, topic, records, record_bytes, &client)
-        })
+        let produce = || tools::producer_performance(&broker.address, topic, records, record_bytes, &client);
+        let (rate, cost) = measure(broker, produce)?;
+        Ok([rate, cost.cpu_seconds / (records as f64 * record_bytes as f64 / GIB)])
     })?;
-    let rate = |(rate, _): &(f64, Cost)| *rate;
-    let gibibytes = records as f64 * record_bytes as f64 / GIB;
-    let cpu = |(_, cost): &(f64, Cost)| cost.cpu_seconds / gibibytes;
-    let goal = Goal::AtLeastTimesKafka(1.0);
-    bench.record(&format!("ProducerPerformance {size}: records/s"), &results, None, rate, goal);
-    bench.record(&format!("ProducerPerformance {size}: CPU s per GiB"), &results, None, cpu, Goal::None);
+    let measures = [("records/s", Goal::AtLeastTimesKafka(1.0)), ("CPU s per GiB", Goal::None)];
+    bench.record_measures(&format!("ProducerPerformance {size}"), &measures, &results, [ABSENT; 2]);
     Ok(())
 }

@@ -26,7 +26,7 @@ use crate::frames::Shape;
 use crate::load::fetch::Fetch;
 use crate::load::produce::Produce;
 use crate::load::{Target, Totals};
-use crate::report::Goal;
+use crate::report::{ABSENT, Goal};
 use crate::server::{Peer, Server, free_port};
 
 const PARTITIONS: usize = 4;
@@ -240,18 +240,12 @@ pub(super) fn authentication(bench: &mut Bench) -> anyhow::Result<()> {
         let response = frame::exchange(&mut frame::connect(&broker.server.address)?, 0, &request)?;
         ensure!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
         authenticate(&broker.address, AUTHENTICATIONS / 3)?;
-        measure(&broker.server, || authenticate(&broker.address, AUTHENTICATIONS))
+        let ((), cost) = measure(&broker.server, || authenticate(&broker.address, AUTHENTICATIONS))?;
+        Ok([AUTHENTICATIONS as f64 / cost.seconds, cost.cpu_seconds * 1000.0 / AUTHENTICATIONS as f64])
     })?;
-    let rate = |((), cost): &((), Cost)| AUTHENTICATIONS as f64 / cost.seconds;
-    let cpu = |((), cost): &((), Cost)| cost.cpu_seconds * 1000.0 / AUTHENTICATIONS as f64;
-    bench.record("SCRAM-SHA-512: authentications/s", &results, None, rate, Goal::AtLeastTimesKafka(1.0));
-    bench.record(
-        "SCRAM-SHA-512: CPU ms per authentication",
-        &results,
-        None,
-        cpu,
-        Goal::AtMostTimesKafka(0.5),
-    );
+    let (rate, cpu) = (Goal::AtLeastTimesKafka(1.0), Goal::AtMostTimesKafka(0.5));
+    let measures = [("authentications/s", rate), ("CPU ms per authentication", cpu)];
+    bench.record_measures("SCRAM-SHA-512", &measures, &results, [ABSENT; 2]);
     Ok(())
 }
 
