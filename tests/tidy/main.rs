@@ -5,6 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use regex::Regex;
+
 mod docs;
 mod manifests;
 mod modules;
@@ -69,6 +71,13 @@ const IMPURE: [&str; 8] = [
     "Instant::now",
     "rand::rng",
     "Uuid::new_v4",
+];
+
+/// Released functions of `milena-client`, which keep their `String` errors.
+const RELEASED_SIGNATURES: [&str; 3] = [
+    "pub fn module(text: &str) -> Result<Module, String>",
+    "pub fn sections(text: &str) -> Result<Sections, String>",
+    "pub fn parse(document: &[u8]) -> Result<Self, String>",
 ];
 
 fn root() -> PathBuf {
@@ -165,6 +174,25 @@ fn tests_are_never_ignored_and_code_has_no_stubs() {
         for word in banned.iter().filter(|word| source.contains(**word)) {
             broken.push(format!("{} contains {word}", path.display()));
         }
+    }
+    assert_none(&broken);
+}
+
+#[test]
+fn string_is_not_an_error_type() {
+    // Matches a type with up to four levels of angle brackets.
+    let value = (0..4).fold("[^<>]*".to_owned(), |inner, _| format!("(?:[^<>]|<{inner}>)*"));
+    let pattern = format!(r"Result<{value},\s*String,?\s*>|type Err(or)? = String;");
+    let pattern = Regex::new(&pattern).expect("a valid pattern");
+    let is_product = |path: &PathBuf| {
+        (path.starts_with("broker") || path.starts_with("operator"))
+            && !path.to_string_lossy().contains("/tests")
+    };
+    let mut broken = Vec::new();
+    for path in tracked(&["rs"]).into_iter().filter(is_product) {
+        let source = RELEASED_SIGNATURES.iter().fold(read(&path), |source, it| source.replace(it, ""));
+        let found = pattern.find_iter(without_tests(&source));
+        broken.extend(found.map(|it| format!("{}: use an error type in {}", path.display(), it.as_str())));
     }
     assert_none(&broken);
 }

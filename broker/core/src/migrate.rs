@@ -13,7 +13,7 @@ mod levels;
 mod replicas;
 
 pub use keys::Setting;
-pub use levels::{KafkaRelease, Levels};
+pub use levels::{KafkaRelease, Levels, UnknownRelease};
 pub use replicas::{QuorumProgress, broker_delay};
 
 /// The client software name for which Milena's ApiVersions response also has the finalized levels that it does not implement.

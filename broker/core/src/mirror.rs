@@ -14,3 +14,6 @@ mod topic;
 pub use keys::{is_client_key, is_mirror_key};
 pub use settings::{MIRRORS_MAX, MirrorSettings, can_be_mirrored, copies_acls, mirror_names, mirrors};
 pub use topic::{MirroredTopic, TopicState, creates_mirrored_topic};
+
+/// The error of a request or a read that the caller has run. This crate only reports its message.
+pub type IoError = Box<dyn std::error::Error + Send + Sync>;

@@ -23,8 +23,8 @@ pub use journal::{
 };
 pub use keys::{Chunk, TIMELINE_KEY, Timeline};
 pub use metadata::{
-    IMPORTING_KEY, RESTORED_KEY, Restoration, awaits_first_leader, decode_metadata, durable_records,
-    encode_metadata, has_durable_change, is_importing, restored_records,
+    IMPORTING_KEY, MetadataError, RESTORED_KEY, Restoration, awaits_first_leader, decode_metadata,
+    durable_records, encode_metadata, has_durable_change, is_importing, restored_records,
 };
 pub(crate) use metadata::{is_state_key, state_record, timeline_records};
 pub use plan::{PartitionCut, Plan, Point};

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
+use milena_core::config::ConfigError;
 use milena_core::fetcher::Key;
 use milena_core::metadata::{ConfigResource, MetadataDelta, MetadataImage, ResourceType, TopicImage};
 use milena_core::mirror::fetch::Assignment;
@@ -22,6 +23,7 @@ use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::runtime::task;
 
+mod error;
 mod fetcher;
 mod links;
 mod local;
@@ -30,6 +32,7 @@ pub(crate) mod source;
 pub(crate) mod sync;
 pub(crate) mod sync_status;
 
+use error::MirrorError;
 use fetcher::FetcherTask;
 use local::Leader;
 use log::MirroredLog;
@@ -61,7 +64,7 @@ struct Table {
     image: Arc<MetadataImage>,
     /// The topics that have the key `mirror.name`.
     topics: BTreeSet<TopicId>,
-    fetchers: BTreeMap<ByteString, Result<FetcherTask, String>>,
+    fetchers: BTreeMap<ByteString, Result<FetcherTask, ConfigError>>,
     led: BTreeMap<Key, LedPartition>,
 }
 
@@ -201,7 +204,7 @@ impl Table {
                     FetcherTask::start(settings, stop)
                 }
             };
-            let fetcher = settings.map(keep_or_start).map_err(|error| error.to_string());
+            let fetcher = settings.map(keep_or_start);
             self.fetchers.insert(name, fetcher);
         }
         has_started
@@ -242,7 +245,7 @@ impl Table {
                 (status.source_end, status.error) = (copy.source_end, copy.error);
                 status.failure = copy.failure.map(|cause| cause.to_string());
             }
-            (None, Some(Err(error))) => status.error = Some(error.clone()),
+            (None, Some(Err(error))) => status.error = Some(error.to_string()),
             (None, None) => status.error = Some(format!("mirror {} does not exist", status.mirror)),
         }
         status

@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 pub(crate) use self::objects::Objects;
+use super::observe::object_storage::CredentialsError;
 use super::resources::{CLUSTER_KIND, Kind, Manifest};
 use crate::ca::CaError;
 use crate::crd::KafkaCluster;
@@ -40,7 +41,7 @@ pub(crate) enum ApplyError {
     #[error("the Secret {name} cannot be used: {source}. If you delete it, the operator creates a new CA")]
     AuthorityUnusable { name: String, source: CaError },
     #[error("objectStorage: credentialsSecret: {0}")]
-    CredentialsUnusable(String),
+    CredentialsUnusable(CredentialsError),
     #[error("cannot apply {kind:?} {name}: {}", error_message(source))]
     ApplyFailed { kind: Kind, name: String, source: Box<kube::Error> },
     #[error("cannot delete {kind:?} {name}: {}", error_message(source))]

@@ -50,8 +50,8 @@ pub(crate) struct ObservedCluster {
     /// The PVCs that request volumes of a new storage class, and the pods that make them bind.
     pub(crate) replacement_pvcs: Vec<Arc<PersistentVolumeClaim>>,
     pub(crate) replacement_pods: Vec<Arc<Pod>>,
-    /// The addresses of each broker's Kubernetes node, or the API server's error message.
-    pub(crate) node_addresses: BTreeMap<i32, Result<Vec<NodeAddress>, String>>,
+    /// The addresses of each broker's Kubernetes node.
+    pub(crate) node_addresses: BTreeMap<i32, Result<Vec<NodeAddress>, kube::Error>>,
     /// The state of the backup on each node that has responded.
     pub(crate) backups: BTreeMap<Node, object_storage::BackupReport>,
 }

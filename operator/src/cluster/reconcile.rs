@@ -62,7 +62,7 @@ struct Reconciler<'a> {
     /// Number of pods that restart in the next maintenance window. They do not count as outdated until then.
     deferred_restarts: usize,
     /// The hash of the bucket's credentials, or the reason why they cannot be used.
-    credentials: Result<Option<String>, String>,
+    credentials: Result<Option<String>, object_storage::CredentialsError>,
 }
 
 /// The changes that one reconcile plans.

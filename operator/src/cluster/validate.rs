@@ -456,7 +456,7 @@ fn check_keys(config: &BTreeMap<String, String>) -> Result<(), ValidationError> 
         return Err(ValidationError::InvalidConfig(format!("{REBUILD_KEY} must be true or false")));
     }
     if let Some(value) = config.get(stall_timeout::KEY) {
-        stall_timeout::parse(value).map_err(ValidationError::InvalidConfig)?;
+        stall_timeout::parse(value).map_err(|error| ValidationError::InvalidConfig(error.0))?;
     }
     let keys = config.iter().filter(|(key, _)| {
         ![security::ALLOW_IF_NO_ACL_KEY, REBUILD_KEY, stall_timeout::KEY].contains(&key.as_str())

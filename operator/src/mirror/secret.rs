@@ -41,11 +41,11 @@ pub(super) fn client_settings(
         let trusted = entries(ca)?.remove(TRUSTED).ok_or_else(|| invalid(ca, "the key ca.crt is missing"))?;
         keys.insert(TRUSTED.to_owned(), trusted);
     }
-    complete(keys).map_err(|problem| invalid(main, &problem))
+    complete(main, keys)
 }
 
-fn invalid(secret: &Secret, problem: &str) -> Rejection {
-    Rejection::InvalidSecret { name: secret.name_any(), problem: problem.to_owned() }
+fn invalid(secret: &Secret, problem: impl Into<String>) -> Rejection {
+    Rejection::InvalidSecret { name: secret.name_any(), problem: problem.into() }
 }
 
 fn entries(secret: &Secret) -> Result<Settings, Rejection> {
@@ -65,29 +65,33 @@ fn entries(secret: &Secret) -> Result<Settings, Rejection> {
 }
 
 /// Adds the keys that follow from the others, and removes those that a mirror does not accept.
-fn complete(mut keys: Settings) -> Result<Settings, String> {
+fn complete(secret: &Secret, mut keys: Settings) -> Result<Settings, Rejection> {
     for (store, inline, files) in
         [("truststore", TRUSTED, "ca.crt"), ("keystore", KEY, "user.crt and user.key")]
     {
         if keys.contains_key(&format!("ssl.{store}.location")) && !keys.contains_key(inline) {
-            return Err(format!("the brokers cannot read ssl.{store}.location: add {files} in PEM format"));
+            return Err(invalid(
+                secret,
+                format!("the brokers cannot read ssl.{store}.location: add {files} in PEM format"),
+            ));
         }
         keys.remove(&format!("ssl.{store}.type"));
     }
-    if let Some(login) = login(&keys)? {
-        let module = jaas::module(&login).map_err(|error| format!("{JAAS}: {error}"))?;
+    if let Some(login) = login(secret, &keys)? {
+        let module = jaas::module(&login).map_err(|error| invalid(secret, format!("{JAAS}: {error}")))?;
         let mechanism = if module.class.ends_with(".PlainLoginModule") { "PLAIN" } else { "SCRAM-SHA-512" };
         keys.entry(MECHANISM.to_owned()).or_insert_with(|| mechanism.to_owned());
         keys.insert(JAAS.to_owned(), login);
     }
     keys.retain(|key, _| is_client_key(key));
     if keys.is_empty() {
-        return Err(format!(
-            "expected {JAAS}, username and password, user.crt and user.key, ca.crt or {PROPERTIES}"
+        return Err(invalid(
+            secret,
+            format!("expected {JAAS}, username and password, user.crt and user.key, ca.crt or {PROPERTIES}"),
         ));
     }
     if let Some((key, _)) = keys.iter().find(|(_, value)| value.len() > STRING_BYTES_MAX) {
-        return Err(format!("the value for {key} has more than {STRING_BYTES_MAX} bytes"));
+        return Err(invalid(secret, format!("the value for {key} has more than {STRING_BYTES_MAX} bytes")));
     }
     // A password is sent without TLS only on request.
     let protocol = if keys.contains_key(JAAS) { "SASL_SSL" } else { "SSL" };
@@ -96,7 +100,7 @@ fn complete(mut keys: Settings) -> Result<Settings, String> {
 }
 
 /// Returns the JAAS configuration, if the keys have one or have a user name and a password.
-fn login(keys: &Settings) -> Result<Option<String>, String> {
+fn login(secret: &Secret, keys: &Settings) -> Result<Option<String>, Rejection> {
     let escaped = |key: &str| keys.get(key).map(|value| value.replace('\\', "\\\\").replace('"', "\\\""));
     let is_plain = keys.get(MECHANISM).is_some_and(|mechanism| mechanism.trim() == "PLAIN");
     let module = if is_plain { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };
@@ -106,7 +110,7 @@ fn login(keys: &Settings) -> Result<Option<String>, String> {
             "org.apache.kafka.common.security.{module} required username=\"{user}\" password=\"{password}\";"
         ))),
         (None, None, None) => Ok(None),
-        _ => Err("username and password must be set together".to_owned()),
+        _ => Err(invalid(secret, "username and password must be set together")),
     }
 }
 

@@ -12,22 +12,36 @@ pub(crate) struct Subnet {
     prefix_bits: u32,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SubnetError {
+    #[error("Could not parse [{0}]")]
+    Malformed(String),
+    #[error("Could not parse [{0}] - invalid prefix length")]
+    MalformedPrefix(String),
+    #[error("Could not parse [{0}] - prefix length must be between 0 and 128")]
+    PrefixOutOfRange(String),
+    #[error("Could not parse [{0}] - not an IPv6 address")]
+    NotIpv6(String),
+    #[error("Value [{value}] not in range [0,{max}]")]
+    OutOfRange { value: u32, max: u32 },
+}
+
 impl Subnet {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let (address, prefix) = text.split_once('/').ok_or_else(|| malformed(text))?;
+    pub(crate) fn parse(text: &str) -> Result<Self, SubnetError> {
+        let (address, prefix) = text.split_once('/').ok_or_else(|| SubnetError::Malformed(text.into()))?;
         if !text.contains(':') {
             let octets: Option<Vec<_>> = address.splitn(4, '.').map(|octet| decimal(octet, 3)).collect();
             let (Some(octets @ [_, _, _, _]), Some(bits)) = (octets.as_deref(), decimal(prefix, 2)) else {
-                return Err(malformed(text));
+                return Err(SubnetError::Malformed(text.into()));
             };
             let address = octets
                 .iter()
                 .try_fold(0_u32, |high, octet| at_most(*octet, 255).map(|low| (high << 8) | low))?;
             return Ok(Self { address: IpAddr::V4(address.into()), prefix_bits: at_most(bits, 32)? });
         }
-        let bits: i32 = prefix.parse().map_err(|_| malformed(text) + " - invalid prefix length")?;
+        let bits: i32 = prefix.parse().map_err(|_| SubnetError::MalformedPrefix(text.into()))?;
         if !(0..=128).contains(&bits) {
-            return Err(malformed(text) + " - prefix length must be between 0 and 128");
+            return Err(SubnetError::PrefixOutOfRange(text.into()));
         }
         Ok(Self { address: parse_ipv6(address)?.into(), prefix_bits: bits.cast_unsigned() })
     }
@@ -50,12 +64,12 @@ impl fmt::Display for Subnet {
 }
 
 /// Java also accepts brackets and a zone, which do not affect the range.
-fn parse_ipv6(text: &str) -> Result<Ipv6Addr, String> {
+fn parse_ipv6(text: &str) -> Result<Ipv6Addr, SubnetError> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     let bare = bare.split_once('%').filter(|(_, zone)| !zone.is_empty()).map_or(bare, |(address, _)| address);
-    let address: Ipv6Addr = bare.parse().map_err(|_| malformed(text))?;
+    let address: Ipv6Addr = bare.parse().map_err(|_| SubnetError::Malformed(text.into()))?;
     if address.to_ipv4_mapped().is_some() {
-        return Err(malformed(text) + " - not an IPv6 address");
+        return Err(SubnetError::NotIpv6(text.into()));
     }
     Ok(address)
 }
@@ -65,10 +79,6 @@ fn decimal(text: &str, digits_max: usize) -> Option<u32> {
     text.parse().ok().filter(|_| text.len() <= digits_max && !text.starts_with('+'))
 }
 
-fn at_most(value: u32, max: u32) -> Result<u32, String> {
-    if value <= max { Ok(value) } else { Err(format!("Value [{value}] not in range [0,{max}]")) }
-}
-
-fn malformed(text: &str) -> String {
-    format!("Could not parse [{text}]")
+fn at_most(value: u32, max: u32) -> Result<u32, SubnetError> {
+    if value <= max { Ok(value) } else { Err(SubnetError::OutOfRange { value, max }) }
 }

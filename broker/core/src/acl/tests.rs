@@ -149,7 +149,7 @@ fn cidr_host_matches_the_addresses_of_its_range() {
 #[test]
 fn invalid_cidr_host_has_the_message_of_kafka() {
     for host in ["/", "10.0.0/8", "1.2.3.4.5/8", "10.0.0.0/", "10.0.0.0/+8", "10.0.0.0/008", "10.0.0.0/8/8"] {
-        assert_eq!(Subnet::parse(host), Err(format!("Could not parse [{host}]")));
+        assert_eq!(Subnet::parse(host).unwrap_err().to_string(), format!("Could not parse [{host}]"));
     }
     for (host, message) in [
         ("10.0.0.256/33", "Value [256] not in range [0,255]"),
@@ -159,6 +159,6 @@ fn invalid_cidr_host_has_the_message_of_kafka() {
         (":::/8", "Could not parse [:::]"),
         ("::ffff:10.0.0.0/104", "Could not parse [::ffff:10.0.0.0] - not an IPv6 address"),
     ] {
-        assert_eq!(Subnet::parse(host).unwrap_err(), message);
+        assert_eq!(Subnet::parse(host).unwrap_err().to_string(), message);
     }
 }

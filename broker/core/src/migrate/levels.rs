@@ -54,15 +54,19 @@ impl KafkaRelease {
     }
 }
 
-impl FromStr for KafkaRelease {
-    type Err = String;
+/// The text names no [`KafkaRelease`].
+#[derive(Debug, thiserror::Error)]
+#[error("the known releases are {}", RELEASES.map(|(name, _)| name).join(", "))]
+pub struct UnknownRelease;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let names = RELEASES.map(|(name, _)| name);
+impl FromStr for KafkaRelease {
+    type Err = UnknownRelease;
+
+    fn from_str(text: &str) -> Result<Self, UnknownRelease> {
         let without_patch =
             text.rsplit_once('.').filter(|(_, patch)| patch.parse::<u16>().is_ok()).map(|(name, _)| name);
-        let position = names.iter().position(|name| *name == text || Some(*name) == without_patch);
-        position.map(Self).ok_or_else(|| format!("the known releases are {}", names.join(", ")))
+        let position = RELEASES.iter().position(|(name, _)| *name == text || Some(*name) == without_patch);
+        position.map(Self).ok_or(UnknownRelease)
     }
 }
 

@@ -17,6 +17,7 @@ use milena_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use milena_protocol::records::{BatchHeader, RecordBatch};
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp, TopicId};
 
+use super::IoError;
 use super::divergence::Divergence;
 use crate::fetcher::Key;
 
@@ -127,17 +128,17 @@ pub struct Tail {
 #[derive(Debug)]
 pub enum Event {
     /// The source's metadata, or why no broker returned it.
-    Metadata(Result<MetadataResponse, String>),
+    Metadata(Result<MetadataResponse, IoError>),
     /// The response to [`SourceRequest::Fetch`].
     Fetched(NodeId, FetchResponse),
     /// The response to [`SourceRequest::ListOffsets`].
     Listed(NodeId, ListOffsetsResponse),
     /// A request failed with this error. Without an error, the connection had ended between two requests.
-    Disconnected(NodeId, Option<String>),
+    Disconnected(NodeId, Option<IoError>),
     /// The result of [`Work::ReadTail`].
     Tail(Ticket, Result<(Tail, OpenTransactions), ErrorCode>),
     /// The result of [`Work::Compare`]: true if the records match.
-    Compared(Ticket, Result<bool, String>),
+    Compared(Ticket, Result<bool, IoError>),
     /// The result of [`Work::Append`]: the new log end offset.
     Appended(Ticket, Result<Offset, ErrorCode>),
     /// The end of [`Work::AwaitCommit`].
@@ -255,7 +256,9 @@ impl MirrorFetcher {
             Event::Metadata(response) => self.on_metadata(now, response),
             Event::Fetched(node, response) => self.on_fetched(now, node, response),
             Event::Listed(node, response) => self.on_listed(now, node, &response),
-            Event::Disconnected(node, error) => self.on_disconnected(now, node, error),
+            Event::Disconnected(node, error) => {
+                self.on_disconnected(now, node, error.map(|it| it.to_string()))
+            }
             Event::Tail(ticket, tail) => {
                 self.finish(now, ticket, |copy| copy.on_tail(now, ticket.number, tail))
             }

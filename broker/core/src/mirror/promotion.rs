@@ -18,7 +18,7 @@ use milena_protocol::{ErrorCode, Offset, PartitionIndex, Timestamp, TopicId};
 
 use super::sync::describe::{FAILED, Progress};
 use super::sync::{self, Copies, Findings, SourceTopics, TopicCopy, set, shortened, topic_change};
-use super::{MirroredTopic, TopicState, creates_mirrored_topic, keys};
+use super::{IoError, MirroredTopic, TopicState, creates_mirrored_topic, keys};
 use crate::config::effective::Values;
 use crate::controller::Rejection;
 use crate::metadata::MetadataImage;
@@ -32,7 +32,7 @@ const COORDINATOR_WAIT_MS: i64 = 15_000;
 const NOT_CHECKED: &str = "the source has not responded yet";
 
 /// The high watermarks of source partitions, or the reasons why they are unknown.
-pub type SourceEnds = BTreeMap<(ByteString, PartitionIndex), Result<Offset, String>>;
+pub type SourceEnds = BTreeMap<(ByteString, PartitionIndex), Result<Offset, IoError>>;
 
 /// The results of one round.
 #[derive(Debug)]
@@ -273,7 +273,7 @@ fn promoting(copies: &Copies) -> impl Iterator<Item = (&ByteString, &TopicCopy)>
 
 fn partition_obstacle(
     local: &DescribedPartition,
-    source_end: Option<&Result<Offset, String>>,
+    source_end: Option<&Result<Offset, IoError>>,
     is_idle: bool,
 ) -> Option<(Obstacle, String)> {
     Some(match (local.error.as_deref(), source_end) {

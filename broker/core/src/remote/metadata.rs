@@ -7,10 +7,13 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord, PartitionRecord};
-use milena_protocol::{LeaderEpoch, NodeId};
+use milena_protocol::{ByteString, DecodeError, LeaderEpoch, NodeId};
 
 use super::TIMELINE_KEY;
-use crate::metadata::{ConfigResource, MetadataImage, PartitionImage, ResourceType};
+use crate::metadata::features::METADATA_VERSION;
+use crate::metadata::topic_name::TopicNameError;
+use crate::metadata::{ConfigResource, MetadataImage, PartitionImage, ReplayError, ResourceType};
+use crate::placement::PlacementError;
 
 mod restored;
 
@@ -20,6 +23,32 @@ pub use restored::{Restoration, restored_records};
 pub const IMPORTING_KEY: &str = "object.storage.importing";
 /// The key of a restored topic. The value is the time of the restore in milliseconds.
 pub const RESTORED_KEY: &str = "object.storage.restored";
+
+/// Why the metadata of a backup cannot be decoded or restored.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MetadataError {
+    /// The bytes end inside a record.
+    #[error("the last metadata record is truncated")]
+    Truncated,
+    /// A record is malformed.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    /// A record contradicts the earlier ones.
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    /// No record sets `metadata.version`.
+    #[error("the metadata of the backup has no {METADATA_VERSION}")]
+    NoVersion,
+    /// A topic has an invalid name.
+    #[error("the backup has an invalid topic: {0}")]
+    InvalidName(TopicNameError),
+    /// This topic lacks a partition, or has an invalid replica list.
+    #[error("topic {0} has invalid partitions in the backup")]
+    InvalidPartitions(ByteString),
+    /// The brokers of the new cluster cannot hold a topic.
+    #[error(transparent)]
+    Placement(#[from] PlacementError),
+}
 
 /// Returns true for the configuration keys that only the controller writes.
 pub(crate) fn is_state_key(name: &str) -> bool {
@@ -105,17 +134,16 @@ pub fn encode_metadata(image: &MetadataImage) -> Bytes {
     bytes.freeze()
 }
 
-/// Decodes the result of [`encode_metadata`]. The error describes the damage.
-pub fn decode_metadata(mut bytes: Bytes) -> Result<MetadataImage, String> {
+/// Decodes the result of [`encode_metadata`].
+pub fn decode_metadata(mut bytes: Bytes) -> Result<MetadataImage, MetadataError> {
     let mut image = MetadataImage::default();
     while !bytes.is_empty() {
         let length = bytes.try_get_u32().ok().and_then(|length| usize::try_from(length).ok());
-        let length =
-            length.filter(|length| *length <= bytes.len()).ok_or("the last metadata record is truncated")?;
-        let record = MetadataRecord::from_bytes(bytes.split_to(length)).map_err(|error| error.to_string())?;
+        let length = length.filter(|length| *length <= bytes.len()).ok_or(MetadataError::Truncated)?;
+        let record = MetadataRecord::from_bytes(bytes.split_to(length))?;
         // The writer keeps the types and keys that it does not know, and a later version may know that they are not durable.
         if let Some(record) = durable_part(record) {
-            image.replay(image.next_offset(), &record).map_err(|error| error.to_string())?;
+            image.replay(image.next_offset(), &record)?;
         }
     }
     Ok(image)

@@ -234,8 +234,7 @@ impl MergedSettings {
                     value.with_context(|| format!("{name} must be true or false"))?;
             }
             stall_timeout::KEY => {
-                self.stall_timeout =
-                    text.as_deref().map(stall_timeout::parse).transpose().map_err(anyhow::Error::msg)?;
+                self.stall_timeout = text.as_deref().map(stall_timeout::parse).transpose()?;
             }
             TOPIC_NAMES => self.topic_names.pattern = text,
             TOPIC_NAMES_WORDS => self.topic_names.words = text,

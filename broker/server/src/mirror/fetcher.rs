@@ -152,7 +152,7 @@ impl Shared {
     async fn options(&self) -> Options {
         loop {
             let options = source::options(&self.settings).await;
-            self.state().options_error = options.as_ref().err().cloned();
+            self.state().options_error = options.as_ref().err().map(ToString::to_string);
             if let Ok(options) = options {
                 return options;
             }

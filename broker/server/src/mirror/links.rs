@@ -16,6 +16,7 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use milena_sync::Mutex;
 
+use super::MirrorError;
 use super::source::{self, Attempt};
 
 /// The time after which a Metadata request is also sent to the next broker. It exceeds the wait of a fetch.
@@ -50,8 +51,10 @@ impl Links {
     }
 
     pub(super) async fn send(self: Arc<Self>, node: NodeId, request: SourceRequest) -> Event {
-        let event =
-            self.try_send(node, request).await.unwrap_or_else(|error| Event::Disconnected(node, Some(error)));
+        let event = self
+            .try_send(node, request)
+            .await
+            .unwrap_or_else(|error| Event::Disconnected(node, Some(error.into())));
         let mut state = self.state.lock();
         if let Event::Disconnected(_, error) = &event {
             state.connections.remove(&node);
@@ -66,7 +69,7 @@ impl Links {
         event
     }
 
-    async fn try_send(&self, node: NodeId, request: SourceRequest) -> Result<Event, String> {
+    async fn try_send(&self, node: NodeId, request: SourceRequest) -> Result<Event, MirrorError> {
         let (open, address) = {
             let state = self.state.lock();
             (state.connections.get(&node).cloned(), state.addresses.get(&node).cloned())
@@ -76,7 +79,7 @@ impl Links {
             Some(open) if open.is_closed() => return Ok(Event::Disconnected(node, None)),
             Some(open) => open,
             None => {
-                let address = address.ok_or_else(|| format!("source broker {node} is not available"))?;
+                let address = address.ok_or(MirrorError::Unavailable(node))?;
                 let connection = source::dial(&address, self.options.clone()).await?;
                 self.state.lock().connections.insert(node, connection.clone());
                 connection
@@ -90,7 +93,7 @@ impl Links {
                 connection.send(&request).await.map(|it| Event::Listed(node, it))
             }
         };
-        event.map_err(|error| error.to_string())
+        Ok(event?)
     }
 
     pub(super) async fn metadata(self: Arc<Self>, request: MetadataRequest) -> Event {
@@ -100,7 +103,7 @@ impl Links {
             state.addresses = source::addresses(response);
             state.cluster_id.clone_from(&response.cluster_id);
         }
-        Event::Metadata(response)
+        Event::Metadata(response.map_err(Into::into))
     }
 
     fn metadata_attempts<'a>(&'a self, request: &'a MetadataRequest) -> Vec<Attempt<'a, MetadataResponse>> {
@@ -126,7 +129,7 @@ impl Links {
         open: Option<Connection>,
         cluster_id: Option<ByteString>,
         request: &MetadataRequest,
-    ) -> Result<MetadataResponse, String> {
+    ) -> Result<MetadataResponse, MirrorError> {
         let connection = match open {
             Some(open) => open,
             None => source::dial(&address, self.options.clone()).await?,
@@ -134,7 +137,7 @@ impl Links {
         let response = source::metadata(&connection, request).await?;
         // Another cluster can reuse the address of a removed broker.
         if cluster_id.is_some() && cluster_id != response.cluster_id {
-            return Err(format!("{address} belongs to another cluster"));
+            return Err(MirrorError::OtherCluster { address });
         }
         Ok(response)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use milena_core::mirror::IoError;
 use milena_core::mirror::divergence::records_match;
 use milena_core::mirror::fetch::{Event, OpenTransactions, Tail, Ticket, Work};
 use milena_protocol::records::RecordBatch;
@@ -65,14 +66,12 @@ impl Leader {
         Ok((tail, OpenTransactions::new(&self.partition.producers())))
     }
 
-    async fn compare(self, source: RecordBatch, reads: Arc<Semaphore>) -> Result<bool, String> {
+    async fn compare(self, source: RecordBatch, reads: Arc<Semaphore>) -> Result<bool, IoError> {
         let _permit = reads.acquire().await;
-        let tail =
-            MirroredLog(&self.partition).tail(self.epoch).await.map_err(|code| code.name().to_owned())?;
+        let tail = MirroredLog(&self.partition).tail(self.epoch).await.map_err(|code| code.name())?;
         // The headers have matched, and local retention or compaction has left no records to compare.
         let Some(copied) = tail.last_batch else { return Ok(true) };
-        let compared = task::spawn_blocking(move || records_match(&copied, &source)).await;
-        compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        Ok(task::spawn_blocking(move || records_match(&copied, &source)).await??)
     }
 
     async fn await_commit(self, end: Offset) {

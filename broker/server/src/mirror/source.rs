@@ -1,6 +1,4 @@
 //! Connects to the source cluster of a mirror, and explains why that fails.
-//!
-//! Users who may only describe the cluster can read these errors, so they never quote a value that can hold a credential.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +13,7 @@ use milena_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use milena_protocol::{ErrorCode, Message as _, NodeId, Request as _};
 use tokio::time::{sleep, timeout};
 
+use super::MirrorError;
 use crate::runtime::task;
 
 const JAAS_CONFIG: &str = "sasl.jaas.config";
@@ -28,20 +27,20 @@ const PROBED_BROKERS_MAX: usize = 32;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One way to get a result. It starts when it is first polled.
-pub(crate) type Attempt<'a, T> = BoxFuture<'a, Result<T, String>>;
+pub(crate) type Attempt<'a, T> = BoxFuture<'a, Result<T, MirrorError>>;
 
 /// Returns the settings for connections to the source. Uses a blocking thread, because it may read the system's CAs.
-pub(crate) async fn options(settings: &MirrorSettings) -> Result<Options, String> {
+pub(crate) async fn options(settings: &MirrorSettings) -> Result<Options, MirrorError> {
     let (name, client) = (settings.name.clone(), settings.client.clone());
     task::spawn_blocking(move || read_options(&name, &client))
         .await
-        .map_err(|_| "cannot read the client settings".to_owned())?
+        .map_err(|_| MirrorError::SettingsInterrupted)?
 }
 
 /// Checks that this broker can log in at a bootstrap server and at the addresses that the source advertises.
-pub(crate) async fn probe(settings: &MirrorSettings) -> Result<(), String> {
+pub(crate) async fn probe(settings: &MirrorSettings) -> Result<(), MirrorError> {
     let options = timeout(PROBE_TIMEOUT, options(settings)).await;
-    let options = options.map_err(|_| "reading the key store or the trust store timed out".to_owned())??;
+    let options = options.map_err(|_| MirrorError::SettingsTimeout)??;
     probe_with(
         &settings.bootstrap_servers,
         Options { connect_timeout: PROBE_TIMEOUT, request_timeout: PROBE_TIMEOUT, ..options },
@@ -49,7 +48,7 @@ pub(crate) async fn probe(settings: &MirrorSettings) -> Result<(), String> {
     .await
 }
 
-async fn probe_with(servers: &[String], options: Options) -> Result<(), String> {
+async fn probe_with(servers: &[String], options: Options) -> Result<(), MirrorError> {
     let attempts =
         servers.iter().map(|server| list_brokers(server.clone(), options.clone()).boxed()).collect();
     let brokers = first_success(attempts, Duration::ZERO).await?;
@@ -58,7 +57,7 @@ async fn probe_with(servers: &[String], options: Options) -> Result<(), String> 
     try_join_all(checks).await.map(drop)
 }
 
-async fn list_brokers(server: String, options: Options) -> Result<BTreeMap<NodeId, String>, String> {
+async fn list_brokers(server: String, options: Options) -> Result<BTreeMap<NodeId, String>, MirrorError> {
     let request = MetadataRequest {
         topics: Some(Vec::new()),
         allow_auto_topic_creation: false,
@@ -68,38 +67,38 @@ async fn list_brokers(server: String, options: Options) -> Result<BTreeMap<NodeI
     Ok(addresses(&metadata(&connection, &request).await?))
 }
 
-async fn check_advertised(node: NodeId, address: String, options: Options) -> Result<(), String> {
-    dial(&address, options).await.map(drop).map_err(|error| {
-        format!("the bootstrap server responds, but the advertised address of source broker {node} does not work: {error}")
-    })
+async fn check_advertised(node: NodeId, address: String, options: Options) -> Result<(), MirrorError> {
+    let result = dial(&address, options).await;
+    result.map(drop).map_err(|cause| MirrorError::AdvertisedAddress { node, cause: Box::new(cause) })
 }
 
-pub(crate) async fn dial(address: &str, options: Options) -> Result<Connection, String> {
+pub(crate) async fn dial(address: &str, options: Options) -> Result<Connection, MirrorError> {
     Connection::dial(address, options).await.map_err(|error| match error {
         // The source's own message could repeat the credentials.
         ClientError::Refused(rejection) if rejection.code == ErrorCode::SaslAuthenticationFailed => {
-            format!("authentication at {address} failed: check the user name and password")
+            MirrorError::WrongCredentials { address: address.into() }
         }
-        ClientError::Refused(rejection) => format!("authentication at {address} failed: {rejection}"),
-        error => error.to_string(),
+        ClientError::Refused(rejection) => MirrorError::Authentication { address: address.into(), rejection },
+        error => error.into(),
     })
 }
 
 pub(crate) async fn metadata(
     connection: &Connection,
     request: &MetadataRequest,
-) -> Result<MetadataResponse, String> {
+) -> Result<MetadataResponse, MirrorError> {
     let address = connection.address();
     let version = connection
         .versions()
         .highest(MetadataRequest::KEY, METADATA_VERSION_MIN..=*MetadataRequest::VERSIONS.end());
-    let version =
-        version.ok_or_else(|| format!("{address} is a controller listener, or older than Kafka 0.11"))?;
-    let response = connection.send_at(version, request).await.map_err(|error| error.to_string())?;
+    let version = version.ok_or_else(|| MirrorError::MetadataUnsupported { address: address.into() })?;
+    let response = connection.send_at(version, request).await?;
     match ErrorCode::from(response.error_code) {
-        ErrorCode::None if response.brokers.is_empty() => Err(format!("{address} lists no brokers")),
+        ErrorCode::None if response.brokers.is_empty() => {
+            Err(MirrorError::NoBrokers { address: address.into() })
+        }
         ErrorCode::None => Ok(response),
-        code => Err(format!("{address} rejected a Metadata request: {}", code.name())),
+        code => Err(MirrorError::MetadataRejected { address: address.into(), code }),
     }
 }
 
@@ -116,7 +115,7 @@ pub(crate) fn addresses(response: &MetadataResponse) -> BTreeMap<NodeId, String>
 pub(crate) async fn first_success<T>(
     mut attempts: Vec<Attempt<'_, T>>,
     delay: Duration,
-) -> Result<T, String> {
+) -> Result<T, MirrorError> {
     const ERRORS_MAX: usize = 3;
     let (mut running, mut errors) = (FuturesUnordered::new(), Vec::<String>::new());
     attempts.reverse();
@@ -128,28 +127,29 @@ pub(crate) async fn first_success<T>(
             biased;
             result = running.next() => match result {
                 Some(Ok(value)) => return Ok(value),
-                Some(Err(error)) if errors.len() < ERRORS_MAX && !errors.contains(&error) => errors.push(error),
+                Some(Err(error)) if errors.len() < ERRORS_MAX && !errors.contains(&error.to_string()) => {
+                    errors.push(error.to_string());
+                }
                 Some(Err(_)) => {}
-                None => return Err(errors.join("; ")),
+                None => return Err(MirrorError::AllFailed(errors)),
             },
             () = sleep(delay), if !attempts.is_empty() => {}
         }
     }
 }
 
-fn read_options(mirror: &str, client: &BTreeMap<String, String>) -> Result<Options, String> {
+fn read_options(mirror: &str, client: &BTreeMap<String, String>) -> Result<Options, MirrorError> {
     let security = Security::read(&|key| client.get(key).cloned()).map_err(without_credentials)?;
     Ok(Options { client_id: format!("milena-mirror-{mirror}").into(), security, ..Options::default() })
 }
 
 /// A JAAS syntax error can quote a part of the password.
-fn without_credentials(SecurityError(error): SecurityError) -> String {
-    if error.starts_with(JAAS_CONFIG) {
-        return format!(
-            "{JAAS_CONFIG} is invalid: expected MODULE required username=\"USER\" password=\"PASSWORD\";"
-        );
+fn without_credentials(error: SecurityError) -> MirrorError {
+    if error.0.starts_with(JAAS_CONFIG) {
+        MirrorError::InvalidJaas
+    } else {
+        MirrorError::InvalidSettings(error)
     }
-    error
 }
 
 #[cfg(test)]
@@ -166,17 +166,17 @@ mod tests {
             (JAAS_CONFIG, "Module required username=a password=top secret;"),
         ];
         let client = BTreeMap::from(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        let error = read_options("old", &client).unwrap_err();
+        let error = read_options("old", &client).unwrap_err().to_string();
         assert!(error.starts_with(JAAS_CONFIG) && !error.contains("secret"), "{error}");
     }
 
     #[tokio::test]
     async fn silent_and_failing_attempts_do_not_prevent_a_later_one() {
-        let failing = |error: &str| ready(Err::<u8, _>(error.to_owned())).boxed();
+        let failing = |error: &str| ready(Err::<u8, _>(MirrorError::AllFailed(vec![error.into()]))).boxed();
         let attempts = vec![failing("a"), pending().boxed(), ready(Ok(7)).boxed()];
-        assert_eq!(first_success(attempts, Duration::from_millis(1)).await, Ok(7));
+        assert_eq!(first_success(attempts, Duration::from_millis(1)).await.unwrap(), 7);
         let attempts = vec![failing("a"), failing("a"), failing("b")];
-        assert_eq!(first_success(attempts, Duration::ZERO).await, Err("a; b".to_owned()));
+        assert_eq!(first_success(attempts, Duration::ZERO).await.unwrap_err().to_string(), "a; b");
     }
 
     #[cfg(not(feature = "simulation"))]
@@ -186,6 +186,6 @@ mod tests {
         let servers = [silent.local_addr().unwrap().to_string()];
         let options = Options { connect_timeout: Duration::from_millis(5), ..Options::default() };
         let expected = format!("cannot connect to {}: no response within 5 ms", servers[0]);
-        assert_eq!(probe_with(&servers, options).await, Err(expected));
+        assert_eq!(probe_with(&servers, options).await.unwrap_err().to_string(), expected);
     }
 }

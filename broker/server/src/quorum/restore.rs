@@ -184,5 +184,5 @@ fn first_replicas(records: &[MetadataRecord]) -> BTreeSet<i32> {
 /// A committed feature level that this version does not support would stop every node.
 fn checked_records(backup: &MetadataImage, restoration: &Restoration) -> anyhow::Result<Vec<MetadataRecord>> {
     registration::check_current(backup)?;
-    restored_records(backup, restoration).map_err(anyhow::Error::msg)
+    Ok(restored_records(backup, restoration)?)
 }

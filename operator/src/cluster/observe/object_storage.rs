@@ -1,5 +1,7 @@
 //! Reads the Secret with the bucket's credentials, and the state of the backup that each node serves at `/backup`.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
 use serde::Deserialize;
@@ -60,18 +62,27 @@ impl ObservedCluster {
     }
 }
 
-/// Returns a hash of the data in `credentialsSecret`, or the reason why a pod must not start with that Secret.
+/// Why a pod must not start with the Secret in `credentialsSecret`.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum CredentialsError {
+    #[error("{}", error_message(.0))]
+    Unreadable(#[from] Arc<kube::Error>),
+    #[error("the key {key} of the Secret {name} is reserved for the operator")]
+    ReservedKey { name: String, key: String },
+}
+
+/// Returns a hash of the data in `credentialsSecret`.
 pub(crate) async fn credentials_hash(
     client: &Client,
     cluster: &ValidatedCluster,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, CredentialsError> {
     let Some(name) = cluster.object_storage.as_ref().and_then(|it| it.credentials_secret.as_ref()) else {
         return Ok(None);
     };
     let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.key.namespace);
-    let data = api.get(name).await.map_err(|error| error_message(&error))?.data.unwrap_or_default();
+    let data = api.get(name).await.map_err(Arc::new)?.data.unwrap_or_default();
     if let Some(key) = data.keys().find(|key| is_owned_variable(key)) {
-        return Err(format!("the key {key} of the Secret {name} is reserved for the operator"));
+        return Err(CredentialsError::ReservedKey { name: name.clone(), key: key.clone() });
     }
     // Pods show the hash in an annotation, so the function must be hard to invert.
     let text = json!([cluster.key.to_string(), data]).to_string();

@@ -12,7 +12,6 @@ use crate::cluster::resources::Kind;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Listener;
 use crate::names::{CLUSTER_LABEL, ClusterKey, MANAGED_BY_LABEL, MANAGER, Role};
-use crate::report::error_message;
 
 const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
@@ -87,7 +86,7 @@ impl ObservedCluster {
             let Some(name) = name.filter(|_| *role == Role::Broker) else { continue };
             let addresses =
                 api.get(name).await.map(|node| node.status.and_then(|it| it.addresses).unwrap_or_default());
-            self.node_addresses.insert(*id, addresses.map_err(|error| error_message(&error)));
+            self.node_addresses.insert(*id, addresses);
         }
     }
 }

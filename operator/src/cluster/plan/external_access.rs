@@ -16,6 +16,7 @@ use crate::cluster::resources::config::{ADDRESSES, listener_name};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Listener, ListenerType, NodeAddressType};
 use crate::names::Role;
+use crate::report::error_message;
 
 /// The address types to try if a node lacks the preferred one. The order is Strimzi's.
 const ADDRESS_TYPES: [&str; 5] = ["ExternalDNS", "ExternalIP", "InternalDNS", "InternalIP", "Hostname"];
@@ -111,8 +112,8 @@ impl Addresses {
         };
         let node = observed.node_addresses.get(&id);
         let host = node.and_then(|node| choose(node.as_ref().ok()?, preferred)).or_else(|| {
-            let error =
-                node.and_then(|node| node.as_ref().err()).map_or(String::new(), |error| format!(": {error}"));
+            let error = node.and_then(|node| node.as_ref().err());
+            let error = error.map_or(String::new(), |error| format!(": {}", error_message(error)));
             self.pending.push(format!("the address of the Kubernetes node of broker {id} is unknown{error}"));
             // A restarting broker usually returns to the same node.
             advertised_host(cluster, observed, listener, id)

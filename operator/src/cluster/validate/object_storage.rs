@@ -27,22 +27,26 @@ pub(super) fn add_keys(
         return Err(ValidationError::InvalidConfig(format!("{key}: is set from spec.objectStorage")));
     }
     let Some(storage) = storage else { return Ok(()) };
-    let keys = keys(storage).map_err(ValidationError::InvalidObjectStorage)?;
-    check_keys(&keys).map_err(|error| ValidationError::InvalidObjectStorage(error.to_string()))?;
+    let keys = keys(storage)?;
+    check_keys(&keys).map_err(|error| invalid(error.to_string()))?;
     config.extend(keys);
     // No broker can register while a restore waits for the bucket. A node that exits cannot report the cause.
     config.entry(REGISTRATION_TIMEOUT_KEY.to_owned()).or_insert_with(|| i32::MAX.to_string());
     Ok(())
 }
 
-fn keys(storage: &ObjectStorage) -> Result<BTreeMap<String, String>, String> {
+fn invalid(problem: impl Into<String>) -> ValidationError {
+    ValidationError::InvalidObjectStorage(problem.into())
+}
+
+fn keys(storage: &ObjectStorage) -> Result<BTreeMap<String, String>, ValidationError> {
     let backup = storage.backup.clone().unwrap_or_default();
     let restore = storage.restore.clone().unwrap_or_default();
     check_url("url", Some(&storage.url), &BUCKET_SCHEMES)?;
     check_url("endpoint", storage.endpoint.as_deref(), &["https://", "http://"])?;
     check_url("restore.from", restore.from.as_deref(), &BUCKET_SCHEMES)?;
     let time = restore.time.map(|time| time.parse::<Timestamp>()).transpose();
-    let time = time.map_err(|_| "restore.time must be a time such as 2026-03-14T08:00:00Z")?;
+    let time = time.map_err(|_| invalid("restore.time must be a time such as 2026-03-14T08:00:00Z"))?;
     let keys = [
         (TIERING_KEY, Some("true".to_owned())),
         ("object.storage.url", Some(storage.url.clone())),
@@ -62,23 +66,25 @@ fn keys(storage: &ObjectStorage) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// The error omits the URL, because it may contain a password.
-fn check_url(field: &str, url: Option<&str>, schemes: &[&str]) -> Result<(), String> {
+fn check_url(field: &str, url: Option<&str>, schemes: &[&str]) -> Result<(), ValidationError> {
     let Some(url) = url else { return Ok(()) };
     let rest = schemes.iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or_default();
     if rest.is_empty() || rest.starts_with('/') {
-        return Err(format!("{field} must start with {}, followed by a name", schemes.join(" or ")));
+        return Err(invalid(format!("{field} must start with {}, followed by a name", schemes.join(" or "))));
     }
     if rest.contains(|c: char| c.is_whitespace() || "@?#".contains(c)) {
-        return Err(format!("{field} must not contain credentials, a query, a fragment or whitespace"));
+        return Err(invalid(format!(
+            "{field} must not contain credentials, a query, a fragment or whitespace"
+        )));
     }
     Ok(())
 }
 
-fn milliseconds(field: &str, text: Option<&str>) -> Result<Option<String>, String> {
+fn milliseconds(field: &str, text: Option<&str>) -> Result<Option<String>, ValidationError> {
     let Some(text) = text else { return Ok(None) };
     match text.parse::<SignedDuration>().map(|duration| duration.as_millis()) {
         Ok(count @ 1..) => Ok(Some(count.to_string())),
-        _ => Err(format!("{field}: {text:?} is not a positive duration such as 500ms or 48h")),
+        _ => Err(invalid(format!("{field}: {text:?} is not a positive duration such as 500ms or 48h"))),
     }
 }
 

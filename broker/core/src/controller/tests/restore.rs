@@ -7,8 +7,8 @@ use crate::controller::{FinishImport, RecordTimeline};
 use crate::metadata::PartitionImage;
 use crate::metadata::ResourceType::{Broker, Topic};
 use crate::remote::{
-    IMPORTING_KEY, RESTORED_KEY, Restoration, Timeline, decode_metadata, durable_records, encode_metadata,
-    has_durable_change, is_importing, restored_records,
+    IMPORTING_KEY, MetadataError, RESTORED_KEY, Restoration, Timeline, decode_metadata, durable_records,
+    encode_metadata, has_durable_change, is_importing, restored_records,
 };
 
 /// Returns a cluster with ELR, the brokers 1 and 2, and the topic `t` that allows unclean elections.
@@ -23,7 +23,7 @@ fn original() -> Quorum {
     quorum
 }
 
-fn restore(original: &Quorum, brokers: &[i32]) -> Result<Quorum, String> {
+fn restore(original: &Quorum, brokers: &[i32]) -> Result<Quorum, MetadataError> {
     let restoration = Restoration {
         timeline: Timeline::new(Timestamp(5), 1),
         now: Timestamp(5),
@@ -96,7 +96,7 @@ fn damaged_or_impossible_metadata_is_rejected() {
         let (mut quorum, topic_id) = (original(), Uuid::from_u128(500));
         quorum.0.replay(&TopicRecord { name: name.into(), topic_id }.into());
         quorum.0.replay(&PartitionRecord { topic_id, partition_id, replicas, ..Default::default() }.into());
-        assert!(restore(&quorum, &[]).is_err_and(|error| error.contains("invalid")));
+        assert!(restore(&quorum, &[]).is_err_and(|error| error.to_string().contains("invalid")));
     }
 }
 

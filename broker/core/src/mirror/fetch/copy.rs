@@ -29,6 +29,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Records, Timestamp
 use super::budget::Window;
 use super::tombstones::{TombstoneDeadline, lacks_offsets};
 use super::{CopyStatus, OpenTransactions, SILENCE_MS_MAX, Tail, Work, batches};
+use crate::mirror::IoError;
 use crate::mirror::divergence::{Comparison, Divergence, compare};
 
 const BACKOFF_MS_MIN: i64 = 50;
@@ -325,7 +326,7 @@ impl PartitionCopy {
         Stage::Failed(Divergence::Mismatch(self.tail.last.map_or(self.tail.end, |last| last.base_offset)))
     }
 
-    pub(super) fn on_compared(&mut self, now: Timestamp, ticket: u64, result: Result<bool, String>) {
+    pub(super) fn on_compared(&mut self, now: Timestamp, ticket: u64, result: Result<bool, IoError>) {
         if self.stage != Stage::Comparing || ticket != self.last_ticket {
             return;
         }

@@ -11,6 +11,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, Timestamp,
 use super::copy::{PartitionCopy, Route};
 use super::{Assignment, MirrorFetcher, SILENCE_MS_MAX};
 use crate::fetcher::Key;
+use crate::mirror::IoError;
 use crate::mirror::divergence::Divergence;
 
 const INTERVAL_MS_MIN: i64 = 100;
@@ -107,10 +108,10 @@ impl Routes {
 }
 
 impl MirrorFetcher {
-    pub(super) fn on_metadata(&mut self, now: Timestamp, response: Result<MetadataResponse, String>) {
+    pub(super) fn on_metadata(&mut self, now: Timestamp, response: Result<MetadataResponse, IoError>) {
         self.confirm_idle_copies();
         self.routes.is_in_flight = false;
-        self.routes.error = response.as_ref().err().cloned();
+        self.routes.error = response.as_ref().err().map(ToString::to_string);
         for topic in response.iter().flat_map(|response| &response.topics) {
             self.route_topic(now, topic);
         }

@@ -217,8 +217,8 @@ impl World {
     fn execute(&mut self, command: Command) -> Event {
         match command {
             Command::Local(ticket, work) => self.pairs[ticket.dir].run(ticket, work),
-            Command::Metadata(_) if self.is_down => Event::Metadata(Err("refused".to_owned())),
-            Command::Send(node, _) if self.is_down => Event::Disconnected(node, Some("refused".to_owned())),
+            Command::Metadata(_) if self.is_down => Event::Metadata(Err("refused".into())),
+            Command::Send(node, _) if self.is_down => Event::Disconnected(node, Some("refused".into())),
             Command::Metadata(request) => {
                 assert!(!request.allow_auto_topic_creation);
                 Event::Metadata(Ok(self.metadata()))

@@ -11,7 +11,7 @@ use milena_protocol::{NodeId, Offset, PartitionIndex};
 
 use super::{Copies, SyncState, TopicCopy, cluster_values, copies, sync_broker};
 use crate::metadata::MetadataImage;
-use crate::mirror::{MirrorSettings, TopicState};
+use crate::mirror::{IoError, MirrorSettings, TopicState};
 
 /// The state of a partition that has diverged from its source.
 pub const FAILED: &str = "failed";
@@ -19,7 +19,7 @@ pub const FAILED: &str = "failed";
 /// The partitions of each topic.
 pub type Progress = BTreeMap<ByteString, Vec<DescribedPartition>>;
 /// The report of each broker, or the reason why it is missing.
-pub type Reports = BTreeMap<NodeId, Result<Vec<DescribedMirror>, String>>;
+pub type Reports = BTreeMap<NodeId, Result<Vec<DescribedMirror>, IoError>>;
 
 /// Builds one broker's report from the partitions that it leads. Only the sync broker has a `state`.
 pub fn report(

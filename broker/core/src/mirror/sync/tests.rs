@@ -171,7 +171,7 @@ fn description_takes_progress_only_from_the_leader() {
     assert_eq!((mirror.error.as_deref(), mirror.last_sync_ms), (Some("denied"), -1));
     assert_eq!(mirror.topics[0].partitions, fixture.progress["a"]);
     let mut reports = fixture.reports();
-    let of_former_leader = reports.insert(NodeId(2), Err("down".to_owned())).unwrap();
+    let of_former_leader = reports.insert(NodeId(2), Err("down".into())).unwrap();
     reports.insert(NodeId(1), of_former_leader);
     let mirror = describe::merge(&fixture.image, &"m".into(), &reports);
     let partition = &mirror.topics[0].partitions[0];

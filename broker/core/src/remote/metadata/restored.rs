@@ -10,7 +10,7 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::{LeaderEpoch, NodeId, Timestamp};
 
-use super::{IMPORTING_KEY, RESTORED_KEY, durable_records, state_record};
+use super::{IMPORTING_KEY, MetadataError, RESTORED_KEY, durable_records, state_record};
 use crate::clamp;
 use crate::metadata::directory::UNASSIGNED;
 use crate::metadata::features::METADATA_VERSION;
@@ -37,9 +37,9 @@ pub struct Restoration {
 pub fn restored_records(
     backup: &MetadataImage,
     restoration: &Restoration,
-) -> Result<Vec<MetadataRecord>, String> {
+) -> Result<Vec<MetadataRecord>, MetadataError> {
     if !backup.features().contains_key(METADATA_VERSION) {
-        return Err(format!("the metadata of the backup has no {METADATA_VERSION}"));
+        return Err(MetadataError::NoVersion);
     }
     let Restoration { timeline, now, epoch, next_producer_id, brokers } = restoration;
     let mut records: Vec<MetadataRecord> =
@@ -78,9 +78,9 @@ pub fn restored_records(
     Ok(records)
 }
 
-fn check(topic: &TopicImage) -> Result<(), String> {
+fn check(topic: &TopicImage) -> Result<(), MetadataError> {
     // The name becomes a part of a path on each broker.
-    topic_name::validate(&topic.name).map_err(|error| format!("the backup has an invalid topic: {error}"))?;
+    topic_name::validate(&topic.name).map_err(MetadataError::InvalidName)?;
     let are_valid = topic.partitions().zip(0_i32..).all(|((index, partition), expected)| {
         let distinct: BTreeSet<&NodeId> = partition.replicas.iter().filter(|node| node.0 >= 0).collect();
         index.0 == expected && !distinct.is_empty() && distinct.len() == partition.replicas.len()
@@ -88,7 +88,7 @@ fn check(topic: &TopicImage) -> Result<(), String> {
     if are_valid && topic.partition_count() > 0 {
         return Ok(());
     }
-    Err(format!("topic {} has invalid partitions in the backup", topic.name))
+    Err(MetadataError::InvalidPartitions(topic.name.clone()))
 }
 
 /// Places a topic again if it has a replica outside `brokers`. Racks are unknown, because no broker is registered yet.
@@ -96,7 +96,7 @@ fn replica_lists(
     topic: &TopicImage,
     brokers: &BTreeSet<NodeId>,
     rotation: u64,
-) -> Result<Vec<Vec<NodeId>>, String> {
+) -> Result<Vec<Vec<NodeId>>, MetadataError> {
     let lists: Vec<Vec<NodeId>> =
         topic.partitions().map(|(_, partition)| partition.replicas.clone()).collect();
     if brokers.is_empty() || lists.iter().flatten().all(|node| brokers.contains(node)) {
@@ -105,5 +105,5 @@ fn replica_lists(
     let candidates: Vec<_> =
         brokers.iter().map(|id| Candidate { id: *id, rack: None, fenced: false }).collect();
     let factor = clamp::count(topic.replication_factor()).clamp(1, brokers.len());
-    placement::place(&candidates, lists.len(), factor, rotation).map_err(|error| error.to_string())
+    Ok(placement::place(&candidates, lists.len(), factor, rotation)?)
 }

@@ -40,6 +40,17 @@ const TOPICS_PER_HEARTBEAT_MAX: usize = 500;
 /// Maximum number of creation errors in a status. Further errors are only counted, as in Kafka.
 const LISTED_FAILURES_MAX: usize = 3;
 
+/// The status detail for the topics that are denied or have failed.
+#[derive(Debug, thiserror::Error)]
+enum CreationError {
+    #[error("Internal topics cannot have mirror.* keys: {0}.")]
+    MirrorKeys(String),
+    #[error("Unauthorized to CREATE on topics {0}.")]
+    Unauthorized(String),
+    #[error("{}", failure_detail(.0))]
+    Failed(Vec<String>),
+}
+
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     heartbeat(broker, context, request).await.unwrap_or_else(|rejection| rejected!(Response, rejection))
 }
@@ -61,29 +72,29 @@ async fn heartbeat(
     let StreamsMembership { mut response, missing_topics } =
         broker.coordinators.call(&group, command).await??;
     if !missing_topics.is_empty()
-        && let Err(detail) = start_creation(broker, context, missing_topics)
+        && let Err(error) = start_creation(broker, context, missing_topics)
     {
-        add_detail(&mut response, detail);
+        add_detail(&mut response, error.to_string());
         // The coordinator shortens the interval because it expects the topics soon.
         response.heartbeat_interval_ms = configured_interval_ms(broker, &group);
     }
     Ok(response)
 }
 
-/// Starts a task that creates the topics. The error is the status detail for the topics that are denied or have failed.
+/// Starts a task that creates the topics.
 fn start_creation(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut missing: Vec<CreatableTopic>,
-) -> Result<(), String> {
+) -> Result<(), CreationError> {
     let mirrored = missing.iter().filter(|topic| topic.configs.iter().any(|it| is_mirror_key(&it.name)));
     if let Some(names) = topology_topics::list(mirrored.map(|topic| &topic.name), ", ") {
-        return Err(format!("Internal topics cannot have mirror.* keys: {names}."));
+        return Err(CreationError::MirrorKeys(names));
     }
     if let Some(access) = Access::for_request(broker, context, "StreamsGroupHeartbeat") {
         let denied = missing.iter().filter(|topic| access.check_creation(topic).is_err());
         if let Some(names) = topology_topics::list(denied.map(|topic| &topic.name), ", ") {
-            return Err(format!("Unauthorized to CREATE on topics {names}."));
+            return Err(CreationError::Unauthorized(names));
         }
     }
     missing.truncate(count_for_one_request(&missing));
@@ -94,7 +105,7 @@ fn start_creation(
             broker.coordinators.stopped().run_until_cancelled(create(&broker, &context, topics)).await;
         });
     }
-    if failures.is_empty() { Ok(()) } else { Err(failure_detail(&failures)) }
+    if failures.is_empty() { Ok(()) } else { Err(CreationError::Failed(failures)) }
 }
 
 /// Returns how many of the first topics fit in one request. A topic that is too large is sent alone, so that it gets an error.

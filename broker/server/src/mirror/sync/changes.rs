@@ -17,6 +17,7 @@ use milena_protocol::messages::{
     CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest,
 };
 
+use crate::mirror::MirrorError;
 use crate::rpc::controller_channel::ControllerChannel;
 
 /// The time limit for creating topics and partitions.
@@ -54,12 +55,10 @@ pub(super) async fn apply_topics(
 pub(super) async fn store_states(
     controller: &ControllerChannel,
     changes: Vec<AlterConfigsResource>,
-) -> Result<(), String> {
+) -> Result<(), MirrorError> {
     let mut findings = Findings::default();
-    alter(controller, changes, &mut findings)
-        .await
-        .map_err(|error| format!("cannot store the state of topics: {error}"))?;
-    findings.warnings.pop_first().map_or(Ok(()), Err)
+    alter(controller, changes, &mut findings).await.map_err(MirrorError::StoreFailed)?;
+    findings.warnings.pop_first().map(MirrorError::StoreRejected).map_or(Ok(()), Err)
 }
 
 async fn alter(

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::SyncContext;
 use crate::coordinator::{Coordinators, OFFSETS_TOPIC};
+use crate::mirror::MirrorError;
 use crate::rpc::broker_channel::BrokerChannel;
 
 /// Maximum number of concurrent requests to one broker.
@@ -68,7 +69,7 @@ impl Committer {
         &self,
         node: NodeId,
         requests: &[OffsetCommitRequest],
-    ) -> Result<Vec<OffsetCommitResponse>, String> {
+    ) -> Result<Vec<OffsetCommitResponse>, MirrorError> {
         let mut responses = Vec::with_capacity(requests.len());
         while responses.len() < requests.len() {
             // The first request goes alone, because concurrent requests would each open a connection.
@@ -79,8 +80,7 @@ impl Committer {
                 .map(|it| self.channel.send(node, it))
                 .collect();
             let result = timeout(COMMIT_TIMEOUT, try_join_all(sent)).await;
-            responses
-                .extend(result.map_err(|_| "the request timed out")?.map_err(|error| error.to_string())?);
+            responses.extend(result.map_err(|_| MirrorError::Timeout)??);
         }
         Ok(responses)
     }

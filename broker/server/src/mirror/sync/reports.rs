@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures::future::join_all;
 use milena_client::Refused;
+use milena_core::mirror::IoError;
 use milena_core::mirror::sync::copies;
 use milena_core::mirror::sync::describe::{self, FAILED, Progress, Reports};
 use milena_protocol::messages::describe_mirrors::{
@@ -15,8 +16,8 @@ use milena_protocol::{NodeId, Offset};
 use tokio::time::timeout;
 
 use super::SyncContext;
-use crate::mirror::PartitionStatus;
 use crate::mirror::log::MirroredLog;
+use crate::mirror::{MirrorError, PartitionStatus};
 
 /// The time limit for the report of another broker.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,15 +76,14 @@ async fn report_of(
     context: &SyncContext,
     node: NodeId,
     names: &[ByteString],
-) -> Result<Vec<DescribedMirror>, String> {
+) -> Result<Vec<DescribedMirror>, IoError> {
     if node == context.config.node_id {
         return Ok(local(context, names));
     }
     let request =
         DescribeMirrorsRequest { names: Some(names.to_vec()), local_only: true, topic_to_detach: None };
     let response = timeout(REPORT_TIMEOUT, context.channel.send(node, &request)).await;
-    let response = response.map_err(|_| "the request timed out")?.map_err(|error| error.to_string())?;
-    Refused::check(response.error_code, response.error_message.as_ref())
-        .map_err(|error| error.to_string())?;
+    let response = response.map_err(|_| MirrorError::Timeout)??;
+    Refused::check(response.error_code, response.error_message.as_ref())?;
     Ok(response.mirrors)
 }

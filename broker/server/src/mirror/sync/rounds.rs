@@ -27,6 +27,7 @@ use super::commits::Committer;
 use super::source::Source;
 use super::{Mirror, changes, reports, source_groups};
 use crate::coordinator::OFFSETS_TOPIC;
+use crate::mirror::MirrorError;
 use crate::mirror::source::addresses;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::clock::now;
@@ -83,7 +84,7 @@ pub(super) async fn run(mirror: &Mirror, settings: &MirrorSettings) {
 
 impl Rounds<'_> {
     /// Returns false if the topics have changed. The group offsets of new topics need another round.
-    async fn round(&mut self, copies: &Copies) -> Result<bool, String> {
+    async fn round(&mut self, copies: &Copies) -> Result<bool, MirrorError> {
         let (mirror, started_at) = (self.mirror, self.mirror.now());
         let mut source = match self.source.take() {
             Some(source) => source,
@@ -123,7 +124,7 @@ impl Rounds<'_> {
         source: &Source,
         metadata: &MetadataResponse,
         copies: &Copies,
-    ) -> Result<Snapshot, String> {
+    ) -> Result<Snapshot, MirrorError> {
         let mut snapshot = Snapshot { topics: source_topics(metadata), ..Snapshot::default() };
         let names = topics::select(
             self.settings,
@@ -229,7 +230,7 @@ impl Rounds<'_> {
         topics: &SourceTopics,
         copies: &Copies,
         progress: &Progress,
-    ) -> Result<(), String> {
+    ) -> Result<(), MirrorError> {
         let (mirror, asked_at) = (self.mirror, self.mirror.now());
         let ends = source.ends(copies, topics).await;
         let current = mirror.copies();
@@ -240,7 +241,7 @@ impl Rounds<'_> {
         changes::store_states(&self.controller, stops).await
     }
 
-    fn publish(&mut self, result: Result<bool, String>) {
+    fn publish(&mut self, result: Result<bool, MirrorError>) {
         let (mut findings, has_ended) =
             (std::mem::take(&mut self.findings), has_ended(&self.mirror.copies()));
         let mut state = self.mirror.state();
@@ -248,7 +249,7 @@ impl Rounds<'_> {
             Ok(true) if findings.error.is_none() => state.last_sync = Some(now()),
             Ok(_) => {}
             Err(error) => {
-                state.promotion.record_error(&error);
+                state.promotion.record_error(&error.to_string());
                 findings.fail(error);
             }
         }

@@ -21,6 +21,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{NodeId, Offset, PartitionIndex};
 
+use crate::mirror::MirrorError;
 use crate::mirror::source::{addresses, dial, first_success, metadata, options};
 
 /// The longest wait for a connection or a response, because a silent broker delays the whole round.
@@ -36,12 +37,15 @@ const LATEST: i64 = -1;
 pub(super) struct Source {
     options: Options,
     any: Connection,
-    pub(super) brokers: BTreeMap<NodeId, Result<Connection, String>>,
+    pub(super) brokers: BTreeMap<NodeId, Result<Connection, MirrorError>>,
 }
 
 impl Source {
     /// Connects to the first of `servers` that responds.
-    pub(super) async fn connect(settings: &MirrorSettings, servers: Vec<String>) -> Result<Self, String> {
+    pub(super) async fn connect(
+        settings: &MirrorSettings,
+        servers: Vec<String>,
+    ) -> Result<Self, MirrorError> {
         let (mut options, limit) = (options(settings).await?, Duration::from_millis(TIMEOUT_MAX_MS.into()));
         options.connect_timeout = options.connect_timeout.min(limit);
         options.request_timeout = options.request_timeout.min(limit);
@@ -51,7 +55,7 @@ impl Source {
         Ok(Self { options, any, brokers: BTreeMap::new() })
     }
 
-    pub(super) async fn metadata(&self) -> Result<MetadataResponse, String> {
+    pub(super) async fn metadata(&self) -> Result<MetadataResponse, MirrorError> {
         let request =
             MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
         metadata(&self.any, &request).await
@@ -109,10 +113,10 @@ impl Source {
             for topic in &request.topics {
                 for index in topic.partitions.iter().map(|it| it.partition_index) {
                     let end = match (&response, found.get(&(&topic.name, index))) {
-                        (Err(error), _) => Err(error.clone()),
+                        (Err(error), _) => Err(error.clone().into()),
                         (_, Some(it)) => Refused::check(it.error_code, None)
                             .map(|()| Offset(it.offset))
-                            .map_err(|it| it.to_string()),
+                            .map_err(Into::into),
                         (_, None) => continue,
                     };
                     ends.insert((topic.name.clone(), PartitionIndex(index)), end);
@@ -126,9 +130,9 @@ impl Source {
         &self,
         leader: NodeId,
         request: &ListOffsetsRequest,
-    ) -> Result<ListOffsetsResponse, String> {
-        let connection = self.brokers.get(&leader).ok_or("it has no leader")?.clone()?;
-        connection.send(request).await.map_err(|error| error.to_string())
+    ) -> Result<ListOffsetsResponse, MirrorError> {
+        let connection = self.brokers.get(&leader).ok_or(MirrorError::NoLeader)?.clone()?;
+        Ok(connection.send(request).await?)
     }
 }
 
@@ -136,7 +140,7 @@ async fn reuse_or_dial(
     open: Option<Connection>,
     address: String,
     options: Options,
-) -> Result<Connection, String> {
+) -> Result<Connection, MirrorError> {
     match open {
         Some(open) if open.address() == address && !open.is_closed() => Ok(open),
         _ => dial(&address, options).await,

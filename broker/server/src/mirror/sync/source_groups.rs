@@ -14,32 +14,34 @@ use milena_protocol::messages::{
     ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
 
+use crate::mirror::MirrorError;
+
 /// Maximum number of groups in one request.
 const GROUPS_PER_REQUEST_MAX: usize = 200;
 /// The versions of OffsetFetch that have several groups (KIP-709), and topic names.
 const BATCH_VERSIONS: std::ops::RangeInclusive<i16> = 8..=9;
 
 pub(super) async fn read(
-    broker: Result<Connection, String>,
+    broker: Result<Connection, MirrorError>,
     settings: &MirrorSettings,
     is_promoting: bool,
-) -> Result<SourceGroups, String> {
+) -> Result<SourceGroups, MirrorError> {
     let (broker, mut groups) = (broker?, SourceGroups::default());
-    let mut listed = broker.send(&ListGroupsRequest::default()).await.map_err(|error| error.to_string())?;
-    Refused::check(listed.error_code, None).map_err(|error| error.to_string())?;
+    let mut listed = broker.send(&ListGroupsRequest::default()).await?;
+    Refused::check(listed.error_code, None)?;
     listed.groups.retain(|group| settings.includes_group(&group.group_id));
     let mut count = 0;
     for chunk in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
         if is_promoting {
-            read_members(&broker, chunk, &mut groups).await.map_err(|error| error.to_string())?;
+            read_members(&broker, chunk, &mut groups).await?;
         }
         groups.share_groups.extend(ids(chunk, |it| has_type(it, "share")));
         let others = ids(chunk, |it| !has_type(it, "share"));
-        let offsets = read_offsets(&broker, others, is_promoting).await.map_err(|error| error.to_string())?;
+        let offsets = read_offsets(&broker, others, is_promoting).await?;
         count += offsets.len()
             + offsets.iter().flat_map(|it| &it.topics).map(|it| it.partitions.len().max(1)).sum::<usize>();
         if count > OFFSETS_MAX {
-            return Err(format!("it has more than {OFFSETS_MAX} groups and offsets; select fewer groups"));
+            return Err(MirrorError::TooManyOffsets);
         }
         groups.offsets.extend(offsets);
     }

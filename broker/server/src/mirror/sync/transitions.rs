@@ -9,6 +9,7 @@ use milena_core::mirror::sync::{Copies, Findings, has_ended};
 use super::changes::store_states;
 use super::commits::Committer;
 use super::{Mirror, reports};
+use crate::mirror::MirrorError;
 use crate::rpc::controller_channel::ControllerChannel;
 
 /// The pause while a topic is promoting or stopped.
@@ -30,12 +31,12 @@ pub(super) async fn run(mirror: &Mirror) {
         let is_changing =
             copies.values().any(|it| it.is(TopicState::Promoting) || it.is(TopicState::Stopped));
         let pause = if is_changing && error.is_none() { SHORT_PAUSE } else { LONG_PAUSE };
-        mirror.state().transition_error = error;
+        mirror.state().transition_error = error.map(|it| it.to_string());
         mirror.pause(pause, &copies).await;
     }
 }
 
-async fn expire(mirror: &Mirror, controller: &ControllerChannel, copies: &Copies) -> Result<(), String> {
+async fn expire(mirror: &Mirror, controller: &ControllerChannel, copies: &Copies) -> Result<(), MirrorError> {
     let changes = mirror.state().promotion.expire(mirror.now(), copies);
     if !changes.is_empty() {
         store_states(controller, changes).await?;
@@ -51,7 +52,7 @@ async fn advance(
     controller: &ControllerChannel,
     committer: &Committer,
     copies: &Copies,
-) -> Result<(), String> {
+) -> Result<(), MirrorError> {
     if copies.values().all(|copy| copy.is(TopicState::Promoted)) {
         return Ok(());
     }

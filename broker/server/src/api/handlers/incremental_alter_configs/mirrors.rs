@@ -5,6 +5,7 @@
 //! with SASL is therefore tested only if the request sets its password.
 
 use futures::future::try_join_all;
+use milena_core::config::ConfigError;
 use milena_core::config::effective::Values;
 use milena_core::config::mirror::client::SASL_JAAS_CONFIG;
 use milena_core::controller::altered_values;
@@ -56,16 +57,17 @@ pub(super) async fn probe(
     // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
     let message = match task::spawn(try_join_all(probes)).await {
         Ok(Ok(_)) => return,
-        Ok(Err(message)) => message,
+        Ok(Err(ConfigError(message))) => message,
         Err(_) => "The test of the source was interrupted.".to_owned(),
     };
     (result.error_code, result.error_message) = (ErrorCode::InvalidConfig.code(), Some(message.into()));
 }
 
-async fn probe_one(settings: MirrorSettings) -> Result<(), String> {
-    let result = source::probe(&settings).await;
-    result
-        .map_err(|cause| format!("Mirror {} cannot use its source: {cause:.CAUSE_CHARS_MAX$}", settings.name))
+async fn probe_one(settings: MirrorSettings) -> Result<(), ConfigError> {
+    let Err(error) = source::probe(&settings).await else { return Ok(()) };
+    // The `Display` of an error ignores the precision.
+    let cause = error.to_string();
+    Err(ConfigError(format!("Mirror {} cannot use its source: {cause:.CAUSE_CHARS_MAX$}", settings.name)))
 }
 
 fn changed_mirrors(stored: Values, changes: &[AlterableConfig]) -> Vec<MirrorSettings> {

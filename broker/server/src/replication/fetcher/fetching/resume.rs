@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_protocol::{ErrorCode, LeaderEpoch};
 use milena_storage::log::Resume;
@@ -27,7 +28,15 @@ const LOOKUPS_MAX: usize = 8;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Resolves to the state with which a log continues, or to the cause of the failure.
-type Finding = BoxFuture<'static, Result<Resume, String>>;
+type Finding = BoxFuture<'static, Result<Resume, LookupError>>;
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum LookupError {
+    #[error("this broker needs remote.log.storage.system.enable and object.storage.url")]
+    NoBucket,
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+}
 
 /// The lookups of a fetcher, at most one per partition.
 #[derive(Default)]
@@ -96,7 +105,7 @@ impl FetcherTask {
 }
 
 impl State {
-    fn end_lookup(&mut self, lookup: &Arc<Lookup>, found: Result<Resume, String>) {
+    fn end_lookup(&mut self, lookup: &Arc<Lookup>, found: Result<Resume, LookupError>) {
         let (partition, leader_epoch) = (lookup.partition.clone(), lookup.epoch);
         let key = partition.key();
         if !self.lookups.running.get(&key).is_some_and(|it| Arc::ptr_eq(it, lookup)) {
@@ -108,7 +117,7 @@ impl State {
                 let target = TruncationTarget::Resume(Arc::new(resume));
                 self.queue_truncation(key, Truncation { partition, leader_epoch, target });
             }
-            Err(error) => self.fail_lookup(&partition, leader_epoch, &error),
+            Err(error) => self.fail_lookup(&partition, leader_epoch, &error.to_string()),
         }
     }
 
@@ -130,11 +139,7 @@ pub(super) fn find_in(
     leader: LeaderTier,
 ) -> Finding {
     Box::pin(async move {
-        match remote {
-            Some(remote) => remote.find_resume(&partition, leader).await.map_err(|error| error.to_string()),
-            None => {
-                Err("this broker needs remote.log.storage.system.enable and object.storage.url".to_owned())
-            }
-        }
+        let remote = remote.ok_or(LookupError::NoBucket)?;
+        Ok(remote.find_resume(&partition, leader).await?)
     })
 }

@@ -229,9 +229,11 @@ async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
     let (partition, epoch) = (partitions.by_id(KEY.topic_id, KEY.partition).unwrap(), LeaderEpoch(0));
     let producers = ProducersAt { offset: Offset(9), entries: Vec::new() };
     let found = Ok(Resume { log_start: Offset(0), epochs: Vec::new(), producers });
-    for (result, is_stale, is_queued) in
-        [(found.clone(), false, true), (found, true, false), (Err("down".to_owned()), false, false)]
-    {
+    for (result, is_stale, is_queued) in [
+        (found.clone(), false, true),
+        (found, true, false),
+        (Err(resume::LookupError::NoBucket), false, false),
+    ] {
         let fetching = FetcherTask::new(
             NodeId(2),
             SETTINGS,
