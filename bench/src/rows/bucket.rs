@@ -15,7 +15,7 @@ use milena_tests::object_storage::{FaultProxy, Operation, S3Request, SeaweedFs};
 
 use super::Bench;
 use super::cluster::max_over_brokers;
-use crate::cluster::{Cluster, Setup, SpreadTopic, wait_every};
+use crate::cluster::{Cluster, Setup, SpreadTopic, wait_every, wait_for};
 use crate::frames::{ProduceFrame, Shape};
 use crate::load::open_loop::OpenLoop;
 use crate::load::produce::Produce;
