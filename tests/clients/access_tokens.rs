@@ -36,8 +36,8 @@ impl Fixture {
                 ("sasl.oauthbearer.expected.audience", AUDIENCE),
                 ("sasl.oauthbearer.expected.issuer", ISSUER),
             ],
-        );
-        let broker = broker.unwrap();
+        )
+        .unwrap();
         let bootstrap = broker.bootstrap();
         let create = ["--bootstrap-server", &bootstrap, "--create", "--topic", TOPIC, "--partitions", "1"];
         java::tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();

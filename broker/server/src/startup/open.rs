@@ -56,9 +56,8 @@ impl Broker {
         let partitions =
             Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
         let cluster_id = quorum.identity().cluster_id.clone();
-        let remote =
-            bucket.map(|it| RemoteStorage::new(it, &live, cluster_id.clone(), quorum.bucket_metrics()));
-        let remote = remote.inspect(|remote| remote.enable_import(&config, &quorum));
+        let new_remote = |it| RemoteStorage::new(it, &live, cluster_id.clone(), quorum.bucket_metrics());
+        let remote = bucket.map(new_remote).inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local_controller = || LocalChannel::controller(broker.clone(), &config);
             let local_broker = || LocalChannel::broker(broker.clone(), &config);

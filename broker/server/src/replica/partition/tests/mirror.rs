@@ -316,7 +316,7 @@ async fn mirror_keys_are_needed_while_a_segment_or_a_snapshot_has_a_source_produ
     for (start, expected) in [(0, [true, true]), (1, [false, true]), (2, [false, false])] {
         for (partition, expected) in [&leader, &follower].into_iter().zip(expected) {
             partition.move_start(Offset(start)).unwrap();
-            assert_eq!(MirroredLog(&partition).needs_keys().await, Ok(expected), "start {start}");
+            assert_eq!(MirroredLog(partition).needs_keys().await, Ok(expected), "start {start}");
         }
     }
 }
