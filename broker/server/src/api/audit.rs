@@ -15,6 +15,8 @@ use crate::request::RequestContext;
 
 mod changes;
 
+pub(super) use changes::PendingAudit;
+
 /// One line of the audit log.
 #[derive(Debug, Default, Serialize)]
 struct Line<'a> {

@@ -15,6 +15,7 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{Encoder, Message, Request};
 
+use crate::api::audit::PendingAudit;
 use crate::api::authorize::{Access, Guard, GuardOutcome};
 use crate::api::forward::forward;
 use crate::api::handlers;
@@ -119,14 +120,19 @@ fn serve<R: ServedApi>(
         }
         respond(&frame, reply)
     };
-    let Some(pending_audit) = pending_audit else { return Ok(Box::pin(processing)) };
-    Ok(Box::pin(async move {
+    Ok(audited(pending_audit, Box::pin(processing)))
+}
+
+/// Completes the audit record when the response is ready. It is not generic, so that it is compiled once for all APIs.
+fn audited(pending_audit: Option<PendingAudit>, processing: ResponseFuture) -> ResponseFuture {
+    let Some(pending_audit) = pending_audit else { return processing };
+    Box::pin(async move {
         let response = processing.await;
         if let Ok(Some(response)) = &response {
             pending_audit.complete(response.errors().keys().copied());
         }
         response
-    }))
+    })
 }
 
 async fn execute<R: ServedApi>(

@@ -9,6 +9,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 mod panics;
@@ -18,13 +19,20 @@ pub(crate) use panics::all as panicked;
 pub(crate) use standby::{after_brief, install_standby, is_brief, spawn_brief};
 
 #[cfg(not(feature = "simulation"))]
-pub(crate) use tokio::{
-    spawn,
-    task::{block_in_place, spawn_blocking},
-};
+pub(crate) use tokio::task::{self as executor, block_in_place};
 
 #[cfg(feature = "simulation")]
-pub(crate) use milena_sim_runtime::task::{block_in_place, simulate_delay, spawn, spawn_blocking};
+pub(crate) use milena_sim_runtime::task::{self as executor, block_in_place, simulate_delay};
+
+/// Spawns a task. The future is boxed, so that the executor's code is compiled once for each result type.
+pub(crate) fn spawn<R: Send + 'static>(future: impl Future<Output = R> + Send + 'static) -> JoinHandle<R> {
+    executor::spawn(future.boxed())
+}
+
+/// Runs `work` on a thread that may block. It is boxed for the same reason as in [`spawn`].
+pub(crate) fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
+    executor::spawn_blocking(Box::new(work) as Box<dyn FnOnce() -> R + Send>)
+}
 
 /// Marks a point at which other tasks can see work that is only partly complete. The simulation sometimes sleeps here.
 #[cfg(not(feature = "simulation"))]
@@ -35,10 +43,10 @@ pub(crate) fn spawn_essential(
     name: &'static str,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
-    spawn(watched(name, future))
+    spawn(watched(name, future.boxed()))
 }
 
-async fn watched(name: &'static str, future: impl Future<Output = ()>) {
+async fn watched(name: &'static str, future: BoxFuture<'static, ()>) {
     if let Err(panic) = AssertUnwindSafe(future).catch_unwind().await {
         panics::record(name, &*panic);
         resume_unwind(panic)
@@ -62,7 +70,7 @@ pub(crate) fn run_on_dedicated_thread(
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let run = move || runtime.block_on(watched(name, future));
+    let run = move || runtime.block_on(watched(name, future.boxed()));
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
@@ -72,7 +80,7 @@ pub(crate) fn run_on_dedicated_thread(
     name: &'static str,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    milena_sim_runtime::task::spawn_thread(watched(name, future));
+    milena_sim_runtime::task::spawn_thread(watched(name, future.boxed()));
     Ok(())
 }
 
