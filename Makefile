@@ -1,4 +1,4 @@
-# All commands for developers and CI. `make help` lists them.
+# All commands for developers and CI. `make help` lists the common ones, and `make help-all` all.
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -17,9 +17,21 @@ ifneq ($(shell hack/checkout.sh '$(CARGO_TARGET_DIR)' && echo ok),ok)
 $(error cannot prepare the target directory $(CARGO_TARGET_DIR))
 endif
 
+describe = grep -hE "^$(1):.*\#\#" $(MAKEFILE_LIST) | sed -E 's/:[^\#]*\#\# /\t/' | expand -t 22
 .PHONY: help
 help: ## this list
-	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
+	@for target in run demo kubernetes-down check fmt lint test ci build images bench help-all; do $(call describe,$$target); done
+
+.PHONY: help-all
+help-all: ## all targets
+	@$(call describe,[a-z0-9-]+)
+
+# The example makes Cargo select the same features as `binaries`, so that the tests reuse this build.
+.PHONY: run
+run: ## one broker with its console, from a quick build; needs no root
+	@for tool in cargo cc; do command -v $$tool > /dev/null || { echo "$$tool is missing: install Rust and a C compiler" >&2; exit 1; }; done
+	cargo build --locked --workspace --bin milena --example configuration
+	@hack/run.sh '$(DEBUG)/milena'
 
 .PHONY: setup
 setup: ## install the Debian packages that are missing
@@ -31,7 +43,7 @@ build: ## release binaries of broker, operator and tools
 
 # Tests and the demo run debug binaries, which compile quickly. Both commands select the same features, so that each library
 # is compiled once: the whole workspace, with the dependencies of its tests, which `--examples` turns on.
-BINARIES := cargo build --locked --workspace --bins --examples
+BINARIES := cargo build --locked --workspace --bin milena --bin milena-broker --bin milena-operator --examples
 # nextest gives each test its own process and a time limit. `cargo test` runs doc tests, tests that print a report, and suites
 # whose tests share a fixture.
 TEST := cargo test --locked --workspace
@@ -84,7 +96,7 @@ lint: ## all linters, the repository rules, and the licences of the dependencies
 
 TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
 # These targets bind Kafka's fixed ports, so they must be in one lane.
-FIXED_PORTS := test-broker test-operator test-operator-long test-docs test-packages
+FIXED_PORTS := test-broker test-operator test-operator-long
 # Runs two lists of targets in parallel. The argument lists the prerequisites that are already made.
 lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))' '$(FIXED_PORTS)'
 FIRST_TEST_LANE := test-unit test-sim test-cluster test-monitoring
@@ -157,10 +169,12 @@ SIM := nice cargo run --quiet --release --locked --manifest-path tests/sim/Cargo
 sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many
 	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1))
 
+# The dev profile keeps the assertions, and shares the other dependencies with the tests.
+MODEL_PROFILE := $(foreach crate,protocol core storage backup broker,--config profile.dev.package.milena-$(crate).opt-level=1)
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
-		nice cargo test --release --locked -p milena-broker --lib replica::registry::tests::model
+		nice $(TEST) $(MODEL_PROFILE) --lib replica::registry::tests::model
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"
@@ -202,7 +216,7 @@ test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHO
 
 .PHONY: test-docs
 test-docs: binaries ## the shell examples of README.md, docs/user and the pages on object storage, as written
-	tests/docs/run.py $(DEBUG)/milena
+	unshare --net --map-root-user bash -c 'ip link set lo up && tests/docs/run.py $(DEBUG)/milena'
 
 .PHONY: test-monitoring
 test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
@@ -407,13 +421,12 @@ bench-start: ## start-up time and idle memory of the broker
 
 # Two lanes of about the same length. The tests with pods wait most of the time, so the tests that compile run beside them.
 # `kubernetes-check` compares the whole machine, so it runs alone.
-# Incremental compilation and debug information only slow down a build that happens once. Panics still name their line.
+# Incremental compilation only slows down a build that happens once.
 PREPARED := setup compile kubernetes quick-images
 FIRST_LANE := e2e demo kubernetes-down test-cluster test-clients
 SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
-ci ci-full: export CARGO_PROFILE_DEV_DEBUG := false
 # Only `ci-full` includes the end-to-end tests that start an Apache Kafka server or use a bucket, and the slowest ones.
 LONG_E2E := apache_kafka object_storage:: controllers_move_to volumes_move_to keys_and_cas_rotate \
 	moves_to_tls keep_working_during_a_roll scale_up_and_down ephemeral_storage dedicated_controllers_and
