@@ -7,6 +7,8 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/milena
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 export KUBECONFIG ?= $(CACHE)/kubernetes/run/kubeconfig
 export PATH := $(CACHE)/kubernetes/bin:$(PATH)
+# Without it, jemalloc's build generates full debug information.
+export EXTRA_CFLAGS ?= -g0
 RELEASE := $(CARGO_TARGET_DIR)/release
 DEBUG := $(CARGO_TARGET_DIR)/debug
 FUZZ_SECONDS ?= 600
@@ -216,7 +218,7 @@ test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHO
 
 .PHONY: test-docs
 test-docs: binaries ## the shell examples of README.md, docs/user and the pages on object storage, as written
-	unshare --net --map-root-user bash -c 'ip link set lo up && tests/docs/run.py $(DEBUG)/milena'
+	unshare --net $$( ((EUID == 0)) || echo --map-root-user) bash -c 'ip link set lo up && tests/docs/run.py $(DEBUG)/milena'
 
 .PHONY: test-monitoring
 test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
