@@ -1,15 +1,15 @@
-//! Chooses the timeline and the point of a restore. The timelines are examined from the newest one:
+//! Chooses the timeline and the point of a restore. It examines the timelines from the newest to the oldest, by these rules:
 //!
 //! | The timeline | Result |
 //! |---|---|
-//! | has no journals, and another one has journals from after its start | skipped: a controller prepared it and lost its role |
-//! | has journals, and an older one has journals from after its start | rejected: two clusters shared the URL |
-//! | has more than a minute of journals after its last point, or without a point | rejected |
-//! | has newer data from before its last point, and no time is set | rejected: a clock was set back |
-//! | has a point | that point |
-//! | has a horizon or has finished its import | rejected: it had points, or ran without backups |
-//! | has no journals, but metadata and later objects | rejected: its journals were deleted |
-//! | has a plan | the source and the point of that plan |
+//! | has no journals, and an older one has journals from after its start | skipped: left by an abandoned attempt to restore |
+//! | has journals, and an older one has journals from after its start | error: two clusters shared the URL |
+//! | has more than a minute of journals after its last point, or without a point | error: too many records would be lost |
+//! | has newer data with a time before its last point, and `restore.time` is not set | error: a clock was set back |
+//! | has a point | its newest point is restored |
+//! | has a horizon or has finished its import | error: it had points, or ran without backups |
+//! | has no journals, but metadata and later objects | error: its journals were deleted |
+//! | began with a restore | that restore is repeated, with the same source and point |
 //! | otherwise | skipped |
 
 use std::sync::Arc;
@@ -25,14 +25,14 @@ use super::{
     Backup, BackupError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
 };
 
-/// The difference between the clocks of two clusters that does not count as an overlap. The measured margin is added twice.
+/// Two timelines may overlap by this time plus two margins, because the clocks of their clusters can differ.
 const OVERLAP_MS_MAX: i64 = 1000;
 
 /// The time of the newest journal of each timeline that has one.
 type Activity = Vec<(Timeline, Timestamp)>;
 
-/// Returns a plan whose epoch and producer id are not raised yet, or `None` if no timeline has a backup. `backups` are the
-/// timelines of `bucket`, oldest first.
+/// Returns the plan and the metadata of the restore, or `None` if no timeline has a backup. The caller must still raise the
+/// plan's leader epoch and producer id. `backups` are the timelines of `bucket`, oldest first.
 pub(super) async fn choose(
     bucket: &Arc<dyn Bucket>,
     mut backups: Vec<Backup>,
@@ -47,7 +47,7 @@ pub(super) async fn choose(
         searches.iter().filter_map(|(it, newest)| Some((it.backup.timeline.clone(), (*newest)?))).collect();
     while let Some((mut search, newest)) = searches.pop() {
         let backup = search.backup.clone();
-        // An empty directory is listed as a timeline.
+        // A `file://` bucket lists an empty directory as a timeline.
         if newest.is_none() && backup.is_empty().await? {
             continue;
         }
@@ -98,7 +98,7 @@ async fn open(backup: Backup, limit: Option<Timestamp>) -> Result<(Search, Optio
     Ok((search, newest))
 }
 
-/// Returns another timeline that was written after `timeline` began.
+/// Returns an older timeline that still received journals after `timeline` began.
 fn overlapping<'a>(
     timeline: &Timeline,
     origin: Option<&Plan>,
@@ -114,7 +114,7 @@ fn overlapping<'a>(
     found.map(|(other, _)| other)
 }
 
-/// Plans the restore of the timeline's newest point.
+/// Plans the restore of the timeline's newest point. Returns `None` if it has no point.
 async fn own_plan(
     search: &mut Search,
     origin: Option<&Plan>,
@@ -171,7 +171,7 @@ async fn check_discarded(
     )))
 }
 
-/// An older timeline must not replace one that has served for long.
+/// Fails if a timeline without a usable point has been in use for long. A restore must not fall back to an older one then.
 async fn check_never_had_points(search: &Search) -> Result<(), BackupError> {
     if search.horizon.is_some() || search.backup.is_imported().await? {
         return Err(search.backup.rejected(

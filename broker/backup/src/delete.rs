@@ -1,7 +1,7 @@
 //! Deletes a timeline, for `milena backup delete`.
 //!
 //! The `start` object is deleted first, so that no restore uses a partly deleted timeline. An interrupted deletion can be
-//! repeated. A restore reads `start` after it has stored its pin, so the pins are listed again after that first step.
+//! repeated. A restore stores its pin and then reads `start`, so a second check of the pins after that first step detects it.
 
 use milena_protocol::Timestamp;
 
@@ -9,12 +9,12 @@ use super::index::Order;
 use super::search::Search;
 use super::{Backup, BackupError, EARLIEST, LATEST, REQUESTS_MAX, concurrently, format_time};
 
-/// A timeline is live for this long after its start, or after its next journal was due.
+/// A timeline counts as in use for this long after its start, or after the time at which its next journal was due.
 const LIVE_MS: i64 = 60_000;
 const OBJECTS_PER_LISTING: usize = 10_000;
 
 impl Backup {
-    /// Fails if the timeline does not exist, may be live, or is needed by another timeline.
+    /// Fails if the timeline does not exist, if a cluster may still write to it, or if another timeline needs it.
     pub async fn check_unused(&self, now: Timestamp) -> Result<(), BackupError> {
         if self.is_empty().await? {
             return Err(self.rejected("does not exist"));
@@ -37,7 +37,7 @@ impl Backup {
                 "may be live: it has the chunks of a cluster without backups; if that cluster is gone, use the provider's tools",
             ));
         }
-        // A pin expires while its cluster is stopped.
+        // Also look for unfinished imports, because the pin of a stopped cluster expires.
         for other in Self::all(&self.bucket).await? {
             if other.timeline.started() > self.timeline.started() && other.imports(self).await? {
                 return Err(self
@@ -47,7 +47,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Deletes all objects of an unused timeline, and its pins in the same bucket.
+    /// Deletes all objects of an unused timeline, and the pins that it has stored in other timelines of this bucket.
     pub async fn delete(&self, now: Timestamp) -> Result<(), BackupError> {
         self.check_unused(now).await?;
         let key = self.timeline.start_key();
@@ -61,7 +61,7 @@ impl Backup {
         for other in Self::all(&self.bucket).await? {
             other.unpin(&self.timeline).await?;
         }
-        // After an interruption, chunks without journals would look like a live cluster without backups.
+        // Delete the chunks first. After an interruption, chunks without journals would look like a cluster that only tiers.
         self.delete_below(&self.timeline.chunks_prefix()).await?;
         self.delete_below(&self.timeline.prefix()).await
     }
@@ -107,7 +107,7 @@ impl Backup {
     }
 }
 
-/// Returns the times of the last three ticks, newest first. A long interval has two ticks, and a tick can have many journals.
+/// Returns the times of the last three ticks, newest first. They show the backup interval even if it has an extra tick.
 async fn last_ticks(search: &mut Search) -> Result<Vec<Timestamp>, BackupError> {
     let mut times: Vec<Timestamp> = Vec::new();
     for _ in 0..3 {

@@ -1,5 +1,5 @@
-//! Finds and reads the journals of one node. Their keys are grouped by hour and minute, so the cost of a lookup does not depend
-//! on the length of the timeline. Each prefix is listed once, so an index does not see later journals.
+//! Finds and reads the journals of one node. Their keys are grouped by hour and minute, so a lookup is as fast in a long timeline
+//! as in a short one. An `Index` lists each prefix only once, so it does not see journals that are stored later.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,11 +14,11 @@ use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-/// At the default interval. It only estimates how many minutes to list at once.
+/// The journals per minute at the default backup interval. It only decides how many minutes are listed at once.
 const JOURNALS_PER_MINUTE: usize = 120;
-/// The journals that are read before a time. They usually include a full one.
+/// The number of journals that are first loaded before a time. They usually include a full tick.
 const DEPTH: usize = 24;
-/// The most journals that are read before, within or after a range of times.
+/// Limit for the journals that are loaded before a range of times. The same limit applies within it, and after it.
 const DEPTH_MAX: usize = 8192;
 
 /// A journal and the size of its object.
@@ -41,14 +41,14 @@ impl Order {
 
 pub(super) struct Index {
     pub(super) node: NodeId,
-    /// The footers of the last [`Self::load`], and older ones.
+    /// The footers that the last [`Self::load`] has read, and the older ones that were loaded since.
     pub(super) footers: BTreeMap<JournalName, Arc<Journal>>,
     /// Whether a damaged journal counts as missing.
     pub(super) skips_damage: bool,
     backup: Backup,
     segments: BTreeMap<String, Vec<String>>,
     minutes: BTreeMap<String, Vec<Listed>>,
-    /// The last `depth` journals up to this time are loaded.
+    /// `footers` has the last `depth` journals up to this time.
     older_until: Timestamp,
     depth: usize,
 }
@@ -68,7 +68,7 @@ impl Index {
         }
     }
 
-    /// Lists the first `count_max` journals of `times` in this order.
+    /// Lists up to `count_max` journals within `times`: the oldest or the newest ones, as `order` says.
     pub(super) async fn scan(
         &mut self,
         times: RangeInclusive<Timestamp>,
@@ -94,7 +94,7 @@ impl Index {
         Ok(found)
     }
 
-    /// Loads the footers that points in `first..=last` usually need, and drops all others. Reads no journal after `limit`.
+    /// Loads the footers that points in `first..=last` usually need, and drops all others. Reads no journal later than `limit`.
     pub(super) async fn load(
         &mut self,
         first: Timestamp,
@@ -118,7 +118,7 @@ impl Index {
         Ok(())
     }
 
-    /// Loads older footers. Returns false if there are none, or at the limit.
+    /// Loads the next older footers. Returns false if there are none, or if [`DEPTH_MAX`] of them are already loaded.
     pub(super) async fn load_older(&mut self) -> Result<bool, BackupError> {
         let depth = (2 * self.depth).min(DEPTH_MAX);
         let listed = self.scan(EARLIEST..=self.older_until, Order::NewestFirst, depth).await?;
@@ -128,7 +128,7 @@ impl Index {
         Ok(!older.is_empty())
     }
 
-    /// Loads older footers if one at or after `time` is missing. Returns whether it did.
+    /// Loads older footers if the loaded ones do not reach back to `time`. Returns true if it loaded any.
     pub(super) async fn load_towards(&mut self, time: Timestamp) -> Result<bool, BackupError> {
         let listed = self.scan(time..=self.older_until, Order::NewestFirst, self.depth + 1).await?;
         Ok(listed.len() > self.depth && self.load_older().await?)
@@ -147,7 +147,7 @@ impl Index {
 
     async fn footer(&self, (name, size_bytes): Listed) -> Result<Option<Journal>, BackupError> {
         match self.backup.journal(name, size_bytes).await {
-            // Garbage collection deletes only journals before the horizon.
+            // Garbage collection deletes only journals before the horizon, so a later missing journal is damage.
             Err(BackupError::Bucket(BucketError::NotFound)) => match self.backup.horizon().await? {
                 Some(horizon) if name.time < horizon => Ok(None),
                 _ => Err(super::damaged(&self.backup.timeline.journal_key(name), "the object is missing")),

@@ -1,7 +1,7 @@
-//! Reads backups: the objects of a timeline, its points, and the plan of a restore.
+//! Reads backups without a broker: finds the points of a timeline, plans a restore, and downloads the restored records.
 //!
-//! A *point* is a time to which a timeline can be restored. The *horizon* is the oldest point that garbage collection keeps.
-//! This module needs no broker and spawns no task. A failed request never counts as a missing object.
+//! A restore enters at [`prepare()`], and then reads records through [`Source`]. `docs/development/style.md` defines the terms.
+//! This crate spawns no task, and never treats a failed request as a missing object.
 
 mod choose;
 mod delete;
@@ -35,15 +35,15 @@ pub use self::source::Source;
 use self::source::retried;
 use milena_bucket::{Bucket, BucketError, Object};
 
-/// The most objects of one listing. A longer listing is an error.
+/// Limit for the objects in one listing. A longer listing is an error.
 const LISTED_MAX: usize = 2 << 20;
-/// The most timelines of a bucket, and the most nodes of a timeline.
+/// Limit for the timelines of a bucket, and for the nodes of a timeline.
 const PREFIXES_MAX: usize = 10_000;
-/// The most concurrent requests for one node or timeline.
+/// Limit for the concurrent requests for one node or timeline.
 const REQUESTS_MAX: usize = 32;
-/// The most nodes or timelines that are read concurrently.
+/// Limit for the nodes or timelines that are read concurrently.
 const READERS_MAX: usize = 8;
-/// The size of the first GET for a footer.
+/// The first GET for a footer reads this many bytes from the end of the object.
 const TAIL_BYTES: u64 = 64 << 10;
 const EARLIEST: Timestamp = Timestamp(0);
 const LATEST: Timestamp = Timestamp(i64::MAX);
@@ -59,7 +59,7 @@ pub enum BackupError {
     Rejected(String),
 }
 
-/// The objects of one timeline.
+/// A handle for reading the objects of one timeline.
 #[derive(Debug, Clone)]
 pub struct Backup {
     /// The bucket that has the timeline.
@@ -80,7 +80,7 @@ impl Backup {
         self.has_no_objects(&self.timeline.prefix()).await
     }
 
-    /// Returns the plan of the restore that began this timeline. A missing `start` object is an error.
+    /// Returns the plan of the restore that began this timeline, if any. A missing `start` object is an error.
     pub async fn plan(&self) -> Result<Option<Plan>, BackupError> {
         let key = self.timeline.start_key();
         let plan = pack::start_plan(&self.required(&key).await?).map_err(|error| damaged(&key, error))?;
@@ -155,8 +155,8 @@ impl Backup {
         Search::open(self.clone(), None).await?.point_at(time).await
     }
 
-    /// Returns the newest point from the horizon on, using only journals that were taken by `until`. If the last minute of these
-    /// journals has no point, the search takes samples and can miss a short series of points.
+    /// Returns the newest point that is not before the horizon, using only journals up to `until`. If the last minute of these
+    /// journals has no point, the search tests only some earlier times, and can miss a short series of points.
     pub async fn last_point(&self, until: Option<Timestamp>) -> Result<Option<Point>, BackupError> {
         Search::open(self.clone(), until).await?.last_point().await
     }
@@ -189,7 +189,7 @@ impl Backup {
         below_limit(retried(|| self.bucket.list(prefix, None, LISTED_MAX)).await?, LISTED_MAX, prefix)
     }
 
-    /// Reads a suffix of an object that includes its footer.
+    /// Reads enough bytes from the end of an object to include its footer.
     async fn tail(&self, key: &str, size_bytes: u64) -> Result<Bytes, BackupError> {
         let last = |bytes: u64| self.bucket.get(key, Some(size_bytes.saturating_sub(bytes)..size_bytes));
         let tail = retried(|| last(TAIL_BYTES)).await?;

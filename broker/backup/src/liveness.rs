@@ -1,4 +1,4 @@
-//! Detects brokers that still run after their controllers have lost the metadata log. A restore would replace their cluster.
+//! Prevents a restore while the old brokers still run, which happens if only the controllers have lost their metadata log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use super::index::{Index, Order};
 use super::prepare::check_listing;
 use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
 
-/// A journal is expected in the bucket this long after it was due.
+/// The time that the upload of a journal is expected to take.
 const UPLOAD_MS: i64 = 500;
 
-/// Fails if the settings select no backup, and the last cluster at the URL of `own` has this id and still stores journals.
-/// If that cluster has a recent journal, this call waits until the next one is overdue.
+/// Fails if the last cluster at the URL of `own` has `cluster_id` and still stores journals. If it has a recent journal, this
+/// call waits until the next one is overdue. Does nothing if the `restore.*` keys select a backup explicitly.
 ///
-/// After a failed attempt to restore, the brokers can be alive but unable to upload. The caller then sets `extra_wait`, which
-/// also applies without a recent journal. That wait begins when the bucket has accepted a write.
+/// After a failed attempt to restore, the old brokers may run but be unable to upload. The caller then sets `extra_wait`. This
+/// call adds it to the wait, even without a recent journal, and starts to wait only after the bucket has accepted a write.
 pub async fn check_stopped(
     own: &Backup,
     settings: &RestoreSettings,
@@ -39,7 +39,7 @@ pub async fn check_stopped(
     let mut starts: Vec<_> = nodes.iter().map(|&node| (node, from)).collect();
     if !extra_wait.is_zero() {
         check_listing(own, &format!("{}-retry", own.timeline)).await?;
-        // A retried upload has the time at which the node's uploads began to fail.
+        // List from each node's newest journal, because a retried upload keeps the time of its first attempt in its key.
         for (node, start) in &mut starts {
             let newest =
                 Index::new(backup.clone(), *node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
@@ -57,7 +57,7 @@ pub async fn check_stopped(
     {
         return Ok(());
     }
-    // A short interval is awaited in full, so that the result does not depend on the clocks.
+    // Always wait for a whole interval if it is short, so that the result does not depend on the clocks.
     let due_ms =
         interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
     let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait;

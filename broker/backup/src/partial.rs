@@ -1,4 +1,4 @@
-//! Extends the point of `restore.partial` with chunks. A leader can have stored chunks after its last usable journal entry.
+//! For `restore.partial`: extends each partition with the chunks that its leader stored after its last usable journal entry.
 
 use milena_core::config::Properties;
 use milena_core::fetcher::Key;
@@ -14,10 +14,11 @@ use milena_storage::pack::ChunkFooter;
 use super::source::{check_footer, list_chunks};
 use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently, damaged};
 
-/// The journal of a cut that needs none.
+/// The placeholder for a partition that is restored from chunks alone.
 const NO_JOURNAL: JournalName = JournalName { node: NodeId::NONE, time: EARLIEST, run: 0, sequence: 0 };
 
-/// Adds the partitions that no journal claims and that the restore `origin` still imports. Their chunks can be incomplete.
+/// Adds the partitions that are in no journal, but in `origin`, the plan of this timeline's unfinished import. Their state comes
+/// from that plan, because the import may not have copied all their chunks.
 pub(super) fn inherit(point: &mut Point, image: &MetadataImage, origin: &Plan) {
     for (key, restored) in &origin.point.partitions {
         if restored.is_downloaded || image.topic_by_id(key.topic_id).is_none() {
@@ -38,7 +39,7 @@ pub(super) fn inherit(point: &mut Point, image: &MetadataImage, origin: &Plan) {
     }
 }
 
-/// Replaces each cut that the chunks from up to `limit` exceed, and adds the partitions that have only chunks.
+/// Extends each partition of `point` to the end of its chunks, and adds those with only chunks. Ignores chunks after `limit`.
 pub(super) async fn extend(
     backup: &Backup,
     point: &mut Point,
@@ -67,11 +68,11 @@ pub(super) async fn extend(
     Ok(())
 }
 
-/// Returns whether `point` lacks records that the restore `origin` had put into its timeline.
+/// Returns whether `point` lacks records that the timeline got from `origin`, the restore that began it.
 pub(super) fn lacks_restored_records(point: &Point, image: &MetadataImage, origin: &Plan) -> bool {
     origin.point.partitions.iter().any(|(key, restored)| {
         let is_short = point.partitions.get(key).map_or(restored.end > Offset::ZERO, |cut| {
-            // After an unclean election, a leader can claim a shorter log.
+            // A shorter log in a journal is no loss of the backup, because an unclean election can have truncated it.
             cut.end < restored.end && (cut.end == Offset::ZERO || cut.journal == NO_JOURNAL)
         });
         is_short && image.topic_by_id(key.topic_id).is_some()
@@ -92,7 +93,7 @@ async fn cut_from_chunks(
     if let Some(compacted_copy) = compacted_copy {
         let compacted_copy_prefix = backup.timeline.compacted_copy_prefix(key, compacted_copy.id);
         let cleaned = list_chunks(&backup.bucket, &compacted_copy_prefix).await?;
-        // The compacted copy replaces these chunks, so they must not hide a gap in it.
+        // Ignore the chunks that the compacted copy replaces, because they would hide a missing object of the copy.
         let base = cleaned.iter().map(|chunk| chunk.base).min().unwrap_or(Offset::ZERO);
         chunks.retain(|chunk| chunk.base < base || chunk.end > compacted_copy.end);
         chunks.extend(&cleaned);
@@ -117,7 +118,7 @@ async fn cut_from_chunks(
         .iter()
         .rev()
         .fold(cut.end, |start, span| if span.end == start { span.base } else { start });
-    // A log cannot have a gap. The records after it are restored only if the journals show none before it.
+    // A log cannot have a gap. Restore the chunks after a gap only if that discards no records that the journals show.
     if start > cut.log_start && claimed.is_some_and(|claimed| claimed.end > cut.log_start) {
         return Ok(None);
     }
@@ -130,7 +131,7 @@ fn newest(chunks: &[Chunk]) -> Option<Chunk> {
     chunks.iter().copied().max_by_key(|chunk| (chunk.epoch, chunk.end))
 }
 
-/// A longer chunk of an older epoch has records that an unclean election discarded.
+/// Returns true if `chunk` extends `cut`. A chunk of an older epoch does not: an unclean election has discarded its records.
 fn continues(chunk: &Chunk, cut: &PartitionCut) -> bool {
     chunk.end > cut.end && cut.epochs.last().is_none_or(|(epoch, _)| *epoch <= chunk.epoch)
 }
@@ -148,7 +149,8 @@ async fn newest_compacted_copy(
     Ok(complete.filter(|compacted_copy| compacted_copy.id <= limit).max())
 }
 
-/// A chunk ends below the last stable offset, so its footer has the outcome of each transaction that is open at its end.
+/// Returns the partition's state at the end of `last`. A chunk ends at or below the last stable offset, so its footer shows the
+/// outcome of each transaction that is open at its end.
 fn cut_at(last: Chunk, footer: &ChunkFooter) -> PartitionCut {
     let aborted = footer.aborted_in(last.base..last.end);
     let open = footer.info.producers.iter().filter(|producer| producer.transaction_start >= Offset::ZERO);

@@ -1,7 +1,7 @@
 //! Pins, which stop all deletion in a timeline while another timeline needs its objects.
 //!
-//! Garbage collection stores a horizon and then lists the pins. A restore stores a pin and then reads the horizon. At least one
-//! of them therefore sees the other.
+//! Garbage collection stores a horizon and then lists the pins. A restore stores a pin and then reads the horizon. So garbage
+//! collection sees the pin, or the restore sees the horizon.
 
 use bytes::Bytes;
 use milena_core::remote::Timeline;
@@ -9,9 +9,9 @@ use milena_protocol::Timestamp;
 
 use super::{Backup, BackupError, LATEST, REQUESTS_MAX, concurrently};
 
-/// How long a pin counts after its last renewal.
+/// A pin expires this long after its last renewal.
 const PIN_LIFETIME_MS: i64 = 7 * 24 * 3_600_000;
-/// How long a pin stays after a renewal. A listing that runs during a renewal can miss the new object.
+/// A renewal keeps the old pin objects up to this age, because a concurrent listing can miss the new object.
 const PIN_OVERLAP_MS: i64 = 3_600_000;
 
 impl Backup {

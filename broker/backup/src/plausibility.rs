@@ -1,5 +1,5 @@
-//! Detects that the newest journals of a timeline are not its newest data. Both checks use the keys of the metadata objects,
-//! because each run of a broker stores such an object directly before its first journal.
+//! Detects two cases in which the newest journals are not a timeline's newest data: a clock was set back, or journals were
+//! deleted. Both checks use the metadata objects, because each run stores one directly before its first journal.
 
 use futures::future::try_join;
 use milena_bucket::BucketError;
@@ -11,15 +11,15 @@ use super::search::DISCARDED_MS_MAX;
 use super::source::retried;
 use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently, format_time};
 
-/// The most metadata objects at whose times the check looks for a later run.
+/// Limit for the metadata objects at whose times [`check_clock`] reads a journal.
 const SAMPLED_METADATA_MAX: usize = 16;
 const SAMPLED_CHUNKS_MAX: usize = 1000;
-/// The most journals of one node and time that are compared.
+/// Limit for the journals with the same node and time that [`metadata_offset`] reads.
 const JOURNALS_PER_TIME_MAX: usize = 4;
-/// The time within which a working bucket gets the first journal after the first metadata object.
+/// With a working bucket, a broker stores its first journal within this time after its first metadata object.
 const FIRST_JOURNAL_MS: i64 = 1000;
 
-/// Fails if a journal from long before the point has newer metadata. Its broker was restarted with an earlier clock.
+/// Fails if a journal from long before the point has newer metadata. That shows a restart of its broker with an earlier clock.
 pub(super) async fn check_clock(backup: &Backup, point: &Point) -> Result<(), BackupError> {
     let node = point.metadata.0;
     let mut times = metadata_times(backup, &format!("{}{node}/", backup.timeline.metadata_prefix())).await?;
@@ -55,7 +55,7 @@ pub(super) async fn check_journals_exist(backup: &Backup, is_restored: bool) -> 
             .iter()
             .filter_map(|it| Some(Chunk::parse(it.name.rsplit('/').next()?, it.size_bytes)?.written)),
     );
-    // The chunks of an import do not show that the cluster had records of its own.
+    // Allow more time in a restored timeline. Its chunks can come from the import, and then do not show any new records.
     let span_ms_max = if is_restored || objects.is_empty() { DISCARDED_MS_MAX } else { FIRST_JOURNAL_MS };
     if times.iter().all(|time| time.ms_since(first) <= span_ms_max) {
         return Ok(());
@@ -71,7 +71,7 @@ async fn metadata_times(backup: &Backup, prefix: &str) -> Result<Vec<Timestamp>,
     Ok(objects.iter().filter_map(|it| it.name.rsplit('/').next()?.parse().ok().map(Timestamp)).collect())
 }
 
-/// Returns the highest metadata offset of the node's last tick up to `time`. Skips damage, because the point may not need the tick.
+/// Returns the highest metadata offset in the node's last tick up to `time`. Skips damage, which may not affect the point.
 async fn metadata_offset(
     backup: &Backup,
     node: NodeId,

@@ -14,10 +14,10 @@ use super::choose::{check_horizon, choose};
 use super::search::Search;
 use super::{Backup, BackupError, READERS_MAX, Source, concurrently, damaged};
 
-/// Clients can know leader epochs and producer ids that no journal has. A restore skips this many.
+/// A restore skips this many leader epochs and producer ids, because clients can know values that are in no journal.
 const SKIPPED_EPOCHS: i32 = 1000;
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
-/// Higher values leave too little room for the restored cluster.
+/// A restore fails above these values, because the restored cluster could run out of epochs or producer ids.
 const EPOCH_MAX: i32 = i32::MAX / 2;
 const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
 const PROBES_PREFIX: &str = "probes/";
@@ -29,7 +29,7 @@ pub struct RestoreSettings {
     pub from: Option<String>,
     /// The timeline. The default is the newest one that can be restored.
     pub timeline: Option<Timeline>,
-    /// Journals that were taken later are not used.
+    /// The restore ignores journals after this time.
     pub time: Option<Timestamp>,
     /// Whether to restore all records that exist, even if transactions become incomplete.
     pub is_partial: bool,
@@ -54,28 +54,28 @@ impl Used {
     }
 }
 
-/// A new timeline and the timelines that it restores.
+/// One attempt to restore: the new timeline, and the timelines from which it reads.
 ///
-/// Each attempt needs its own timeline, because the failed PUT of an earlier attempt can still store another plan.
+/// Each attempt needs a new timeline, because a failed PUT of an earlier attempt can still take effect, with another plan.
 #[derive(Debug, Clone)]
 pub struct Attempt {
     /// The new timeline.
     pub own: Backup,
-    /// The source and the ancestors that it needs.
+    /// The source, and the ancestors that the source still needs.
     pub sources: Vec<Backup>,
 }
 
 impl Attempt {
-    /// Pins the sources and writes the `start` object. A failure can leave both.
+    /// Pins the sources, and writes the new timeline's `start` object. After a failure, these objects may exist.
     pub async fn begin(&self, plan: &Plan, cluster_id: &str) -> Result<(), BackupError> {
         let (Self { own, sources }, now) = (self, self.own.timeline.started());
         let encoded = plan.encode();
-        // The plan has values from the bucket, and all brokers must be able to read it.
+        // Check that all brokers will be able to decode the plan, because its values come from the bucket.
         Plan::decode(encoded.clone()).map_err(|error| damaged(&plan.source.prefix(), error))?;
         let start = pack::encode_restored_start(cluster_id, &encoded)
             .map_err(|error| own.rejected(format!("cannot store its plan: {error}")))?;
         concurrently(READERS_MAX, sources.iter().map(|source| source.pin(&own.timeline, now))).await?;
-        // Garbage collection or `milena backup delete` can have begun before the pins were stored.
+        // Check the sources again, because garbage collection or `milena backup delete` can have begun before the pins existed.
         let mut time = plan.point.time;
         for source in sources {
             let ((), origin) = try_join(check_horizon(source, time), source.plan()).await?;
@@ -84,7 +84,7 @@ impl Attempt {
         Ok(own.bucket.put(&own.timeline.start_key(), vec![start]).await?)
     }
 
-    /// Deletes the objects of [`Self::begin`]. No cluster may use the timeline.
+    /// Deletes the pins and the `start` object that [`Self::begin`] wrote. The caller ensures that no cluster uses the timeline.
     pub async fn discard(&self) -> Result<(), BackupError> {
         let Backup { bucket, timeline } = &self.own;
         let removals: Vec<_> = self.sources.iter().map(|source| source.unpin(timeline)).collect();
@@ -95,7 +95,7 @@ impl Attempt {
     }
 }
 
-/// Plans the restore into `own`, and leaves no object. Returns `None` if there is no backup.
+/// Plans the restore into the new timeline `own`. Leaves no object in the bucket. Returns `None` if there is no backup.
 pub async fn prepare(
     own: &Backup,
     opener: &Opener,
@@ -105,7 +105,7 @@ pub async fn prepare(
         check_listing(own, &own.timeline.to_string()).await?;
         return Ok(None);
     };
-    // The next restore would take the source for the newer timeline.
+    // Timelines sort by start time, so the next restore would choose the source instead of the new timeline.
     if plan.url.is_none() && own.timeline <= plan.source {
         return Err(own.rejected(format!("would begin before its source {}; check the clocks", plan.source)));
     }
@@ -147,7 +147,8 @@ pub async fn plan_restore(
     Ok(Some((plan, image)))
 }
 
-/// Reads the timelines back to the newest one with journals. Skips damage, which must not prevent the restore of another point.
+/// Returns the highest leader epoch and producer id in the timelines, from the newest one back to the first that has journals.
+/// Skips damaged objects, because they must not prevent the restore of another point.
 async fn used_by(mut backups: Vec<Backup>) -> Result<Used, BackupError> {
     let mut used = Used::default();
     while let Some(backup) = backups.pop() {
@@ -169,8 +170,8 @@ async fn used_by(mut backups: Vec<Backup>) -> Result<Used, BackupError> {
     Ok(used)
 }
 
-/// Checks that listings show stored objects. A server that is no object store can respond with what looks like an empty listing.
-/// Concurrent checks need different values of `name`.
+/// Stores a test object, and checks that a listing shows it. A server that is not an object store can seem to return an empty
+/// listing, which would mean "no backup". Concurrent checks need different values of `name`.
 pub(super) async fn check_listing(own: &Backup, name: &str) -> Result<(), BackupError> {
     let key = format!("{PROBES_PREFIX}{name}");
     own.bucket.put(&key, vec![Bytes::new()]).await?;

@@ -1,7 +1,7 @@
-//! Searches a timeline for points. `milena_core::remote::Window` decides whether a time is one.
+//! Searches a timeline for points. `milena_core::remote::Window` decides whether a given time is a point.
 //!
-//! A *probe* tests the times of a few adjacent journals. The search for the newest point tests all times of the last minute.
-//! It then probes at doubling distances from both ends of the timeline, and bisects above the first point that it finds.
+//! A *probe* tests the times of a few adjacent journals. The search for the newest point tests all times of the last minute. It
+//! then probes at doubling distances from both ends of the timeline, and does a binary search after the first point found.
 
 use std::iter;
 use std::ops::RangeInclusive;
@@ -15,14 +15,14 @@ use milena_protocol::{NodeId, Timestamp};
 use super::index::{Index, Order};
 use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently, format_time};
 
-/// The longest span of journals that a restore discards without being told to.
+/// A restore fails if it would discard more than this duration of journals, unless the user has chosen that.
 pub(super) const DISCARDED_MS_MAX: i64 = 60_000;
 const TIMES_PER_PROBE: usize = 8;
 const FIRST_DISTANCE_MS: i64 = 1000;
 
 enum Probe {
     Found(Point),
-    /// No tested time is a point. This one was tested last.
+    /// None of the tested times is a point. The value is the last tested time.
     Missed(Timestamp),
     NoJournals,
 }
@@ -30,9 +30,9 @@ enum Probe {
 pub(super) struct Search {
     pub(super) backup: Backup,
     pub(super) horizon: Option<Timestamp>,
-    /// Journals that were taken later do not count.
+    /// The search ignores journals after this time.
     pub(super) limit: Timestamp,
-    /// Why the time that was tested last without success is no point.
+    /// The reason why the last rejected time is not a point, for error messages.
     pub(super) reason: String,
     indexes: Vec<Index>,
     image: Option<((NodeId, Timestamp), MetadataImage)>,
@@ -93,10 +93,11 @@ impl Search {
         }
     }
 
-    /// Returns the lowest `restore.time` at which all journals of the point count.
+    /// Returns the lowest value of `restore.time` that selects `point`, which must include all journals that the point needs.
     pub(super) async fn restore_time(&mut self, point: Timestamp) -> Result<Timestamp, BackupError> {
         self.load(point, point).await?;
-        // An earlier time selects an older timeline. A broker's clock can be behind that of the controller.
+        // Never return a time before the timeline's start, which would select an older timeline. A journal can have such a time,
+        // because a broker's clock can be behind the controller's.
         let started = self.backup.timeline.started();
         let mut limits: Vec<Timestamp> = self
             .footers()
@@ -114,11 +115,11 @@ impl Search {
         Ok(highest)
     }
 
-    /// Combines the newest usable claims of all nodes, for `restore.partial`. No partition is older than at the last point.
+    /// For `restore.partial`: returns each partition at its newest `Covered` claim, or at the last point if that is newer.
     pub(super) async fn partial(&mut self) -> Result<Option<Point>, BackupError> {
         self.load_newest().await?;
         let newest = self.evaluate(None, self.limit).await?;
-        // The newest footers have no usable claim for a partition that has been pending for long.
+        // Also use the last point, because the newest journals have no `Covered` claim for a long-pending partition.
         let (mut newest, complete) = match (newest, self.last_point().await?) {
             (Some(newest), Some(complete)) => (newest, complete),
             (newest, complete) => return Ok(newest.or(complete)),
@@ -156,7 +157,7 @@ impl Search {
         Ok(image)
     }
 
-    /// Searches `floor..missed` with a logarithmic number of probes.
+    /// Searches for a point in `floor..missed`. The number of probes is logarithmic in the length of that range.
     async fn sample(
         &mut self,
         floor: Timestamp,
@@ -194,13 +195,13 @@ impl Search {
             if let Some(point) = self.evaluate(Some(time), self.limit).await? {
                 return Ok(Probe::Found(point));
             }
-            // An evaluation visits all partitions.
+            // Let other tasks run, because each evaluation visits all partitions.
             tokio::task::yield_now().await;
         }
         Ok(Probe::Missed(last))
     }
 
-    /// Returns the first times of journals in `range`, without skipping one.
+    /// Returns up to `count_max` distinct times of journals in `range`, in `order`. No time between them is omitted.
     pub(super) async fn times(
         &mut self,
         range: RangeInclusive<Timestamp>,
@@ -212,7 +213,7 @@ impl Search {
         let mut times: Vec<Timestamp> = listings.iter().flatten().map(|it| it.0.time).collect();
         order.sort(&mut times);
         times.dedup();
-        // Several journals of a node can have one time. Its times after a full listing are unknown.
+        // If a node's listing has reached `count_max`, its further times are unknown. So stop at the last time of that listing.
         let ends_listing = |time: &Timestamp| {
             listings.iter().any(|it| it.get(count_max - 1).is_some_and(|it| it.0.time == *time))
         };
@@ -228,7 +229,7 @@ impl Search {
         Ok(())
     }
 
-    /// Returns the point at `time`, or the partial point without a time. Loads older footers as needed.
+    /// Returns the point at `time`. Without a time, returns the state for `restore.partial`. Loads older footers as needed.
     async fn evaluate(
         &mut self,
         time: Option<Timestamp>,
@@ -249,7 +250,7 @@ impl Search {
         Ok(None)
     }
 
-    /// Loads all footers that count for the margin at `time`, so that the result does not depend on earlier probes.
+    /// Loads all footers that affect the margin at `time`, so that the result does not depend on the footers loaded before.
     async fn window(&mut self, time: Option<Timestamp>, limit: Timestamp) -> Result<Window, BackupError> {
         loop {
             let mut window = Window::default();

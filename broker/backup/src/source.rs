@@ -1,12 +1,12 @@
-//! The records of a restore, as its plan defines them.
+//! Reads the records that a plan restores.
 //!
 //! | module | job |
 //! |---|---|
 //! | `layout` | finds the compacted copy, chunks and journals that hold a range of offsets |
-//! | `download` | reads and verifies them, and applies the plan's markers |
+//! | `download` | reads and verifies them, and changes or adds transaction markers as the plan says |
 //!
-//! The source can itself be a restored timeline that has not finished its import. Its older records are then read by its own
-//! plan, from its *ancestor*. Offsets that no object covers are an error, and are never skipped.
+//! If the source is itself a restored timeline with an unfinished import, its older records are read from its own source, the
+//! ancestor. An offset that no object covers is an error, and is never skipped.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,9 +29,9 @@ mod layout;
 pub use download::{Piece, check_footer, download, read_object};
 pub use layout::Layout;
 
-/// Limit for a source and its ancestors. It also ends a cycle of plans.
+/// Limit for the number of timelines that a restore reads. It also stops a cycle of plans that refer to each other.
 const LEVELS_MAX: usize = 256;
-/// Limit for the partitions whose layouts are in memory together.
+/// Limit for the partitions that are processed together, which bounds the memory for their lists of objects.
 pub const PARTITIONS_MAX: usize = 1024;
 /// Limit for the concurrent listings of one call.
 pub const LISTS_MAX: usize = 64;
@@ -44,7 +44,7 @@ const ATTEMPTS_MAX: u32 = 5;
 /// The delay before the second attempt. It then doubles.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A plan with the timelines that hold its records.
+/// The plan of a restore, and the timelines that have its records.
 pub struct Source {
     /// The source, then its ancestors. Never empty.
     levels: Vec<Level>,
@@ -66,7 +66,7 @@ pub struct Extent {
 }
 
 impl Source {
-    /// Opens the source of `plan` and its ancestors. `holder` is the bucket of a plan without a URL.
+    /// Opens the source of `plan` and its ancestors. `holder` is the bucket of the source if the plan has no URL.
     ///
     /// # Errors
     /// Fails if the `start` object of one of these timelines cannot be read.
@@ -147,17 +147,17 @@ impl Source {
         self.locate(&extents).await?.into_iter().collect()
     }
 
-    /// Returns the cut of a partition whose restored records stay in the bucket.
+    /// Returns the partition's state at the restored point. Returns `None` if the partition is downloaded, or is not in the plan.
     pub fn remote_cut(&self, key: Key) -> Option<&PartitionCut> {
         self.levels[0].remote_cut(key)
     }
 
-    /// Lists the *inherited* chunks of a partition, each with its timeline. The new timeline can use them without a change.
+    /// Lists the inherited chunks of a partition, each with the timeline that stores it.
     pub async fn inherited(&self, key: Key) -> Result<Vec<(Chunk, &Backup)>, BucketError> {
         let mut found = BTreeMap::new();
         for (backup, end) in self.inherited_ends(key) {
             for chunk in list_chunks(&backup.bucket, &backup.timeline.partition_prefix(key)).await? {
-                // An ancestor's chunk replaces its copy, which can be incomplete.
+                // If an ancestor has the same chunk, use that one, because the copy in the later timeline can be incomplete.
                 if chunk.end <= end && self.is_in_history(key, chunk) {
                     found.insert(Chunk { size_bytes: 0, ..chunk }, (chunk, backup));
                 }
@@ -166,13 +166,14 @@ impl Source {
         Ok(found.into_values().collect())
     }
 
-    /// Returns the timelines from which `chunk` can be inherited, the oldest first.
+    /// Returns the timelines that can have the inherited chunk `chunk`, oldest first.
     pub fn holders(&self, key: Key, chunk: Chunk) -> Vec<&Backup> {
         let ends = self.inherited_ends(key).into_iter().rev();
         ends.filter(|(_, end)| chunk.end <= *end && self.is_in_history(key, chunk)).map(|it| it.0).collect()
     }
 
-    /// A chunk that ends above `chunked` can be newer than the point, and its footer can have a later log start.
+    /// Returns each timeline with the offset up to which its chunks are inherited. That is at most `chunked`, because a later
+    /// chunk can be newer than the point, and its footer can have a later log start.
     fn inherited_ends(&self, key: Key) -> Vec<(&Backup, Offset)> {
         let mut end = Offset(i64::MAX);
         let ends = self.levels.iter().map_while(|level| {
@@ -231,7 +232,7 @@ pub fn is_damage(error: &BucketError) -> bool {
     matches!(error, BucketError::NotFound | BucketError::Damaged(_))
 }
 
-/// Converts a rejection to [`BucketError::Damaged`].
+/// Converts a [`BackupError`] to a [`BucketError`]. `Rejected` becomes `Damaged`.
 pub fn bucket_error(error: BackupError) -> BucketError {
     match error {
         BackupError::Bucket(error) => error,
@@ -239,7 +240,7 @@ pub fn bucket_error(error: BackupError) -> BucketError {
     }
 }
 
-/// Returns the error for an offset that no object has.
+/// Returns the error for a restored offset that no object contains.
 pub fn missing(key: Key, offset: Offset) -> BucketError {
     let Key { topic_id, partition } = key;
     BucketError::Damaged(format!(

@@ -16,7 +16,7 @@ use super::*;
 const TOPIC: Uuid = Uuid::from_u128(1 << 64 | 1);
 const TAKEN_MS: i64 = 3;
 
-/// Second 10 begins an hour.
+/// Returns the time of `second`. An hour begins at second 10.
 fn at(second: i64) -> Timestamp {
     Timestamp(1_800_000_000_000 + (second - 10) * 1000)
 }
@@ -33,7 +33,7 @@ fn mk_backup(memory: &MemoryBucket, second: i64) -> Backup {
     Backup { bucket: Arc::new(memory.clone()), timeline: Timeline::new(at(second), 7) }
 }
 
-/// Node `n` leads partition `n`.
+/// Returns a journal in which node `n` leads partition `n`.
 fn mk_journal(name: JournalName) -> Journal {
     let entry = Entry {
         key: key(name.node.0),
@@ -173,7 +173,7 @@ async fn journals_are_listed_in_order_across_minutes_and_hours() {
 async fn search_and_single_check_agree_after_a_clock_error() {
     let memory = MemoryBucket::new(0);
     let backup = mk_filled(&memory, [0..10, 0..45]).await;
-    // Node 0 pauses, so its last full journal is older than the footers that are first loaded for node 1.
+    // Node 0 pauses, so its last full tick is older than the footers that are first loaded for node 1.
     for (sequence, second) in (10..).zip(40..45) {
         put_journal(&backup, mk_journal(JournalName { node: NodeId(0), time: at(second), run: 1, sequence }))
             .await;

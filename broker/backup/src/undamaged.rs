@@ -11,14 +11,14 @@ const FIRST_DISTANCE_MS: i64 = 250;
 /// The result of a restore with one value of `restore.time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trial {
-    /// The lowest value that selects the same point.
+    /// The restore finds a point. The value is the lowest `restore.time` that selects the same point.
     Found(Timestamp),
     NoPoint,
     Damaged,
 }
 
 impl Backup {
-    /// Like [`Self::range`], but moves each end past the damaged objects. The search takes samples, so it can miss some points.
+    /// Like [`Self::range`], but narrows the range to exclude damaged objects. It tests only some times, so it can miss points.
     pub async fn undamaged_range(&self) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
         let mut search = Search::open(self.clone(), None).await?;
         let floor = search.horizon.unwrap_or(EARLIEST);
@@ -37,7 +37,7 @@ impl Backup {
     }
 }
 
-/// Goes back by doubling distances until no damaged object is read, and then bisects.
+/// Finds the last time that reads no damaged object: steps back by doubling distances, and then does a binary search.
 async fn last_undamaged(search: &mut Search, newest: Timestamp) -> Result<Trial, BackupError> {
     let mut best = try_time(search, LATEST).await?;
     let (mut time, mut damaged, mut distance_ms) = (newest, newest, FIRST_DISTANCE_MS);

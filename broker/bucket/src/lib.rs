@@ -67,12 +67,12 @@ pub trait Bucket: Debug + Send + Sync {
     /// object, or if a whole object exceeds [`WHOLE_OBJECT_BYTES_MAX`].
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes>;
 
-    /// Lists the objects at any depth below `prefix` whose names are greater than `after`, in any order. A result of `count_max`
-    /// objects may be incomplete, and need not hold the lowest names.
+    /// Lists up to `count_max` objects at any depth below `prefix` whose names are greater than `after`, in any order. If there
+    /// are more, the result can be any subset of them.
     fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>>;
 
-    /// Lists the path segments that extend `prefix` to a longer prefix, without `/` and in any order. A directory can report a
-    /// segment that has no objects.
+    /// Lists the names of the "subdirectories" directly below `prefix`, without `/` and in any order. A `file://` bucket can also
+    /// report one that has no objects.
     fn list_prefixes(&self, prefix: &str) -> Reply<Vec<String>>;
 
     /// Copies an object, without downloading it if possible. Replaces an existing object.
@@ -97,7 +97,7 @@ pub fn open(settings: &BucketSettings) -> anyhow::Result<Arc<dyn Bucket>> {
     }
 }
 
-/// Returns the bytes that [`Bucket::get`] reads from an object of `size_bytes`.
+/// Returns the range that [`Bucket::get`] reads from an object of `size_bytes`, or the error for an invalid range.
 fn range_to_read(key: &str, range: Option<Range<u64>>, size_bytes: u64) -> Result<Range<u64>, BucketError> {
     match range {
         Some(range) if !range.is_empty() && range.end <= size_bytes => Ok(range),

@@ -1,6 +1,6 @@
 //! A bucket in memory with injected faults. Its behaviour depends only on the seed, the calls and tokio's clock.
 //!
-//! A late write waits in a queue until a later call applies it, so it takes effect even if the writer's tasks have ended.
+//! A *late write* returns an error, but takes effect later. A later call applies it, even if the writer's tasks have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::{Bucket, BucketError, Object, Reply, range_to_read};
 
 const LATE_MS_MAX: u64 = 30_000;
-/// Further late writes fail without effect.
+/// Limit for the queued late writes. Further ones fail without effect.
 const LATE_WRITES_MAX: usize = 10_000;
 
 /// The faults of a [`MemoryBucket`]. The default has none.
@@ -25,9 +25,9 @@ const LATE_WRITES_MAX: usize = 10_000;
 pub struct Faults {
     /// The longest duration of a call. The call takes effect at a random point of its duration.
     pub delay_ms_max: u64,
-    /// The share of calls that fail without effect.
+    /// The percentage of calls that fail without effect.
     pub error_percent: u8,
-    /// The share of the remaining writes that fail, and take effect up to 30 s later.
+    /// The percentage of the other writes that return an error, but take effect up to 30 s later.
     pub late_percent: u8,
 }
 
@@ -153,7 +153,7 @@ impl Bucket for MemoryBucket {
     fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>> {
         let (prefix, after) = (prefix.to_owned(), after.unwrap_or_default().to_owned());
         self.call(move |state| {
-            // The descending order exposes callers that expect a sorted listing.
+            // Return the descending order, so that tests detect a caller that expects a sorted listing.
             let objects = state.below(&prefix).into_iter().rev();
             Ok(objects.filter(|object| object.name > after).take(count_max).collect())
         })

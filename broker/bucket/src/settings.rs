@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 pub struct BucketSettings {
     /// `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix` or `file:///directory`. Escapes are not decoded.
     pub url: String,
-    /// An HTTP or HTTPS URL that replaces the provider's. The bucket's name is appended to its path.
+    /// An HTTP or HTTPS URL that replaces the provider's default endpoint. The bucket's name is appended to its path.
     pub endpoint: Option<String>,
     /// The region of an S3 bucket.
     pub region: Option<String>,

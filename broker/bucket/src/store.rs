@@ -28,11 +28,11 @@ mod listing;
 use errors::{classify, classify_or_not_found, other};
 
 const THREADS: usize = 2;
-/// The limit for one request, and for one page of a listing.
+/// The time limit for one request, and for one page of a listing.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The limit for all pages of a listing.
+/// The time limit for all pages of a listing.
 const LIST_TIMEOUT: Duration = Duration::from_secs(600);
-/// Limits the threads and buffers that a stalled file system can hold. Further calls wait.
+/// Limit for concurrent calls to a `file://` bucket, so that a stalled file system cannot use up threads and memory.
 const DIRECTORY_CALLS_MAX: usize = 16;
 
 pub(crate) struct Store {
@@ -44,7 +44,7 @@ pub(crate) struct Store {
     threads: Arc<Threads>,
 }
 
-/// A runtime that can be dropped in an async task. It does not wait for running calls.
+/// A Tokio runtime that an async task may drop, because its shutdown does not wait for running calls.
 struct Threads {
     handle: Handle,
     runtime: Option<Runtime>,
@@ -110,7 +110,7 @@ impl Store {
         });
         let threads = self.threads.clone();
         Box::pin(async move {
-            // The set aborts the task when the reply is dropped.
+            // A `JoinSet` aborts the task if the caller drops the reply.
             let mut tasks = JoinSet::new();
             tasks.spawn_on(async move { tokio::time::timeout(timeout, limited).await }, &threads.handle);
             let result = tasks.join_next().await.expect("the set has one task").map_err(other)?;
@@ -226,12 +226,12 @@ impl Bucket for Store {
     }
 }
 
-/// Reads exactly `size_bytes`. The library would buffer an HTTP body of any length.
+/// Reads a body of exactly `size_bytes`. The method of `object_store` would buffer an HTTP body of any length.
 async fn read_body(response: GetResult, size_bytes: usize) -> Result<Bytes, BucketError> {
     if matches!(response.payload, GetResultPayload::File(..)) {
         return response.bytes().await.map_err(classify);
     }
-    // The size can come from the server, so the reservation has a limit.
+    // The size can come from the server, so limit the first allocation.
     let mut body = Vec::<u8>::with_capacity(size_bytes.min(WHOLE_OBJECT_BYTES_MAX as usize));
     let mut parts = response.into_stream();
     while body.len() <= size_bytes {

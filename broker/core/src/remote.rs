@@ -1,10 +1,8 @@
-//! The decisions of tiered storage: the keys of objects, which chunks a replica may use, and which chunks can be deleted.
+//! The decisions of tiered storage and backups, without I/O. `docs/development/style.md` defines the terms.
 //!
-//! A *chunk* is an immutable object with committed batches of one partition and one leader epoch. Its key has all the facts
-//! that these decisions need, so their only inputs are a listing of the bucket and the replica's leader epochs.
-//!
-//! A backup adds *journals*. From their footers, `window` decides whether a time can be restored, and `cut` decides the outcome
-//! of each transaction.
+//! `catalog` decides which chunks a replica may read, and which can be deleted. It needs only the keys from a listing, and the
+//! replica's history. From the footers of journals, `window` decides whether a time is a point, and `cut` decides whether a
+//! restore commits or aborts each transaction.
 
 mod catalog;
 mod codec;
@@ -30,9 +28,9 @@ pub(crate) use metadata::{is_state_key, state_record, timeline_records};
 pub use plan::{PartitionCut, Plan, Point};
 pub use window::{MARGIN_MS_MAX, NoPoint, Window};
 
-/// The size of the batches at which a chunk ends.
+/// A chunk ends when its batches reach this size.
 pub const CHUNK_BYTES: usize = 16 << 20;
-/// The number of chunks of one partition at which its uploads stop.
+/// The uploads of a partition stop when it has this many chunks.
 pub const CHUNKS_MAX: usize = 1 << 20;
 
 #[cfg(test)]

@@ -1,17 +1,15 @@
-//! Tiered storage (KIP-405): uploads chunks to the bucket, reads them, and deletes them when they are no longer needed.
+//! Tiered storage (KIP-405), backup and restore: all work of a node with the bucket. `docs/development/style.md` has the terms.
 //!
 //! | module | job |
 //! |---|---|
 //! | `timeline` | creates the cluster's timeline, and checks that the bucket has it |
 //! | `catalogs` | lists and caches the chunks of each partition |
+//! | `schedule`, `job` | run the periodic job of each replica, which uploads chunks and applies retention |
 //! | `chunk` | builds a chunk from the local log |
-//! | `schedule`, `tier` | run the periodic job of each replica: retention, collection and uploads |
-//! | `collect` | deletes the objects that no replica and no restore needs |
-//! | `coverage`, `compacted_copy` | tell the backup how far chunks and compacted copies hold each log |
-//! | `import` | after a restore, moves the records from its source into this timeline |
-//! | `resume` | chooses the offset at which a new replica starts to fetch |
-//! | `status` | reports the lag of the backup and the state of a restore |
-//! | `cache`, `read`, `lookup` | serve fetches and offset lookups below the local start |
+//! | `tiering` | serves fetches and offset lookups from the remote part of a log |
+//! | `backup` | writes the journals of the backup, and reports its lag |
+//! | `restore` | creates the logs of a restored cluster, and imports its records |
+//! | `deletion` | deletes the chunks, journals and other objects that no replica and no restore needs |
 //!
 //! Partitions never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown waits for no request.
 
@@ -59,7 +57,7 @@ use backup::status;
 use restore::import;
 use tiering::read;
 
-/// The bucket, and this process's view of its contents. Exists only if tiered storage is enabled.
+/// The bucket, and this process's knowledge of its contents. Exists only if the node uses a bucket, for tiering or backups.
 pub(crate) struct RemoteStorage {
     pub(crate) bucket: Arc<dyn Bucket>,
     pub(crate) metrics: Arc<ObjectStorageMetrics>,
@@ -80,9 +78,9 @@ pub(crate) struct RemoteStorage {
     start_trailer: OnceLock<timeline::Trailer>,
     catalogs: catalogs::Catalogs,
     requests: schedule::Requests,
-    /// The new leaders for which the journal waits.
+    /// The partitions whose new leaders must find their baseline before journals can include their records.
     baseline_requests: schedule::Requests,
-    /// The topics in the last listing of the bucket. Some of them may no longer be tiered.
+    /// The topics that had chunks in the last listing of the bucket. Some of them may no longer be tiered.
     stored_topics: ArcSwap<BTreeSet<TopicId>>,
 }
 
@@ -91,13 +89,13 @@ pub(crate) struct RemoteStorage {
 enum TaskError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    /// From the replica or the controller.
+    /// An error from the replica or the controller.
     #[error(transparent)]
     Rejected(#[from] ErrorCode),
 }
 
 impl RemoteStorage {
-    /// Sends no request to the bucket.
+    /// Creates the service without sending a request to the bucket.
     pub(crate) fn new(
         bucket: Arc<dyn Bucket>,
         live: &LiveProperties,
@@ -126,7 +124,7 @@ impl RemoteStorage {
         })
     }
 
-    /// Starts the task that opens the timeline and then collects its garbage.
+    /// Starts the task that opens the timeline, and then runs the import and garbage collection.
     pub(crate) fn start(self: &Arc<Self>, quorum: QuorumHandle, stop: CancellationToken) {
         let remote = self.clone();
         task::spawn_essential("object storage", async move {
@@ -159,7 +157,7 @@ impl RemoteStorage {
         )
     }
 
-    /// Counts a failed check of the bucket's contents, and returns its error.
+    /// Counts missing or inconsistent contents of the bucket in the metrics, and returns the error for them.
     fn failed_check(&self, reason: String) -> BucketError {
         self.metrics.check_failed();
         BucketError::Damaged(reason)

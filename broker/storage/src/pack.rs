@@ -1,7 +1,7 @@
 //! The format of the objects in a bucket: record batches, followed by a footer that describes them.
 //!
-//! `footer` frames the sections of every kind of object, and `field` encodes the values in them. Other files define the kinds.
-//! `docs/development/object-format.md` has all layouts. This module does no I/O.
+//! `footer` encodes the footer of any object as sections, and `field` encodes the values in them. The other modules each define
+//! kinds of objects. `docs/development/object-format.md` has all layouts. This module does no I/O.
 //!
 //! Invariant: the bytes of an object never cause a panic, or an allocation for a length that has not been verified.
 

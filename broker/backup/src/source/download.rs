@@ -1,7 +1,7 @@
-//! Downloads and verifies the parts of many layouts.
+//! Downloads and verifies the restored batches of many partitions, from the objects that `layout` has found.
 //!
-//! A chunk costs one GET. Neighbouring parts of a journal share one. The GETs run concurrently, but their results are used in
-//! an order that keeps each layout's offsets ascending.
+//! Each chunk needs one GET. Batches that are close together in a journal share one GET. The GETs run concurrently, but their
+//! results are used in an order in which each partition's offsets ascend.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -24,26 +24,26 @@ use milena_storage::pack::{self, ChunkFooter, PackError};
 use super::layout::{Data, Layout, Part, abort};
 use super::{GETS_MAX, is_damage, list_chunks, retried};
 
-/// No further GET starts while those in flight have this size.
+/// No further GET starts while the running GETs have this total size.
 const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
-/// Limit for a GET of several parts of a journal.
+/// Limit for the size of a GET that reads the batches of several partitions from one journal.
 const SHARED_BYTES_MAX: u64 = 4 << 20;
-/// Limit for the unused bytes between two parts of one GET.
+/// Two ranges of a journal share a GET only if at most this many unneeded bytes lie between them.
 const UNUSED_BYTES_MAX: u64 = 256 << 10;
-/// Limit for any GET. Only a single batch of this size could exceed it.
+/// Limit for the size of any GET. Only an object with a single batch of this size could exceed it.
 const GET_BYTES_MAX: u64 = 1 << 30;
 
-/// The restored batches of one part.
+/// The restored batches of one partition from one chunk or journal, or the markers that the plan adds.
 pub struct Piece {
     /// The batches, in offset order.
     pub batches: Vec<RecordBatch>,
-    /// The end of the part. It is above the last batch if records were compacted.
+    /// The offset after this piece. It is above the end of the last batch if compaction has removed records.
     pub end: Offset,
-    /// The aborted transactions that the footer of a chunk lists.
+    /// The aborted transactions from the chunk's footer. Empty unless the piece comes from a chunk.
     pub aborted: Vec<AbortedTransaction>,
 }
 
-/// A piece with the index of its layout.
+/// The index of a layout, and one of its pieces.
 type Item = (usize, Result<Piece, BucketError>);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ enum Stage {
 struct Get {
     bucket: Arc<dyn Bucket>,
     object: String,
-    /// Empty if the parts need no stored bytes.
+    /// The bytes to read. Empty for the markers that the plan adds, which need no request.
     range: Range<u64>,
     parts: Vec<(usize, Part)>,
 }
@@ -65,11 +65,11 @@ struct Download {
     queued: VecDeque<Get>,
     running: FuturesOrdered<BoxFuture<'static, (Get, Result<Bytes, BucketError>)>>,
     running_bytes: u64,
-    /// One set for each layout.
+    /// For each layout, the offsets of the commit markers that become abort markers.
     reverted: Vec<BTreeSet<Offset>>,
 }
 
-/// Yields one item for each part. After an error, the caller must ignore the later items of that layout.
+/// Yields the pieces of all layouts, each with its layout's index. After an error, the caller must ignore that layout.
 pub fn download(layouts: Vec<Layout>) -> BoxStream<'static, Item> {
     let (mut parts, mut reverted) = (Vec::new(), Vec::new());
     for (index, layout) in layouts.into_iter().enumerate() {
@@ -142,7 +142,8 @@ impl Get {
         (self, body)
     }
 
-    /// If the chunk is no longer listed, reads one that contains it. A leader deletes replaced chunks until it sees the pin.
+    /// If the chunk has been deleted, reads another chunk that contains its offsets. The source's leader can delete chunks that
+    /// others replace until it sees the pin.
     async fn read_replacement(&mut self) -> Result<Option<Bytes>, BucketError> {
         let Some((_, part)) = self.parts.first_mut() else { return Ok(None) };
         let Data::Chunk { prefix, chunk, .. } = &mut part.data else { return Ok(None) };
@@ -212,7 +213,7 @@ impl Part {
                 return Err(PackError::Damaged("the offsets of the batches do not ascend"));
             }
             end = next;
-            // A batch belongs to the part that has its last offset.
+            // A batch can overlap two parts. Return it only for the part that contains its last offset.
             if self.offsets.start < next && next <= self.offsets.end {
                 let batch = if reverted.contains(&base) { as_abort(&batch) } else { Some(batch) };
                 piece
@@ -245,7 +246,7 @@ fn as_abort(marker: &RecordBatch) -> Option<RecordBatch> {
     Some(builder.transactional().build())
 }
 
-/// Checks that a footer belongs to the key of its object.
+/// Checks that a chunk's footer has the same partition, offsets, timestamp and leader epoch as the chunk's key.
 pub fn check_footer(footer: &ChunkFooter, key: Key, chunk: Chunk) -> Result<(), PackError> {
     let info = &footer.info;
     let stored = Key { topic_id: info.topic_id, partition: info.partition };
@@ -258,7 +259,7 @@ pub fn check_footer(footer: &ChunkFooter, key: Key, chunk: Chunk) -> Result<(), 
     Ok(())
 }
 
-/// Returns exactly the bytes of `range`. A missing object counts as damage.
+/// Reads exactly `range` of an object. Reports a missing object as [`BucketError::Damaged`].
 pub async fn read_object(
     bucket: &Arc<dyn Bucket>,
     object: &str,

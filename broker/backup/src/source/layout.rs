@@ -1,7 +1,7 @@
-//! Finds the objects that hold a range of restored offsets. Reads only listings and the footers of journals.
+//! Finds the objects that contain a range of restored offsets. Reads only listings and the footers of journals.
 //!
-//! The parts of a log are, in this order: the records of the ancestors or the compacted copy, then chunks, journals, and
-//! the added markers. One call reads each footer once for all partitions.
+//! A restored log is read in this order: from the ancestors or the compacted copy, then from chunks, then from journals. The
+//! markers that the plan adds come last. One call reads each footer only once for all partitions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::Backup;
 
-/// The parts that cover an extent without a gap.
+/// The objects that contain a range of a partition's offsets, in offset order and without a gap.
 #[derive(Default)]
 pub struct Layout {
     pub(super) parts: Vec<Part>,
@@ -42,7 +42,7 @@ pub(super) struct Part {
 }
 
 pub(super) enum Data {
-    /// The footer's aborts with a marker at or after `cut_end` are not restored.
+    /// `cut_end` is the partition's end at the point. Aborted transactions with a marker from that offset on are ignored.
     Chunk {
         prefix: Arc<str>,
         key: Key,
@@ -58,18 +58,19 @@ pub(super) enum Data {
     Markers(Vec<RecordBatch>),
 }
 
-/// The offsets of an extent that one level holds.
+/// The part of a requested offset range that is read from one timeline: the source, or one of its ancestors.
 struct Share<'a> {
-    /// The index of the extent.
+    /// The index of the requested range in the argument of [`Source::locate`].
     index: usize,
     key: Key,
     cut: &'a PartitionCut,
     offsets: Range<Offset>,
 }
 
-/// The search in the journals for one share. It goes back from the end of the cut, so the newest copy of an offset is used.
+/// The state of the search for one partition's batches in journals. The search goes backwards from the partition's end, so that
+/// the newest journal is used if several have an offset.
 struct Tail {
-    /// The offsets that no journal has covered yet.
+    /// The offsets for which no journal has been found yet.
     uncovered: Range<Offset>,
     found: Layout,
 }
@@ -82,7 +83,7 @@ struct Search<'a> {
 }
 
 impl Source {
-    /// Returns the layout of each extent, or the damage that affects it.
+    /// Finds the objects for each of `extents`. A missing or damaged object fails only the extents that need it.
     pub async fn locate(&self, extents: &[Extent]) -> Result<Vec<Result<Layout, BucketError>>, BucketError> {
         let mut layouts: Vec<Layout> = extents.iter().map(|_| Layout::default()).collect();
         let (mut remaining, mut damage) = (extents.to_vec(), None);
@@ -106,7 +107,7 @@ impl Source {
             .collect())
     }
 
-    /// Leaves the offsets that the next ancestor holds in `remaining`.
+    /// Removes the offsets that the timeline at `depth` stores from `remaining`, and returns them. The rest is in its ancestors.
     fn take_shares(&self, depth: usize, remaining: &mut [Extent]) -> Vec<Share<'_>> {
         let mut shares = Vec::new();
         for (index, Extent { key, offsets }) in remaining.iter_mut().enumerate() {
@@ -114,7 +115,7 @@ impl Source {
             let Some(cut) = cut.filter(|_| offsets.start < offsets.end) else { continue };
             let ancestor_end =
                 self.levels.get(depth + 1).filter(|_| cut.compacted_copy.is_none()).and_then(|ancestor| {
-                    // After an unclean election, a later epoch can have used restored offsets again.
+                    // After an unclean election, a later epoch can have overwritten the last offsets that came from the ancestor.
                     let later = cut.epochs.iter().find(|(epoch, _)| *epoch > ancestor.plan.epoch);
                     Some(ancestor.remote_cut(*key)?.restored_end().min(later.map_or(cut.end, |it| it.1)))
                 });
@@ -169,13 +170,13 @@ impl Search<'_> {
         Ok(parts)
     }
 
-    /// Returns one tail for each share. A damaged journal is stored in `damage`, and leaves a gap in the shares that need it.
+    /// Searches the journals for each of `shares`. Skips a damaged journal, which leaves a gap, and stores its error in `damage`.
     async fn journals(&self, damage: &mut Option<BucketError>) -> Result<Vec<Tail>, BucketError> {
         let mut tails = Vec::new();
         let mut by_key: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
         let mut runs: BTreeMap<(NodeId, u64), (Timestamp, Timestamp)> = BTreeMap::new();
         for Share { key, cut, offsets, .. } in &self.shares {
-            // The journals after the share have the markers of its transactions.
+            // Search up to the partition's end, because transactions in the requested offsets can have later markers.
             let uncovered = offsets.start.max(cut.chunked)..cut.end;
             if !overlap(&uncovered, offsets).is_empty() && cut.journaled_from.0 >= 0 {
                 let (from, until) = (cut.journaled_from, cut.journal.time);
@@ -255,7 +256,7 @@ impl Search<'_> {
             .reverted
             .extend(cut.reverted.iter().map(|it| it.marker).filter(|marker| *marker < share.offsets.end));
         layout.aborted.extend(cut.reverted.iter().filter_map(|it| abort(it.producer, it.first, it.marker)));
-        // This epoch fences no coordinator.
+        // A marker with the coordinator epoch -1 fences no coordinator.
         let value = EndTxnMarker { coordinator_epoch: -1 }.to_versioned_bytes(0);
         let mut markers = Vec::new();
         for (&(open, is_commit), count) in cut.added.iter().zip(0_i64..) {
@@ -304,7 +305,7 @@ impl Layout {
     }
 }
 
-/// Returns `None` for a transaction without records. Readers of chunks do not use the last stable offset, and 0 is always true.
+/// Describes an aborted transaction, unless it has no records. Readers of chunks ignore its last stable offset, so 0 is safe.
 pub(super) fn abort(producer_id: ProducerId, first: Offset, marker: Offset) -> Option<AbortedTransaction> {
     let last_stable_offset = Offset::ZERO;
     (first < marker).then_some(AbortedTransaction {

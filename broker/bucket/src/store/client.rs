@@ -15,10 +15,10 @@ use crate::{BucketSettings, Location, Provider};
 
 /// Servers close idle connections, and a request that is sent at that moment fails. The client therefore closes them early.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Without a specific type, SeaweedFS compresses the parts of an object that look like text, and decompresses them for each range.
+/// Without a specific content type, SeaweedFS compresses data that looks like text, and decompresses it for each range request.
 const CONTENT_TYPE: &str = "application/vnd.milena";
 
-/// `options` are the library's configuration keys and their values. `settings` override them.
+/// Builds the client. `options` are configuration keys of `object_store` with their values. `settings` override them.
 pub(super) fn build(
     settings: &BucketSettings,
     location: &Location,
@@ -37,7 +37,7 @@ pub(super) fn build(
     match location.provider {
         Provider::S3 => {
             options.extend(settings.region.clone().map(|region| ("region".to_owned(), region)));
-            // Each call deletes one object, and some compatible servers lack the bulk request.
+            // Disable bulk deletion. Each call deletes only one object, and some compatible servers do not support it.
             let mut builder = s3_builder(endpoint).with_bucket_name(bucket).with_disable_bulk_delete(true);
             for (key, value) in options {
                 builder = builder.with_config(key.parse()?, value);
@@ -62,12 +62,12 @@ pub(super) fn build(
             let builder = builder.with_http_connector(CheckingConnector).with_client_options(http);
             Ok(Arc::new(builder.with_retry(retry).build()?))
         }
-        // `new_with_prefix` would access the directory, which may be missing or stalled.
+        // Do not use `new_with_prefix`: it accesses the directory, which may be missing or stalled.
         Provider::Directory => Ok(Arc::new(LocalFileSystem::new().with_fsync(true))),
     }
 }
 
-/// The library's message repeats a key that is quoted, or that is in the variable for a path.
+/// Replaces an error of `object_store` that can contain the secret key: if the key is in quotes, or is given instead of a path.
 fn without_google_key(error: object_store::Error) -> anyhow::Error {
     match error {
         object_store::Error::Generic { store: "GCS", .. } => anyhow::anyhow!(
@@ -78,12 +78,12 @@ fn without_google_key(error: object_store::Error) -> anyhow::Error {
     }
 }
 
-/// Chooses the protection of an upload's body. A signed body needs SHA-256, which takes much more CPU time than a CRC.
+/// Chooses how S3 verifies an uploaded body. Avoids a signed body, because its SHA-256 takes much more CPU time than a CRC.
 fn s3_builder(endpoint: Option<&str>) -> AmazonS3Builder {
     let builder = AmazonS3Builder::new();
     match endpoint {
         None => builder.with_unsigned_payload(true).with_checksum_algorithm(Checksum::CRC64NVME),
-        // Some compatible servers reject checksum headers. Without TLS, only the signature then protects the body.
+        // Some compatible servers reject checksum headers. Without TLS, sign the body, because nothing else protects it.
         Some(endpoint) => builder.with_unsigned_payload(endpoint.starts_with("https://")),
     }
 }

@@ -1,7 +1,7 @@
 //! Selects the environment variables that configure a client.
 //!
-//! `object_store` asks a metadata server when it has no complete credentials. That must happen only if the user has chosen it, so
-//! incomplete credentials are an error here, and the library never receives the whole environment.
+//! Without complete credentials, `object_store` contacts the cloud's metadata server. That must happen only if the user has
+//! chosen it. This module therefore rejects incomplete credentials, and passes only selected variables to `object_store`.
 
 use anyhow::{Context as _, ensure};
 
@@ -11,9 +11,9 @@ use crate::Provider;
 struct Variables {
     /// Complete sets of credentials, in order of preference.
     sets: &'static [&'static [&'static str]],
-    /// Passed if they are set.
+    /// The variables that are passed to `object_store` whenever they are set.
     optional: &'static [&'static str],
-    /// Passed instead of a set if credentials come from a metadata server.
+    /// The variables that are passed instead of `sets` if the credentials come from a metadata server.
     instance: &'static [&'static str],
 }
 
@@ -57,7 +57,7 @@ const AZURE: Variables = Variables {
     instance: &["AZURE_CLIENT_ID", "IDENTITY_ENDPOINT"],
 };
 
-/// Returns the library's configuration keys and their values. An empty variable counts as unset.
+/// Returns configuration keys of `object_store` with their values from the environment. An empty variable counts as unset.
 pub(super) fn select(
     provider: Provider,
     uses_instance: bool,
@@ -69,7 +69,7 @@ pub(super) fn select(
         Provider::Azure => AZURE,
         Provider::Directory => return Ok(Vec::new()),
     };
-    // A Secret that was created from a file often ends in a newline.
+    // A Kubernetes Secret that was created from a file often ends in a newline.
     let value = |name: &str| variable(name).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty());
     ensure!(
         provider != Provider::Azure || value(AZURE_ACCOUNT).is_some(),
@@ -91,7 +91,7 @@ pub(super) fn select(
         .collect())
 }
 
-/// Fails if a variable of the AWS tools names another server. Without an endpoint in the settings, requests would go to Amazon.
+/// Fails if an `AWS_ENDPOINT*` variable is set. Milena does not use these variables, so the requests would go to Amazon instead.
 pub(super) fn reject_endpoint_variables(variable: &dyn Fn(&str) -> Option<String>) -> anyhow::Result<()> {
     for name in ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"] {
         ensure!(

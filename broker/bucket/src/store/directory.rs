@@ -1,6 +1,6 @@
 //! Listings and deletion for `file://` URLs. All functions block.
 //!
-//! The listing of `object_store` omits a file whose `stat` fails, so an I/O error would look like a missing object.
+//! `object_store` cannot list these, because it omits a file whose `stat` fails. An I/O error would look like a missing object.
 
 use std::path::Path;
 use std::{fs, io};
@@ -39,7 +39,7 @@ pub(super) fn list_prefixes(root: &Path) -> io::Result<Vec<String>> {
 pub(super) fn delete(file: &Path, parents: usize) -> io::Result<()> {
     if_exists(fs::remove_file(file))?;
     for parent in file.ancestors().skip(1).take(parents) {
-        // The usual cause is another object in the directory. An empty directory that remains is harmless.
+        // This usually fails because the directory has other objects. If an empty directory remains, that is harmless.
         if fs::remove_dir(parent).is_err() {
             break;
         }
@@ -55,7 +55,7 @@ fn entries(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<(Stri
 
 fn describe(entry: &fs::DirEntry) -> io::Result<Option<(String, fs::Metadata)>> {
     match entry.file_name().into_string() {
-        // The library names an unfinished upload `<key>#<number>`. Only root can read the `lost+found` of a mount point.
+        // Skip unfinished uploads, which `object_store` names `<key>#<number>`, and `lost+found`, which only root can read.
         Ok(name) if !name.contains('#') && name != "lost+found" => {
             Ok(if_exists(fs::metadata(entry.path()))?.map(|metadata| (name, metadata)))
         }

@@ -9,7 +9,7 @@ use object_store::RetryError;
 use crate::BucketError;
 
 const MESSAGE_CHARS_MAX: usize = 500;
-/// Error codes for a missing bucket. They have the same status as a missing object.
+/// Error codes for a missing bucket. Only the code distinguishes it from a missing object, because the HTTP status is equal.
 const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 /// Error codes for rejected credentials that have the status 400.
 const BAD_TOKEN: [&str; 4] = ["ExpiredToken", "InvalidToken", "InvalidIdentityToken", "invalid_grant"];
@@ -20,7 +20,7 @@ pub(super) fn other(error: impl Display) -> BucketError {
     BucketError::Unreachable(error.to_string())
 }
 
-/// Converts the error of a call that names an existing object.
+/// Converts the error of a call that expects an object to exist. A missing object becomes [`BucketError::NotFound`].
 pub(super) fn classify_or_not_found(error: object_store::Error) -> BucketError {
     let body = cause::<RetryError>(&error).and_then(RetryError::body).unwrap_or_default();
     let has_bucket = !NO_BUCKET.iter().any(|code| body.contains(code));
@@ -31,7 +31,7 @@ pub(super) fn classify_or_not_found(error: object_store::Error) -> BucketError {
     }
 }
 
-/// Never returns [`BucketError::NotFound`].
+/// Converts an error of `object_store`. Never returns [`BucketError::NotFound`].
 pub(super) fn classify(error: object_store::Error) -> BucketError {
     if let Some(response) = cause::<RetryError>(&error)
         && let Some(status) = response.status()
@@ -59,11 +59,11 @@ pub(super) fn of_kind(kind: ErrorKind, message: String) -> BucketError {
 }
 
 fn of_response(status: u16, body: &str) -> BucketError {
-    // The other elements of an S3 error can repeat the session token.
+    // Use only the code and the message, because the other elements of an S3 error can contain the session token.
     let (code, text) =
         (element(body, "<Code>").unwrap_or(body), element(body, "<Message>").unwrap_or_default());
     let message = format!("HTTP {status} {code} {text}");
-    // An error can repeat the request's query, which can have a token.
+    // Remove any URL query from the message, because it can contain a token.
     let message = one_line(message.split(['?', '%']).next().unwrap_or_default());
     match status {
         507 => BucketError::Full(message),

@@ -1,6 +1,6 @@
 //! An HTTP client that rejects invalid responses to listings.
 //!
-//! `object_store` reads any XML with the status 200 as a complete listing, so a proxy's error page would look like an empty bucket.
+//! `object_store` reads any XML with the status 200 as a listing, so a proxy's error page would look like an empty bucket.
 
 use futures::future::BoxFuture;
 use object_store::ClientOptions;
@@ -11,9 +11,9 @@ use object_store::client::{
 
 use super::errors::element;
 
-/// The query parameters of a listing: for S3 and Google, and for Azure.
+/// The query parameters that identify a list request: the first for S3 and Google, the second for Azure.
 const PARAMETERS: [&str; 2] = ["list-type=2", "comp=list"];
-/// The beginnings of a listing's root element. Its full name differs between compatible servers.
+/// Prefixes of the name of a listing's root XML element. The full name differs between compatible servers.
 const ROOTS: [&str; 3] = ["<ListBucket", "<ListObjects", "<EnumerationResults"];
 
 #[derive(Debug)]

@@ -1,9 +1,11 @@
-//! The listed chunks of one partition, as one replica may use them.
+//! Decides which listed chunks of a partition a replica may read, and which can be deleted.
 //!
-//! A leader epoch has one writer, so two copies of it agree up to the shorter end. A chunk is therefore *valid* if the replica's
-//! history has its epoch. It is *clipped* at the end of that epoch and at the high watermark. A chunk is *replaced* if a valid,
-//! unclipped chunk of the same epoch contains its range. Of two equal ranges, the smaller name is replaced. This order does not
-//! depend on the replica, so two leaders never delete both chunks.
+//! Only one leader writes in a leader epoch, so two copies of the epoch are equal up to the end of the shorter one. Therefore:
+//!
+//! - A chunk is *valid* if the replica's history has its epoch.
+//! - It is *clipped* if it extends beyond that epoch's end or the high watermark. The replica ignores the records beyond.
+//! - It is *replaced* if a valid, unclipped chunk of the same epoch contains all its offsets. Of two chunks with equal offsets,
+//!   all replicas treat the one with the smaller name as replaced, so two leaders never delete both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -13,7 +15,7 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use super::Chunk;
 
-/// The committed part of a replica's log.
+/// The leader epochs of a replica's committed records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
     /// Each leader epoch with its first offset, in ascending order.
@@ -22,18 +24,18 @@ pub struct History {
     pub end: Offset,
 }
 
-/// The part of a chunk that a replica uses. It is never empty.
+/// The offsets that a replica reads from one chunk. A span is never empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     /// The chunk.
     pub chunk: Chunk,
-    /// The first offset. It is above the chunk's base if the previous span overlaps the chunk.
+    /// The first offset. It is above the chunk's base if the previous span already has the chunk's first offsets.
     pub base: Offset,
-    /// The offset after the last one. It is below the chunk's end if the chunk is clipped.
+    /// The offset after the last one. It is below the chunk's end if the replica's history lacks the chunk's last records.
     pub end: Offset,
 }
 
-/// The total retention of a partition. `None` is unlimited.
+/// The retention of a partition, for its local and remote records together. `None` is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// `retention.ms`.
@@ -42,7 +44,7 @@ pub struct Limits {
     pub bytes_max: Option<u64>,
 }
 
-/// A listing of one partition, compared with a replica's history.
+/// The listed chunks of one partition, checked against a replica's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Catalog {
     chunks: Vec<Chunk>,
@@ -54,7 +56,7 @@ impl Catalog {
     /// Builds the catalog. `chunks` can be in any order and can have duplicates.
     pub fn new(mut chunks: Vec<Chunk>, history: &History) -> Self {
         chunks.sort();
-        // One object that appears with two sizes must not replace itself.
+        // An object that was listed twice with different sizes must count once, or it would replace itself.
         chunks.dedup_by_key(|chunk| Chunk { size_bytes: 0, ..*chunk });
         let mut valid: Vec<Span> = chunks.iter().filter_map(|chunk| history.valid_part(*chunk)).collect();
         let replaced = replaced_chunks(&valid);
@@ -79,7 +81,7 @@ impl Catalog {
         );
     }
 
-    /// Returns all chunks in ascending order, including those that are not valid.
+    /// Returns all listed chunks in ascending order, including those that the replica must not read.
     pub fn chunks(&self) -> &[Chunk] {
         &self.chunks
     }
@@ -106,22 +108,22 @@ impl Catalog {
         end
     }
 
-    /// Returns the chunk at whose end a new replica can continue: the first that ends at or after `from`, otherwise the last.
-    /// Skips clipped chunks, because their producer state includes batches that the history lacks.
+    /// Returns the chunk after which a new replica starts to fetch: the first that ends at or after `from`, otherwise the last.
+    /// Skips clipped chunks, because their producer state includes batches that are not in the replica's history.
     pub fn resume_point(&self, from: Offset) -> Option<Chunk> {
         let (before, after) = self.spans.split_at(self.spans.partition_point(|span| span.end < from));
         after.iter().chain(before.iter().rev()).find(|span| !span.is_clipped()).map(|span| span.chunk)
     }
 
-    /// Returns the log start for a replica that knows only that it is in `remote`. The result skips no chunk of any epoch, so it
-    /// cannot cause a deletion. Needs a full listing.
+    /// Returns the log start offset for a replica that has lost it, and knows only that it is within `remote`. The result is not
+    /// above the first chunk of any epoch there, so it cannot cause the deletion of a chunk. Needs a listing of all chunks.
     pub fn confirmed_start(&self, remote: Range<Offset>) -> Offset {
         let first = self.chunks.iter().find(|chunk| chunk.end > remote.start);
         first.map_or(remote.end, |chunk| chunk.base.max(remote.start).min(remote.end))
     }
 
-    /// Returns the log start after retention. `remote` is `log start..local start`, and the result is at most its end. Expiry
-    /// stops at a gap. As in Apache Kafka, a chunk expires by size only if the rest of the log still reaches the limit.
+    /// Returns the new log start offset after retention, within the remote part `remote`. Retention stops at an offset that no
+    /// chunk has. As in Apache Kafka, a chunk expires by size only if the log without it still has `retention.bytes`.
     pub fn retained_start(
         &self,
         remote: Range<Offset>,
@@ -130,7 +132,7 @@ impl Catalog {
         now: Timestamp,
     ) -> Offset {
         let spans = self.spans_from(remote.start).iter().take_while(|span| span.base < remote.end);
-        // The size of a part of a chunk is unknown. Counting it as 0 can only keep more records.
+        // If only a part of a chunk is used, the size of that part is unknown. Counting it as 0 never deletes too much.
         let size = |span: &Span| {
             let is_whole = span.base == span.chunk.base && !span.is_clipped() && span.end <= remote.end;
             if is_whole { u128::from(span.chunk.size_bytes) } else { 0 }
@@ -153,8 +155,8 @@ impl Catalog {
         start
     }
 
-    /// Returns the replaced and the expired chunks in ascending order. `floor` is the lowest log start of all assigned replicas,
-    /// if it is known. A chunk above `leader_epoch` never expires, because a later leader can have used its offsets again.
+    /// Returns the chunks that can be deleted, in ascending order: the replaced ones, and those that end at or below `floor`, the
+    /// lowest log start of all assigned replicas. `floor` does not apply to epochs above `leader_epoch`, which can reuse offsets.
     pub fn garbage(&self, floor: Option<Offset>, leader_epoch: LeaderEpoch) -> Vec<Chunk> {
         let is_expired =
             |chunk: &Chunk| chunk.epoch <= leader_epoch && floor.is_some_and(|floor| chunk.end <= floor);
@@ -177,7 +179,8 @@ impl Catalog {
 }
 
 impl History {
-    /// The base is not compared with the epoch's start: retention and compaction make that start differ between replicas.
+    /// Returns the part of `chunk` that is in this history. Ignores where the epoch starts, because retention and compaction make
+    /// that offset differ between replicas.
     fn valid_part(&self, chunk: Chunk) -> Option<Span> {
         let index = self.epochs.binary_search_by_key(&chunk.epoch, |(epoch, _)| *epoch).ok()?;
         let epoch_end = self.epochs.get(index + 1).map_or(self.end, |(_, start)| *start);
@@ -195,7 +198,7 @@ impl Span {
 fn replaced_chunks(valid: &[Span]) -> BTreeSet<Chunk> {
     let mut unclipped: Vec<&Chunk> =
         valid.iter().filter(|span| !span.is_clipped()).map(|span| &span.chunk).collect();
-    // In this order, a chunk comes after all chunks that replace it.
+    // Sort so that each chunk comes after all chunks that replace it.
     unclipped.sort_by(|a, b| (a.base, b.end).cmp(&(b.base, a.end)).then_with(|| b.name().cmp(&a.name())));
     let mut ends: BTreeMap<LeaderEpoch, Offset> = BTreeMap::new();
     let mut replaced = BTreeSet::new();
@@ -210,8 +213,8 @@ fn replaced_chunks(valid: &[Span]) -> BTreeSet<Chunk> {
     replaced
 }
 
-/// Covers the offsets of `valid`, which is sorted by base. Each step takes the span that reaches furthest, and an unclipped one
-/// in a tie.
+/// Chooses spans that cover the offsets of `valid` without overlap. `valid` is sorted by base. Each step takes the span with the
+/// highest end, and prefers an unclipped one.
 fn without_overlaps(valid: Vec<Span>) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::with_capacity(valid.len());
     let mut valid = valid.into_iter().peekable();

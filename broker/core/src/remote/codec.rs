@@ -1,7 +1,7 @@
-//! The stored form of a journal's footer and of a plan. `docs/development/object-format.md` has the layouts.
+//! Encodes and decodes the footer of a journal and the plan of a restore. `docs/development/object-format.md` has the layouts.
 //!
-//! A struct is its fields in the order that this file lists. Numbers are varints, because an idle broker stores a full journal
-//! every few seconds. The object's trailer has the version and the CRC.
+//! The fields of a struct are stored in the order that this file lists. Numbers are varints to save space, because even an idle
+//! broker stores an entry for each partition every few seconds. The object's trailer has the version and the CRC.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::fetcher::Key;
 
-/// The rule of the format that a journal or a plan breaks.
+/// A decoding error. The text says which rule of the format the journal or plan breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub &'static str);
@@ -27,7 +27,8 @@ impl Journal {
         encode(self)
     }
 
-    /// Decodes the output of [`Self::encode`]. The caller compares the name with the key, and positions with the object's size.
+    /// Decodes the output of [`Self::encode`]. The caller must check `name` against the object's key, and the positions of the
+    /// batches against the object's size.
     pub fn decode(bytes: Bytes) -> Result<Self, Malformed> {
         let journal: Self = decode(&bytes)?;
         let is_valid =
@@ -41,7 +42,7 @@ impl Journal {
 }
 
 impl Plan {
-    /// Returns the contents of the plan's section in `start`.
+    /// Returns the plan as the timeline's `start` object stores it.
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
@@ -65,10 +66,10 @@ fn decode<T: Stored>(mut bytes: &[u8]) -> Result<T, Malformed> {
     if bytes.is_empty() { Ok(value) } else { Err(Malformed("bytes follow the last field")) }
 }
 
-/// A value whose encoding has at least one byte, and shows where it ends.
+/// A value that can be encoded. Its encoding has at least one byte, and a reader can tell where it ends.
 trait Stored: Sized {
     fn write(&self, out: &mut Vec<u8>);
-    /// Removes one value from the start of `bytes`.
+    /// Decodes one value, and advances `bytes` past it.
     fn read(bytes: &mut &[u8]) -> Option<Self>;
 }
 
@@ -104,7 +105,7 @@ stored_structs! {
         reverted, added;
 }
 
-/// Stores a type as another one. The two expressions convert to that type and back.
+/// Implements `Stored` for types by converting them to another type. The two expressions convert to that type and back.
 macro_rules! stored_as {
     ($($name:ty),+ => $stored:ty, |$it:ident| $to:expr, $from:expr) => {$(
         impl Stored for $name {
@@ -200,7 +201,7 @@ impl<T: Stored> Stored for Vec<T> {
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
-        // The count is not verified, so no capacity is reserved for it.
+        // The count comes from the bucket and can be wrong, so it must not decide the size of an allocation.
         let mut items = Self::new();
         for _ in 0..usize::read(bytes)? {
             items.push(T::read(bytes)?);

@@ -1,11 +1,12 @@
-//! The *cut* gives each transaction one outcome in all partitions of a point.
+//! Decides whether a restore commits or aborts each transaction. The outcome is the same in all partitions.
 //!
-//! For the point's time T and margin m, a transaction commits if its coordinator decided so by T - 2m. All of its records were
-//! then committed before T by every clock, so the point has them. A marker has the time of its decision, and later commit markers
-//! become abort markers. A transaction without a marker is compared with the commits that the coordinators list.
+//! Let T be the time of the point, and m its margin. A transaction commits if its coordinator decided to commit it by T - 2m. All
+//! its records were then replicated before T on every clock, so the point has them. A marker's timestamp is the time of the
+//! decision, so the restore turns commit markers after T - 2m into abort markers. A transaction without a marker commits only if
+//! a journal lists the coordinator's decision.
 //!
-//! Transaction version 1 gives consecutive transactions the same producer epoch. The rules therefore use only times, and the fact
-//! that a producer cannot begin a transaction before all markers of the previous one are committed.
+//! With transaction version 1, consecutive transactions have the same producer epoch. The rules therefore tell them apart by
+//! time, and by the fact that a producer cannot begin a transaction before all markers of its previous one are replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +16,17 @@ use super::run::{Chain, Track};
 use super::{OpenTransaction, PartitionCut};
 use crate::fetcher::Key;
 
-/// A commit as all journals together list it.
+/// A coordinator's decision to commit a transaction, merged from all journals that list it.
 #[derive(Debug, Default)]
 struct Decision {
     partitions: BTreeSet<Key>,
-    /// It completed before T by every clock, so the point has all of its markers.
+    /// True if all markers were written before the point's time on every clock. The point then has them.
     is_complete: bool,
-    /// It was certainly pending at T by some clock.
+    /// True if a current coordinator still waited for markers when its clock reached the point's time.
     is_pending: bool,
 }
 
-/// The commits that were decided by T - 2m, and whose markers a partition can lack.
+/// The transactions that a point commits: those decided at least two margins before it. A partition can lack their markers.
 #[derive(Debug)]
 pub(super) struct Cut {
     time: Timestamp,
@@ -38,7 +39,8 @@ impl Cut {
         Self { time, margin_ms, decisions: BTreeMap::new() }
     }
 
-    /// Adds the commits of one broker. A deposed coordinator can list a commit as pending that its successor has completed.
+    /// Adds the commits that one broker's journals list. If the broker has lost a coordinator's role, a commit that it lists as
+    /// pending is not trusted to be pending, because the new coordinator may have completed it.
     pub(super) fn add_commits(&mut self, chain: &Chain<'_>, has_deposed_coordinator: bool) {
         let (earliest, deadline) = (self.earliest(), self.deadline());
         for journal in chain.journals.iter().filter(|it| it.taken.max(it.name.time) >= earliest) {
@@ -96,7 +98,7 @@ impl Cut {
         (lacks_marker || (decision.is_pending && track.was_open(open, self.earliest()))).then_some(true)
     }
 
-    /// While one clock shows less than this, no clock has reached T.
+    /// Returns the point's time minus one margin. While any clock shows an earlier time, no clock has reached the point.
     fn earliest(&self) -> Timestamp {
         self.time.plus_ms(-self.margin_ms)
     }

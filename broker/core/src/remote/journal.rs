@@ -1,7 +1,7 @@
-//! The footer of a *journal*: the object in which a broker stores the batches that its leaders committed in one interval.
+//! The footer of a journal. It describes the batches that one broker's leaders committed in one backup interval.
 //!
-//! A partition at a point in time consists of a compacted copy, the chunks below `chunked`, and the journals of one run. All times
-//! are by the clock of the journal's broker, except the times of decisions, which are by the clock of their coordinator.
+//! A restore reads a partition from its compacted copy, then from the chunks below `chunked`, and then from the journals of one
+//! run. Times are from the clock of the journal's broker, except that the time of a commit decision is from its coordinator's.
 
 use milena_protocol::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -12,9 +12,9 @@ use crate::fetcher::Key;
 pub struct JournalName {
     /// The broker.
     pub node: NodeId,
-    /// The tick. The journal includes everything that was committed at this time.
+    /// The time of the tick. The tick's journals include all records that were committed at this time.
     pub time: Timestamp,
-    /// A random number that identifies the broker's process.
+    /// A random number that identifies the run.
     pub run: u64,
     /// Counts the journals of the run from 0, without gaps.
     pub sequence: u64,
@@ -42,27 +42,27 @@ impl JournalName {
 /// The footer of a journal. All journals of one tick have the same time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Journal {
-    /// The name.
+    /// Identifies this journal, as its key does.
     pub name: JournalName,
-    /// A time after the broker took the high watermarks and its metadata image.
+    /// A time after the broker had read the high watermarks and the metadata image for this journal.
     pub taken: Timestamp,
-    /// Whether the journals of this tick together list all led partitions. Otherwise they list only those that changed.
+    /// True in a full tick, whose journals list all partitions that the broker leads. Other ticks list the changed ones.
     pub is_full: bool,
     /// Whether another journal of the same tick follows.
     pub is_partial: bool,
-    /// All journals of the run with a lower sequence were stored when this one was built.
+    /// When this journal was built, all journals of the run with a sequence below this value were in the bucket.
     pub stored_below: u64,
-    /// The time in the key of the broker's metadata object.
+    /// Identifies the object with the broker's copy of the cluster metadata: the time in its key.
     pub metadata: Timestamp,
-    /// The next offset of the broker's metadata image.
+    /// The offset in the metadata log up to which the broker had applied the records.
     pub metadata_offset: Offset,
     /// The first producer id that the controller has not assigned.
     pub next_producer_id: i64,
     /// The unfenced brokers.
     pub brokers: Vec<NodeId>,
-    /// The difference from the controller's clock, if it has been measured.
+    /// The difference between this broker's clock and the active controller's, if it has been measured.
     pub clock: Option<ClockOffset>,
-    /// The commits of this broker's coordinators that are pending, or have completed since the previous journal.
+    /// The transactions that this broker's coordinators are committing, or have finished committing since the previous journal.
     pub commits: Vec<Commit>,
     /// The partitions, sorted by key.
     pub entries: Vec<Entry>,
@@ -71,7 +71,7 @@ pub struct Journal {
 /// A comparison of a broker's clock with that of the active controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockOffset {
-    /// The epoch of the controller. Only offsets of the same epoch are comparable.
+    /// The epoch of the controller. Two clock differences are comparable only if they have the same epoch.
     pub controller_epoch: LeaderEpoch,
     /// The controller's time minus the broker's time.
     pub clock_offset_ms: i64,
@@ -84,13 +84,13 @@ pub struct Commit {
     pub producer: ProducerId,
     /// The time of the decision. It is also the timestamp of the markers.
     pub decided: Timestamp,
-    /// A time after all markers were committed. `None` while pending.
+    /// A time after all markers were replicated. `None` until then.
     pub completed: Option<Timestamp>,
     /// The partitions of the transaction.
     pub partitions: Vec<Key>,
 }
 
-/// The state of a partition on a broker. It holds until a later journal of the run changes it.
+/// A broker's statement about its backup of a partition. It applies until a later journal of the run changes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
     /// The broker leads the partition, and the backup reaches the high watermark.
@@ -101,29 +101,29 @@ pub enum Claim {
     Released = 2,
 }
 
-/// One partition in a journal.
+/// The state of one partition in a journal, and the location of its new batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The partition.
     pub key: Key,
-    /// The leader epoch of the claim.
+    /// The leader epoch in which the broker makes the claim.
     pub epoch: LeaderEpoch,
-    /// The claim.
+    /// Whether the broker leads the partition, and has backed it up to the high watermark.
     pub claim: Claim,
     /// The leader's log start offset.
     pub log_start: Offset,
     /// The lowest log start offset of all assigned replicas, if each has reported one.
     pub floor: Option<Offset>,
-    /// The compacted copy that replaces the chunks below its end.
+    /// The compacted copy that a restore reads instead of the chunks below its end.
     pub compacted_copy: Option<CompactedCopy>,
-    /// The compacted copy and the chunks cover the log below this offset.
+    /// A restore reads the records below this offset from the compacted copy and the chunks, and the others from journals.
     pub chunked: Offset,
     /// The time of the run's oldest journal with batches at or above `chunked`, or -1.
     pub journaled_from: Timestamp,
-    /// The journals of the run list every marker after this time, and the compacted copy has no later cleaning. It is 0 if that has
-    /// always been so. For `__transaction_state`, they list every commit of the coordinator after this time.
+    /// The run's journals list every transaction marker after this time, and the compacted copy has no later compaction. It is 0
+    /// if there is no such limit. For `__transaction_state`, the journals list every commit decision after this time.
     pub since: Timestamp,
-    /// The leader epochs with their first offsets. Empty if unchanged, except in a full journal.
+    /// The leader epochs with their first offsets. Empty if they equal those of the previous entry, except in a full tick.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// The first offset in this journal.
     pub base: Offset,
@@ -137,18 +137,18 @@ pub struct Entry {
     pub crc: u32,
     /// All transactions that are open at `end`.
     pub open: Vec<OpenTransaction>,
-    /// All markers in `base..end`.
+    /// All transaction markers in `base..end`.
     pub ended: Vec<EndedTransaction>,
-    /// Whether the leader compacts the log. The metadata does not show a policy from the broker's own configuration.
+    /// Whether the leader compacts the log. The cluster metadata does not show this if the broker's own configuration sets it.
     pub is_compacted: bool,
 }
 
-/// A complete copy of a compacted log.
+/// Identifies a compacted copy whose upload is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CompactedCopy {
-    /// The time in its keys.
+    /// The time in the keys of its objects.
     pub id: Timestamp,
-    /// The offset after the last one.
+    /// The offset after the last one in the copy.
     pub end: Offset,
 }
 
@@ -172,7 +172,7 @@ pub struct EndedTransaction {
     pub first: Offset,
     /// The offset of the marker.
     pub marker: Offset,
-    /// Whether the marker commits.
+    /// True for a commit marker, and false for an abort marker.
     pub is_commit: bool,
     /// The timestamp of the marker, which is the time of the decision.
     pub time: Timestamp,

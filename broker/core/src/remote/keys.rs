@@ -21,10 +21,10 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
 /// The cluster-wide configuration key that stores the timeline. Only the controller writes it.
 pub const TIMELINE_KEY: &str = "object.storage.timeline";
-/// Stands for the timestamp -1, whose sign would be read as a separator.
+/// The text of the timestamp -1 in a key. A minus sign would be read as a separator.
 const NO_TIMESTAMP: &str = "none";
 
-/// The first path segment of all objects of one cluster. Every prefix that it returns ends in `/`.
+/// The name of a timeline, which is the first path segment of all its keys. All methods return prefixes that end in `/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timeline(String);
 
@@ -49,12 +49,12 @@ impl Timeline {
     /// Returns the timeline of the cluster, if it has one.
     pub fn of(image: &MetadataImage) -> Option<Self> {
         let stored = image.config(&ConfigResource::new(ResourceType::Broker, ""))?.get(TIMELINE_KEY)?;
-        // Apache Kafka stores any value for an unknown key, so a migrated cluster can have one that is not a path segment.
+        // Apache Kafka stores any value for an unknown key, so a migrated cluster can have a value that is unsafe in a key.
         let is_segment = !stored.is_empty() && stored.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         is_segment.then(|| Self(stored.to_string()))
     }
 
-    /// Returns the key of the object that has the cluster id.
+    /// Returns the key of the `start` object, which has the cluster id.
     pub fn start_key(&self) -> String {
         format!("{self}/start")
     }
@@ -126,12 +126,12 @@ impl Timeline {
         format!("{}{node}/{:013}", self.metadata_prefix(), time.0)
     }
 
-    /// Returns the prefix of all horizons.
+    /// Returns the prefix of the objects that store the horizon.
     pub fn horizon_prefix(&self) -> String {
         format!("{self}/horizon/")
     }
 
-    /// Returns the key that forbids the restore of points before `time`.
+    /// Returns the key of the object that sets the horizon to `time`. Earlier points can then not be restored.
     pub fn horizon_key(&self, time: Timestamp) -> String {
         format!("{}{:013}", self.horizon_prefix(), time.0)
     }
@@ -141,12 +141,12 @@ impl Timeline {
         format!("{self}/pins/")
     }
 
-    /// Returns the key with which the timeline `by` stops deletions in this one.
+    /// Returns the key of the pin with which the timeline `by` stops deletions in this timeline.
     pub fn pin_key(&self, by: &Self, renewed: Timestamp) -> String {
         format!("{}{by}-{:013}", self.pins_prefix(), renewed.0)
     }
 
-    /// Returns the key that shows that a restored timeline no longer needs its source.
+    /// Returns the key of the object that marks the end of the import. The timeline then no longer needs its source.
     pub fn imported_key(&self) -> String {
         format!("{self}/imported")
     }
@@ -158,14 +158,14 @@ impl fmt::Display for Timeline {
     }
 }
 
-/// A chunk as a listing shows it. Chunks and their names both sort by `base`, then by `end`.
+/// The facts about a chunk that a listing provides. Chunks and their names both sort by `base`, then by `end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Chunk {
     /// The first offset.
     pub base: Offset,
     /// The offset after the last one.
     pub end: Offset,
-    /// The leader epoch of the batches. The leader that uploaded them can have a higher one.
+    /// The leader epoch of the batches. A leader of a later epoch can have uploaded them.
     pub epoch: LeaderEpoch,
     /// The largest timestamp of the batches, or -1.
     pub max_timestamp: Timestamp,
@@ -183,7 +183,7 @@ impl Chunk {
         format!("{:020}-{:020}-{}-{max_timestamp}-{written}", self.base.0, self.end.0, self.epoch)
     }
 
-    /// Parses a name. Accepts only the exact output of [`Self::name`], so that each chunk means one object.
+    /// Parses the last path segment of a key. Accepts only the output of [`Self::name`], so that two keys never mean one chunk.
     pub fn parse(name: &str, size_bytes: u64) -> Option<Self> {
         let timestamp = |text: &str| match text {
             NO_TIMESTAMP => Some(Timestamp::NONE),

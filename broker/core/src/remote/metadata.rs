@@ -1,9 +1,9 @@
 //! The cluster metadata in a backup, and the first records of a cluster that is restored from it.
 //!
-//! *Durable* metadata is the part that outlives the nodes: features, topics with their replica lists, configurations that are not
-//! per broker, quotas, ACLs, SCRAM credentials and delegation tokens.
+//! A backup stores only the *durable* metadata, which does not depend on the nodes: features, topics with their replica lists,
+//! configurations that are not per broker, quotas, ACLs, SCRAM credentials and delegation tokens.
 //!
-//! Its stored form is a sequence of records. Each has a big-endian `u32` length, and then the frame of the metadata log.
+//! It is stored as a sequence of records. Each has a big-endian `u32` length, and then the same bytes as in the metadata log.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord, PartitionRecord};
@@ -19,9 +19,9 @@ mod restored;
 
 pub use restored::{Restoration, restored_records};
 
-/// The cluster-wide key that exists while a restored cluster needs its source. The value is the restored leader epoch.
+/// The cluster-wide configuration key that exists until the import ends. Its value is the leader epoch that the restore set.
 pub const IMPORTING_KEY: &str = "object.storage.importing";
-/// The key of a restored topic. The value is the time of the restore in milliseconds.
+/// The configuration key that marks a topic as restored. Its value is the time of the restore in milliseconds.
 pub const RESTORED_KEY: &str = "object.storage.restored";
 
 /// Why the metadata of a backup cannot be decoded or restored.
@@ -71,15 +71,15 @@ pub fn is_importing(image: &MetadataImage) -> bool {
     importing_value(image).is_some()
 }
 
-/// Returns true for a restored partition that has had no leader since. Only its first replica is known to get all records.
+/// Returns true if a restored partition has not had a leader yet. Only its first replica is sure to get all restored records.
 pub fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
     partition.leader == NodeId::NONE
         && importing_value(image).and_then(|epoch| epoch.parse().ok()).map(LeaderEpoch)
             == Some(partition.leader_epoch)
 }
 
-/// Repeats the timeline and a running import for a broker that registers. Raft cannot distinguish a metadata log from before a
-/// restore if the cluster id and the epochs are equal, so that broker may have skipped the restore's records.
+/// Returns records that set the timeline and a running import again, for a broker that registers. If that broker has a metadata
+/// log from before a restore, with the same cluster id and epochs, Raft accepts it, and the broker misses the restore's records.
 pub(crate) fn timeline_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let cluster = ConfigResource::new(ResourceType::Broker, "");
     let Some(values) = image.config(&cluster) else { return Vec::new() };
@@ -91,7 +91,7 @@ fn importing_value(image: &MetadataImage) -> Option<&str> {
     image.config(&ConfigResource::new(ResourceType::Broker, ""))?.get(IMPORTING_KEY).map(|value| &**value)
 }
 
-/// Returns the durable metadata, with `metadata.version` first. A partition has the replicas from before its reassignment.
+/// Returns the records that a backup stores, with `metadata.version` first. Omits the replicas that a reassignment is adding.
 pub fn durable_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     image.to_records().into_iter().filter_map(durable_part).collect()
 }
@@ -118,12 +118,12 @@ fn durable_part(record: MetadataRecord) -> Option<MetadataRecord> {
     }
 }
 
-/// Returns false only if both images have the same durable metadata. Does not visit the partitions.
+/// Returns true if the metadata that a backup stores may differ between the images. Does not visit the partitions.
 pub fn has_durable_change(old: &MetadataImage, new: &MetadataImage) -> bool {
     !old.shares_durable_state_with(new)
 }
 
-/// Encodes the durable metadata.
+/// Encodes the part of the metadata that a backup stores.
 pub fn encode_metadata(image: &MetadataImage) -> Bytes {
     let mut bytes = BytesMut::new();
     for record in durable_records(image) {
@@ -141,7 +141,7 @@ pub fn decode_metadata(mut bytes: Bytes) -> Result<MetadataImage, MetadataError>
         let length = bytes.try_get_u32().ok().and_then(|length| usize::try_from(length).ok());
         let length = length.filter(|length| *length <= bytes.len()).ok_or(MetadataError::Truncated)?;
         let record = MetadataRecord::from_bytes(bytes.split_to(length))?;
-        // The writer keeps the types and keys that it does not know, and a later version may know that they are not durable.
+        // Filter again: the writer stores record types and keys that it does not know, and this version may know to omit them.
         if let Some(record) = durable_part(record) {
             image.replay(image.next_offset(), &record)?;
         }

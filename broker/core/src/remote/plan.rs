@@ -1,4 +1,4 @@
-//! A *point* is a consistent state of all partitions in a backup. A *plan* restores one point into a new timeline.
+//! The plan of a restore, and the point that it restores: a consistent state of all partitions in a backup.
 
 use std::collections::BTreeMap;
 
@@ -7,18 +7,18 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 use super::{CompactedCopy, EndedTransaction, History, JournalName, OpenTransaction, Timeline};
 use crate::fetcher::Key;
 
-/// A restore. The `start` object of the new timeline stores it.
+/// Describes what a restore reads and changes. The `start` object of the new timeline stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The URL of the source. `None` is the bucket that holds this plan.
+    /// The URL of the source. `None` means the bucket in which this plan is stored.
     pub url: Option<String>,
     /// The timeline that is restored.
     pub source: Timeline,
     /// The point that is restored.
     pub point: Point,
-    /// Whether partitions can end at different times, so that transactions can be incomplete.
+    /// True with `restore.partial`: partitions can end at different times, so transactions can be incomplete.
     pub is_partial: bool,
-    /// The leader epoch of the batches that the restore adds. All leaders start above it.
+    /// The leader epoch of the batches that the restore adds. All leaders of the restored cluster have higher epochs.
     pub epoch: LeaderEpoch,
     /// The first producer id of the restored cluster.
     pub next_producer_id: i64,
@@ -27,11 +27,11 @@ pub struct Plan {
 /// The state of a cluster at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Point {
-    /// Each partition has the records that were committed at this time by its leader's clock, and can have later ones.
+    /// Each partition has at least the records that were committed at this time, by its leader's clock.
     pub time: Timestamp,
-    /// An upper bound of the difference between two clocks.
+    /// An upper bound of the difference between the clocks of any two brokers.
     pub margin_ms: i64,
-    /// The broker and the time in the key of the metadata object.
+    /// Identifies the object with the cluster metadata: the broker and the time in its key.
     pub metadata: (NodeId, Timestamp),
     /// The first producer id that the controller had not assigned.
     pub next_producer_id: i64,
@@ -41,7 +41,7 @@ pub struct Point {
     pub partitions: BTreeMap<Key, PartitionCut>,
 }
 
-/// One partition at a point.
+/// The state of one partition at a point: its offsets, the objects with its records, and the markers that a restore changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionCut {
     /// The epoch of the leader.
@@ -54,19 +54,19 @@ pub struct PartitionCut {
     pub end: Offset,
     /// The leader epochs that start below `end`, with their first offsets.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The compacted copy that replaces the chunks below its end.
+    /// The compacted copy that a restore reads instead of the chunks below its end.
     pub compacted_copy: Option<CompactedCopy>,
-    /// The compacted copy and the chunks cover the log below this offset, and journals cover the rest. At most `end`.
+    /// The records below this offset are in the compacted copy and the chunks, and the others in journals. At most `end`.
     pub chunked: Offset,
     /// The last journal with an entry for the partition.
     pub journal: JournalName,
-    /// The time of the first journal of that run with batches at or above `chunked`, or -1.
+    /// The time of the first journal with batches at or above `chunked`, in the run of `journal`. -1 if there is none.
     pub journaled_from: Timestamp,
-    /// Whether the leader downloads the log before it serves requests.
+    /// True if the leader downloads the log before it serves requests. Otherwise the records become the log's remote part.
     pub is_downloaded: bool,
     /// The commit markers that become abort markers, sorted by offset.
     pub reverted: Vec<EndedTransaction>,
-    /// The markers that are appended at `end`, in this order. `true` commits.
+    /// The open transactions, in the order in which the restore appends their markers at `end`. `true` means a commit marker.
     pub added: Vec<(OpenTransaction, bool)>,
 }
 
@@ -76,13 +76,14 @@ impl PartitionCut {
         self.end + self.added.len() as i64
     }
 
-    /// Returns the offset below which the restore changes the outcome of no record. It can be below the log start.
+    /// Returns the first offset of the earliest transaction whose marker the restore changes or adds, or else `end`. The result
+    /// can be below the log start.
     pub fn unchanged_end(&self) -> Offset {
         let reverted = self.reverted.iter().map(|it| it.first);
         reverted.chain(self.added.iter().map(|(it, _)| it.first)).fold(self.end, Offset::min)
     }
 
-    /// Returns the history of the restored log. It has `plan_epoch` only if markers are added.
+    /// Returns the history of the restored log. It includes `plan_epoch` only if the restore adds markers.
     pub fn history(&self, plan_epoch: LeaderEpoch) -> History {
         let kept = self.epochs.iter().copied().filter(|(_, start)| *start < self.end);
         let added = (!self.added.is_empty()).then_some((plan_epoch, self.end));

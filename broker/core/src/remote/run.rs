@@ -1,4 +1,4 @@
-//! The loaded journals of one *run*, which is one process of a broker, and the state of its partitions that follows from them.
+//! Derives the state of a broker's partitions from the loaded journals of one run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use milena_protocol::{Offset, Timestamp};
 use super::{Claim, EndedTransaction, Entry, Journal, JournalName, OpenTransaction, PartitionCut};
 use crate::fetcher::Key;
 
-/// Journals by sequence.
+/// The loaded journals of one run, by sequence number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Run(pub(super) BTreeMap<u64, Arc<Journal>>);
 
@@ -18,14 +18,14 @@ impl Run {
         self.0.values().map(|it| &**it).filter(|it| !it.is_partial)
     }
 
-    /// Returns the first head at or after `time`. A run that began later has none: it shows nothing about that time.
+    /// Returns the last journal of the first tick at or after `time`. Returns `None` if the run began after `time`.
     pub(super) fn head_at(&self, time: Timestamp) -> Option<&Journal> {
         let began_later = self.0.get(&0).is_some_and(|first| first.name.time > time);
         self.heads().find(|it| it.name.time >= time).filter(|_| !began_later)
     }
 
-    /// Returns the chain from `head` back to a full tick that was taken before `before`, or to the run's first journal. It also
-    /// includes each journal that `head` does not report as stored. The error is the journal after a missing one.
+    /// Returns the journals from `head` back to a full tick before `before`, or to the run's start. Goes further back while
+    /// `head` does not confirm that all earlier journals were stored. If a journal is missing, the error names the one after it.
     pub(super) fn chain<'a>(
         &'a self,
         head: &'a Journal,
@@ -37,7 +37,7 @@ impl Run {
             let Some(sequence) = first.name.sequence.checked_sub(1) else {
                 break (Timestamp(0), first.name.time);
             };
-            // Only the previous journal shows whether `first` begins its tick.
+            // The previous journal is needed too, because only its `is_partial` shows whether `first` begins a tick.
             let previous: &Journal = self.0.get(&sequence).ok_or(first.name)?;
             if has_full && !previous.is_partial && sequence <= head.stored_below {
                 break (first.taken, previous.name.time);
@@ -50,20 +50,20 @@ impl Run {
     }
 }
 
-/// Consecutive whole ticks of a run. One of them is full, and all earlier journals were stored.
+/// Consecutive, complete ticks of one run. At least one is a full tick, and all journals before them are known to be stored.
 #[derive(Debug)]
 pub(super) struct Chain<'a> {
     /// The last journal.
     pub(super) head: &'a Journal,
     pub(super) journals: Vec<&'a Journal>,
-    /// The journals before the chain have no event after this time.
+    /// The journals before the chain have no transaction marker or commit after this time.
     known_from: Timestamp,
-    /// The time of the oldest journal that is needed to build the chain.
+    /// The time of the oldest journal that was read to find these journals.
     pub(super) needs_from: Timestamp,
 }
 
 impl<'a> Chain<'a> {
-    /// Returns the partitions that have an entry.
+    /// Groups the entries of the chain's journals by partition.
     pub(super) fn tracks(&self) -> BTreeMap<Key, Track<'a>> {
         let mut tracks: BTreeMap<Key, Track<'a>> = BTreeMap::new();
         for tick in self.journals.split_inclusive(|it| !it.is_partial) {
@@ -84,7 +84,7 @@ impl<'a> Chain<'a> {
     }
 }
 
-/// The entries of one partition in a chain.
+/// The entries of one partition in consecutive journals of a run.
 #[derive(Debug)]
 pub(super) struct Track<'a> {
     /// The last journal of the chain.
@@ -98,7 +98,7 @@ pub(super) struct Track<'a> {
 }
 
 impl Track<'_> {
-    /// Removes the entries after the last covered one. Returns `None` if the rest does not describe the log.
+    /// Removes the entries after the last `Covered` claim. Returns `None` without one, or if the leader epochs are unknown.
     pub(super) fn last_covered(mut self) -> Option<Self> {
         let index = self.entries.iter().rposition(|(_, entry)| entry.claim == Claim::Covered)?;
         self.entries.truncate(index + 1);
@@ -107,16 +107,17 @@ impl Track<'_> {
         (has_epochs || self.entry.log_start >= self.entry.end).then_some(self)
     }
 
-    /// Returns the time after which [`Self::markers`] is complete.
+    /// Returns the time after which [`Self::markers`] has every transaction marker.
     pub(super) fn known_from(&self) -> Timestamp {
         self.known_from.max(self.entry.since)
     }
 
-    /// Returns the markers in the order of the log, each with the time at which its journal was taken.
+    /// Returns the transaction markers in offset order, each with the `taken` time of its journal.
     pub(super) fn markers(&self) -> Vec<(EndedTransaction, Timestamp)> {
         let mut markers: Vec<(EndedTransaction, Timestamp)> = Vec::new();
         for (journal, entry) in &self.entries {
-            // A broker that leads again can repeat offsets, after a truncation even with other batches.
+            // A broker that becomes the leader again can store offsets a second time. The later journal counts, because a
+            // truncation can have changed the batches.
             if entry.claim == Claim::Covered || entry.base < entry.end {
                 markers.truncate(markers.partition_point(|(it, _)| it.marker < entry.base));
             }
@@ -125,7 +126,7 @@ impl Track<'_> {
         markers
     }
 
-    /// Returns whether a journal that was taken by `time` lists the transaction.
+    /// Returns whether a journal from `time` or earlier lists the transaction as open.
     pub(super) fn was_open(&self, open: &OpenTransaction, time: Timestamp) -> bool {
         self.entries.iter().any(|(journal, entry)| journal.taken <= time && entry.open.contains(open))
     }

@@ -1,10 +1,10 @@
-//! Decides whether a time T is a point, from the footers of the journals around it.
+//! Decides from the footers of journals whether a time T is a point. m is the margin.
 //!
-//! 1. Each broker contributes its *head*: the last journal of its first tick at or after T. The head with the newest metadata
-//!    names the brokers that must contribute.
-//! 2. The journals before each head must reach back, without a gap, to a full tick before T - 3m. The margin m is an upper bound
-//!    of the difference between two clocks.
-//! 3. For each partition, the claim with the highest leader epoch must be covered, with all markers known since T - 3m.
+//! 1. A broker's *head* is the last journal of its first tick at or after T. Each broker that is unfenced in the head with the
+//!    newest metadata must have a head.
+//! 2. The journals before each head must reach back, without a gap, to a full tick before T - 3m.
+//! 3. For each partition, the claim with the highest leader epoch must be `Covered`, and the journals must list all its
+//!    transaction markers since T - 3m.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,9 +21,9 @@ use crate::metadata::MetadataImage;
 use crate::metadata::topic_name::TRANSACTION_STATE;
 use crate::mirror::TopicState;
 
-/// The margin above which a time is no point.
+/// If the clocks of the brokers can differ by more than this, the backup has no point.
 pub const MARGIN_MS_MAX: i64 = 10_000;
-/// Allows for errors in the measured clock offsets.
+/// The smallest margin. It allows for errors in the measured differences between clocks.
 const MARGIN_MS_MIN: i64 = 50;
 
 /// Why a [`Window`] has no point at a time.
@@ -37,19 +37,19 @@ pub enum NoPoint {
     Uncovered(String),
 }
 
-/// Loaded footers. For each broker, the caller inserts all journals of one range of time, and limits their number.
+/// The footers in which a point is searched. For each broker, the caller inserts all footers of one limited range of time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Window {
     runs: BTreeMap<(NodeId, u64), Run>,
 }
 
-/// The journals that contribute to a point.
+/// The journals from which one point is computed.
 struct Selection<'a> {
-    /// The head with the newest metadata.
+    /// Of the brokers' journals at the point's time, the one with the newest metadata.
     newest: &'a Journal,
     chains: BTreeMap<NodeId, Chain<'a>>,
     margin_ms: i64,
-    /// The time of the oldest journal that a chain needs.
+    /// The time of the oldest journal that is needed to build `chains`.
     from: Timestamp,
 }
 
@@ -60,17 +60,17 @@ impl Window {
         self.runs.entry((name.node, name.run)).or_default().0.insert(name.sequence, journal);
     }
 
-    /// Returns the metadata object that [`Self::cut`] needs.
+    /// Returns the broker and the time in the key of the metadata object that [`Self::cut`] needs.
     pub fn metadata_at(&self, time: Timestamp) -> Result<(NodeId, Timestamp), NoPoint> {
         self.select(time).map(|it| (it.newest.name.node, it.newest.metadata))
     }
 
-    /// Returns the time from which the clocks in all journals count for the margin. The caller must insert these journals.
+    /// The margin at `time` depends on all journals from the returned time on. The caller must insert them.
     pub fn clocks_from(&self, time: Timestamp) -> Result<Timestamp, NoPoint> {
         self.select(time).map(|it| it.from)
     }
 
-    /// Returns the point at `time`. `image` is the object that [`Self::metadata_at`] names.
+    /// Returns the point at `time`. `image` is the content of the metadata object that [`Self::metadata_at`] names.
     pub fn cut(&self, time: Timestamp, image: &MetadataImage) -> Result<Point, NoPoint> {
         let Selection { newest, chains, margin_ms, from } = self.select(time)?;
         let mut claims: BTreeMap<Key, Vec<Track<'_>>> = BTreeMap::new();
@@ -100,13 +100,13 @@ impl Window {
         Ok(Point { margin_ms, ..point(time, newest, from, partitions) })
     }
 
-    /// Returns the metadata object that [`Self::partial`] needs.
+    /// Returns the broker and the time in the key of the metadata object that [`Self::partial`] needs.
     pub fn newest_metadata(&self) -> Option<(NodeId, Timestamp)> {
         self.journals().max_by_key(|it| metadata_order(it)).map(|it| (it.name.node, it.metadata))
     }
 
-    /// Returns each partition at its newest covered claim, and omits those without one. Markers keep their outcome, and open
-    /// transactions are aborted, so a transaction can be incomplete.
+    /// For `restore.partial`: returns each partition at its newest `Covered` claim, and omits those without one. No marker is
+    /// changed, and open transactions are aborted, so a transaction can be committed in only some of its partitions.
     pub fn partial(&self, image: &MetadataImage) -> Result<Point, NoPoint> {
         let newest = self.journals().max_by_key(|it| metadata_order(it));
         let newest = newest.ok_or_else(|| NoPoint::Uncovered("there are no journals".to_owned()))?;
@@ -159,7 +159,7 @@ impl Window {
             return Err(NoPoint::Uncovered(format!("broker {node} has no journal")));
         }
         let mut margin_ms = MARGIN_MS_MIN;
-        // A larger margin needs older journals, which can raise it again.
+        // A larger margin needs older journals, and their clock differences can raise the margin again.
         while margin_ms <= MARGIN_MS_MAX {
             let mut chains = BTreeMap::new();
             for (&node, &(run, head)) in &heads {
@@ -175,7 +175,7 @@ impl Window {
                     Err(_) => {}
                 }
             }
-            // A broker that has stopped since can have decided transactions, so its clock counts too.
+            // Also count the clocks of brokers that stopped before `time`, because they can have decided transactions.
             let from = chains.values().map(|it| it.needs_from).fold(time, Timestamp::min);
             let earlier = self.journals().filter(|it| (from..time).contains(&it.name.time));
             let needed_ms =
@@ -188,12 +188,12 @@ impl Window {
         Err(NoPoint::Uncovered(format!("the clocks of the brokers differ by about {margin_ms} ms")))
     }
 
-    /// Returns the earliest heads, and the later heads of the brokers that the newest metadata so far lists. A fenced broker that
-    /// resumes later thus does not change the point.
+    /// Returns each broker's last journal of its first tick at or after `time`. A broker whose tick is not the earliest counts
+    /// only if the newest metadata so far shows it as unfenced. A fenced broker that returns thus does not change the point.
     fn heads(&self, time: Timestamp) -> BTreeMap<NodeId, (&Run, &Journal)> {
         let mut candidates: Vec<_> =
             self.runs.values().filter_map(|run| Some((run, run.head_at(time)?))).collect();
-        // After a restart with an earlier clock, two runs of a broker have the same times. The later run has newer metadata.
+        // After a restart with an earlier clock, two runs of a broker have the same times. Prefer the one with newer metadata.
         candidates.sort_by_key(|(_, head)| (head.name.time, Reverse(head.metadata_offset)));
         let mut heads = BTreeMap::new();
         let Some(&(_, earliest)) = candidates.first() else { return heads };
@@ -211,12 +211,12 @@ impl Window {
     }
 }
 
-/// A partition of the metadata.
+/// A partition that the point must include, with the properties of its topic that affect a restore.
 struct Target<'a> {
     topic: &'a str,
     key: Key,
     is_downloaded: bool,
-    /// It is mirrored and not promoted. The mirror will copy the missing markers.
+    /// True if the topic is mirrored and not promoted. The restore adds no markers, because the mirror will copy them.
     is_read_only: bool,
     mirror_end: Offset,
 }
@@ -276,7 +276,7 @@ fn check_claim(
     }
 }
 
-/// Returns the brokers with the last claim of a partition of `__transaction_state`, and those with an earlier claim.
+/// Returns the current transaction coordinators, and the former ones. A broker can be both, for different partitions.
 fn coordinators(
     image: &MetadataImage,
     claims: &BTreeMap<Key, Vec<Track<'_>>>,
@@ -293,7 +293,8 @@ fn coordinators(
     (current, deposed)
 }
 
-/// Adds the spread of the unfenced brokers' clocks, and the largest lead of a decision over its coordinator's clock.
+/// Returns the margin that the journals require: the minimum, plus the largest difference between the clocks of unfenced brokers,
+/// plus the longest time by which a commit decision is ahead of its coordinator's clock.
 fn needed_margin_ms<'a>(journals: impl Iterator<Item = &'a Journal>) -> i64 {
     let mut clocks: BTreeMap<LeaderEpoch, (BTreeSet<NodeId>, BTreeSet<i64>)> = BTreeMap::new();
     let mut ahead_ms = 0_i64;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Holds durations instead of a deadline, because a configured duration can overflow an `Instant`.
+/// Stores durations instead of a deadline, because adding a configured duration to an `Instant` can overflow.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Backoff {
     first: Duration,
@@ -15,7 +15,7 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// The first attempt is due at once.
+    /// Creates a backoff whose first attempt is due at once.
     pub(super) fn new(first: Duration, max: Duration) -> Self {
         Self { first, max, next: first, delay: Duration::ZERO, since: Instant::now() }
     }
@@ -27,7 +27,7 @@ impl Backoff {
         self.delay
     }
 
-    /// Makes the next attempt due after `delay`. Later delays start again from the first one.
+    /// Makes the next attempt due after `delay`. The delays after that start again at `first`.
     pub(super) fn reset(&mut self, delay: Duration) {
         *self = Self { delay, ..Self::new(self.first, self.max) };
     }

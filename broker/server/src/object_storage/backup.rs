@@ -1,13 +1,13 @@
-//! Writes the backup. `milena-backup` reads it.
+//! Writes the backup. The crate `milena-backup` reads it.
 //!
 //! | module | job |
 //! |---|---|
 //! | [`journal`] | uploads the new batches and the metadata of this broker in each backup interval |
-//! | `coverage` | tells the journal which offsets of a log are already in the bucket |
-//! | `compacted_copies` | lists the uploaded copies of a compacted log |
+//! | `coverage` | tells `journal` up to which offset chunks and a compacted copy already contain a log |
+//! | `compacted_copies` | lists the compacted copies of a partition, and checks them against its log |
 //! | `status` | reports the lag of the backup and the state of a restore |
 //!
-//! [`super::job`] uploads chunks and compacted copies, which replace the older journals.
+//! [`super::job`] uploads the same records again as chunks and compacted copies, so that a restore needs only recent journals.
 
 pub(super) mod compacted_copies;
 pub(crate) mod coverage;

@@ -1,7 +1,7 @@
 //! Lists the chunks of each partition, and caches them for one leader epoch.
 //!
-//! The cache holds the newest full listing, and the chunks that this broker has uploaded or listed since. It can be stale, so
-//! local segments are never deleted because of it. A listing is either complete or an error.
+//! The cache has the chunks of the newest full listing, and those that this broker has uploaded or listed since. It can be stale,
+//! so a replica lists again before it deletes local segments. A listing never returns a partial result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -25,26 +25,26 @@ use crate::runtime::task;
 const LISTS_MAX: usize = 32;
 /// A listing fails above this number of objects.
 const OBJECTS_MAX: usize = 2 * CHUNKS_MAX;
-/// Bounds of the time between two listings that the readers of a partition cause.
+/// The shortest and the longest pause between two listings that reads of one partition cause.
 const REFRESH_DELAY_MIN: Duration = Duration::from_secs(1);
 const REFRESH_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// At most one entry for each hosted replica.
+/// The cached chunks of this broker's replicas, with at most one entry for each replica.
 pub(super) struct Catalogs {
     entries: Mutex<BTreeMap<Key, Arc<Entry>>>,
     lists: Semaphore,
 }
 
-/// The known chunks of one replica in one leader epoch and role.
+/// The cached chunks of one replica. A change of its leader epoch or role replaces the entry.
 pub(super) struct Entry {
     partition: Weak<Partition>,
     pub(super) epoch: LeaderEpoch,
     pub(super) is_leader: bool,
     state: Mutex<State>,
     refreshes: Mutex<Refreshes>,
-    /// Only a leader with a backup sets it.
+    /// `None` unless the replica is a leader with a backup.
     baseline: Mutex<Option<Baseline>>,
-    /// The baseline before the newest compacted copy, while journals still use it. It is locked before the other fields.
+    /// The baseline before the newest compacted copy, while journals still use it. Lock it before the other fields.
     previous_baseline: Mutex<Option<Baseline>>,
 }
 
@@ -54,28 +54,28 @@ struct State {
     /// The number of full listings that have begun. It is also the id of the newest one.
     begun: u64,
     ended: u64,
-    /// The id of the listing in `cached`.
+    /// The id of the full listing from which `cached` was built.
     cached_id: u64,
-    /// Chunks that were added during a full listing, which may have missed them.
+    /// The chunks that were added while a full listing was running. That listing may miss them.
     added: Vec<Chunk>,
 }
 
 struct Cached {
     catalog: Arc<Catalog>,
     history: History,
-    /// A change of the high watermark above this offset cannot change the catalog.
+    /// The highest end of any chunk. The catalog stays valid while the high watermark moves above this offset.
     chunks_end: Offset,
 }
 
-/// The listings for readers. At most one runs, and at most one waits.
+/// The listings that reads of this partition have requested. At most one is running, and at most one is waiting.
 struct Refreshes {
     newest: Option<Shared<Reply<()>>>,
-    /// True until `newest` begins. Further readers can share it until then.
+    /// True until `newest` sends its request. Until then, further reads can wait for the same listing.
     is_waiting: bool,
     backoff: Backoff,
-    /// The follower's log end at its last lookup of a resume point.
+    /// The follower's log end offset when it last looked for a chunk after which to resume.
     lookup_end: Option<Offset>,
-    /// The number of those lookups after which the log end has risen.
+    /// The number of times that the follower's log end has risen between two such lookups.
     resumes: u32,
 }
 
@@ -86,7 +86,7 @@ impl RemoteStorage {
         entry.filter(|entry| entry.is_for(partition))?.catalog(partition)
     }
 
-    /// Returns the catalog of a full listing that begins after this call. The listing continues if the future is dropped.
+    /// Returns the catalog from a new listing of all chunks. It begins after this call, and continues if the future is dropped.
     pub(crate) fn refresh(self: &Arc<Self>, partition: &Arc<Partition>) -> Reply<Arc<Catalog>> {
         let (entry, partition) = (self.catalogs.entry(partition), partition.clone());
         let listed = self.share_refresh(&entry, &partition);
@@ -107,7 +107,7 @@ impl RemoteStorage {
         let (remote, entry, partition) = (self.clone(), entry.clone(), partition.clone());
         let spawned = task::spawn(async move {
             if let Some(previous) = previous {
-                // Its own callers handle its error.
+                // The callers that requested the previous listing handle its error.
                 previous.await.ok();
             }
             remote.run_refresh(&entry, &partition).await
@@ -127,7 +127,7 @@ impl RemoteStorage {
         })
     }
 
-    /// Lists all chunks of the partition and caches them. Only a shutdown may drop the future.
+    /// Lists all chunks of the partition and caches them. The caller must not drop the future, except at shutdown.
     pub(super) async fn list_fully(
         &self,
         entry: &Entry,
@@ -139,7 +139,7 @@ impl RemoteStorage {
         listed
     }
 
-    /// Like [`Self::list_fully`], but afterwards the cache has no chunk from a listing that began earlier.
+    /// Like [`Self::list_fully`], but also drops the cached chunks that only an earlier listing has shown.
     pub(super) async fn replace_cache(
         &self,
         entry: &Entry,
@@ -149,7 +149,7 @@ impl RemoteStorage {
         self.list_fully(entry, partition).await.map(drop)
     }
 
-    /// Lists at least the chunks that continue from the local start, and caches them.
+    /// Lists and caches the chunks from the local start on. Lists all chunks instead if the result does not agree with the cache.
     pub(super) async fn list_tail(
         &self,
         entry: &Entry,
@@ -163,7 +163,7 @@ impl RemoteStorage {
             let chunks = self.list_chunks(partition.key(), Some(&after)).await?;
             let tail = Catalog::new(chunks.clone(), &partition.history());
             let end = tail.covered_end(start);
-            // A leader must not take a deleted chunk for the replacement of a new one.
+            // A leader must not keep a deleted chunk in its cache, or it could delete a new chunk as replaced by that one.
             let is_deleted =
                 |chunk: &Chunk| chunk.base >= span.chunk.base && tail.chunks().binary_search(chunk).is_err();
             let is_stale = entry.is_leader && cached.chunks().iter().any(is_deleted);
@@ -190,7 +190,7 @@ impl RemoteStorage {
         if objects.len() > OBJECTS_MAX {
             return Err(self.failed_check(format!("{prefix} has more than {OBJECTS_MAX} objects")));
         }
-        // A directory that has been unmounted can be listed and written without an error.
+        // Check the `start` object, because an unmounted `file://` directory can still be listed and written without an error.
         self.verify_start(&timeline).await?;
         Ok(objects.iter().filter_map(|object| Chunk::parse(&object.name, object.size_bytes)).collect())
     }
@@ -201,7 +201,7 @@ impl Catalogs {
         Self { entries: Mutex::default(), lists: Semaphore::new(LISTS_MAX) }
     }
 
-    /// Returns the entry for the replica's current leader epoch and role.
+    /// Returns the cache entry for the replica's current leader epoch and role, and creates it if necessary.
     pub(super) fn entry(&self, partition: &Arc<Partition>) -> Arc<Entry> {
         let mut entries = self.entries.lock();
         let entry = entries.entry(partition.key()).or_insert_with(|| Entry::new(partition));
@@ -246,9 +246,9 @@ impl Entry {
         self.previous_baseline.lock()
     }
 
-    /// Records that a follower looks up a resume point, and returns the number of its earlier resumes.
+    /// Records that a follower looks for a chunk after which to resume, and returns how often it has resumed before.
     ///
-    /// Only lookups without progress back off. The leader offloads during the delay, which makes the result outdated.
+    /// Resets the listing backoff if the follower has progressed, because the leader offloads more records during a delay.
     pub(super) fn begin_lookup(&self, log_end: Offset) -> u32 {
         let mut refreshes = self.refreshes.lock();
         if refreshes.lookup_end.replace(log_end).is_some_and(|previous| previous < log_end) {
@@ -276,7 +276,7 @@ impl Entry {
         Some(cached.catalog.clone())
     }
 
-    /// Adds chunks that are in the bucket.
+    /// Adds chunks to the cache. They must exist in the bucket.
     pub(super) fn add(&self, partition: &Partition, added: &[Chunk]) {
         let log_start = partition.log_start_offset();
         let mut state = self.state.lock();
@@ -285,13 +285,13 @@ impl Entry {
         }
         if let Some(cached) = &mut state.cached {
             let mut chunks = [cached.catalog.chunks(), added].concat();
-            // A leader keeps expired chunks until it has deleted them.
+            // A follower drops the chunks below its log start from the cache. A leader keeps them, because it must delete them.
             chunks.retain(|chunk| self.is_leader || chunk.end > log_start);
             *cached = Cached::new(chunks, cached.history.clone());
         }
     }
 
-    /// Removes chunks that have been deleted from the bucket.
+    /// Removes chunks from the cache after they were deleted from the bucket.
     pub(super) fn remove(&self, deleted: &[Chunk]) {
         if let Some(cached) = &mut self.state.lock().cached {
             let mut chunks = cached.catalog.chunks().to_vec();
@@ -300,7 +300,7 @@ impl Entry {
         }
     }
 
-    /// Returns the id for [`Self::end_listing`].
+    /// Records the start of a full listing, and returns its id for [`Self::end_listing`].
     pub(super) fn begin_listing(&self) -> u64 {
         let mut state = self.state.lock();
         state.begun += 1;

@@ -1,10 +1,10 @@
 //! Builds the chunks that a leader uploads, from its local log. It never calls the bucket.
 //!
-//! A chunk is due when the stable records reach `CHUNK_BYTES`, the end of their segment or the end of their leader epoch.
-//! Without a backup, `remote.copy.lag.*` can delay it.
+//! A chunk is *due* when the records below the last stable offset reach `CHUNK_BYTES`, the end of their segment or the end of
+//! their leader epoch. Without a backup, `remote.copy.lag.*` can delay it.
 //!
-//! Invariants: a chunk has one leader epoch, so its key shows how far it agrees with a log. It ends at or below the last
-//! stable offset, so its list of aborted transactions is final.
+//! Invariants: a chunk has one leader epoch, so a replica can tell from the key alone which of its records are in the replica's
+//! log. It ends at or below the last stable offset, so its list of aborted transactions is final.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -31,23 +31,23 @@ pub(crate) struct BuiltChunk {
     pub(crate) producers: ProducersAt,
 }
 
-/// The rules by which a chunk is built.
+/// Selects where a chunk may end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChunkKind {
-    /// Is built only when it is due.
+    /// The chunk ends at its size limit, or at the end of its segment or leader epoch.
     Full,
-    /// Can also end at the last stable offset.
+    /// Like `Full`, but the chunk can also end at the last stable offset.
     Short,
-    /// Like `Short`, but has no batch that begins at or above this offset.
+    /// Like `Short`, but the chunk has no batch that begins at or above this offset.
     Until(Offset),
-    /// Can also end at the compacted copy's end. It has no producers, and the same name in each attempt.
+    /// A chunk of this compacted copy. It can also end at the copy's end, has no producer state, and keeps its key in a retry.
     Of(CompactedCopy),
 }
 
-/// Builds the chunk that begins at `from`. Returns `None` if it is not due, or its records were deleted or moved meanwhile.
-/// Fails unless this replica leads in `epoch`. Blocks.
+/// Builds the chunk that begins at `from`. Returns `None` if no such chunk is due, or if the records were deleted or moved to
+/// another log directory during the call. Fails unless this replica leads in `epoch`. Blocks.
 ///
-/// `seed` is the `producers` of the previous chunk that was built in `epoch`. It avoids a replay of the whole segment.
+/// `seed` is the producer state at the end of the previous chunk of `epoch`. It avoids a replay of the whole segment.
 pub(crate) fn build_chunk(
     partition: &Partition,
     from: Offset,
@@ -61,7 +61,7 @@ pub(crate) fn build_chunk(
         return Ok(None);
     };
     let built = read_chunk(partition, &log, from, limit, kind, seed);
-    // The reads share no lock, so their results agree only if the log still has these records. A leader does not truncate.
+    // The log was read without a lock, so check that it still has the same records. A leader never truncates.
     check_upload(partition, epoch)?;
     if !Arc::ptr_eq(&log, &partition.log()) || from < log.local_start_offset() {
         return Ok(None);
@@ -88,19 +88,19 @@ pub(super) fn upload_limit(partition: &Partition, log: &Log, kind: ChunkKind) ->
     if let ChunkKind::Of(compacted_copy) = kind {
         return Some(compacted_copy.end.min(progress.last_stable_offset));
     }
-    // A backup needs all records, but a tiered mirror keeps its last segment unless retention waits for it.
+    // A backup also needs the last segment of a mirrored log. If that log is tiered, upload it only when retention waits for it.
     let needs_all = is_backed_up(partition)
         && (!TierState::of(partition).copies || partition.retention_limit().reached().is_some());
     if needs_all || !partition.is_read_only() {
         return Some(progress.last_stable_offset);
     }
-    // A mirror compares its last batch with the source. No replica can offload that batch while it is in no chunk.
+    // A mirror needs its last batch on disk to compare it with the source. No replica offloads a batch that is in no chunk.
     let last = log.segments().into_iter().rfind(|segment| segment.size_bytes > 0)?;
     Some(progress.last_stable_offset.min(last.base_offset))
 }
 
-/// Returns true if the segment of `offset` must wait for `remote.copy.lag.*`. It waits until it is inactive and has reached
-/// one of the two limits. A negative limit is never reached.
+/// Returns true if `remote.copy.lag.*` delays the upload of the segment with `offset`. The delay ends when the segment is
+/// inactive and has reached one of the two limits. A negative limit is never reached.
 fn is_copy_delayed(partition: &Partition, log: &Log, offset: Offset) -> Result<bool, StorageError> {
     let config = partition.config();
     let (lag_ms, lag_bytes) = (config.remote_copy_lag_ms, config.remote_copy_lag_bytes);
@@ -135,10 +135,10 @@ fn read_chunk(
         ChunkKind::Until(end) if end < limit => batch_boundary(log, end, limit)?,
         _ => limit,
     };
-    // Read the epochs first. They are trimmed only after the log start has risen, so they reach `log_start`.
+    // Read the epochs before the log start. Epochs are removed only after the log start has risen, so these include its epoch.
     let all = log.epochs();
     let log_start = log.start_offset();
-    // Offsets before the first epoch belong to it.
+    // Offsets below the start of the first epoch count as part of that epoch.
     let index = all.partition_point(|start| start.start_offset <= base).saturating_sub(1);
     let epoch_end = all.get(index + 1).map(|next| next.start_offset);
     let end_max = epoch_end.into_iter().chain((kind != ChunkKind::Full).then_some(limit)).min();
@@ -173,7 +173,7 @@ fn read_chunk(
     Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
 }
 
-/// Rounds `offset` up if it is within a batch. After DeleteRecords, a chunk can begin there.
+/// Returns `offset`, or the end of its batch if it is inside one. After DeleteRecords, a chunk's base can be inside a batch.
 fn batch_boundary(log: &Log, offset: Offset, limit: Offset) -> Result<Offset, StorageError> {
     let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
     let limits = ReadLimits { end_offset: limit, bytes_max: 1, at_least_one: true };
@@ -182,7 +182,7 @@ fn batch_boundary(log: &Log, offset: Offset, limit: Offset) -> Result<Offset, St
     Ok(first.filter(|it| it.header().base_offset < offset).map_or(offset, |it| it.header().next_offset()))
 }
 
-/// Returns the batches and the end of the chunk at `base`. Copies no batch unless the chunk is due below `limit`.
+/// Returns the batches and the end offset of the chunk that begins at `base`, or `None` if no chunk is due below `limit`.
 fn read_if_due(
     log: &Log,
     base: Offset,

@@ -1,13 +1,13 @@
-//! Garbage collection. Each node reads from the bucket which objects a restore can still need, and deletes only others.
+//! Garbage collection. Each node reads from the bucket which objects a restore can still need, and never deletes those.
 //!
 //! | module | runs on | deletes |
 //! |---|---|---|
-//! | `leader` | the leader of a partition | expired and replaced chunks and compacted copies |
+//! | `chunks` | the leader of a partition | the chunks and compacted copies that have expired or were replaced |
 //! | `topics` | the active controller | the chunks and compacted copies of deleted topics |
-//! | `horizon` | the active controller | old journals, metadata and horizons; it also advances the horizon |
+//! | `journals` | the active controller | old journals, metadata objects and horizons; it also advances the horizon |
 //!
-//! A node reads the horizon and then the pins. A restore writes its pin and then reads the horizon. If the node misses the pin,
-//! the restore therefore uses no point before that node's horizon. An object whose key does not parse is never deleted.
+//! A node reads the horizon and then the pins. A restore writes its pin and then reads the horizon. So either the node sees the
+//! pin, or the restore sees the node's horizon and uses no earlier point. An object with an unknown form of key is never deleted.
 
 use std::sync::Arc;
 
@@ -33,30 +33,31 @@ mod topics;
 pub(super) use chunks::ChunkDeleter;
 pub(super) use clock::SteadyClock;
 
-/// Limit for the concurrent DELETE requests of one job or pass.
+/// Limit for the concurrent DELETE requests of one job, or of the active controller.
 const DELETES_MAX: usize = 8;
-/// Limit for the objects in one listing of garbage. A later listing finds the rest.
+/// Limit for one listing of objects to delete. A later listing finds the rest.
 const OBJECTS_MAX: usize = 10_000;
-/// The time between two passes, in task intervals.
+/// The time between two passes of garbage collection over the whole timeline, in task intervals.
 const PASS_INTERVALS: u32 = 10;
-/// A node counts as isolated once it has missed this number of the controller's no-op records.
+/// A node counts as isolated from the controller, and deletes nothing, after it has missed this many no-op metadata records.
 const MISSED_NO_OPS_MAX: u32 = 10;
 
-/// The objects that must stay for restores.
+/// The objects that garbage collection must keep, because a restore can need them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum Protected {
-    /// The timeline is pinned, is being imported, has a disabled backup, or cannot be read; or the node is isolated.
+    /// Nothing may be deleted. The timeline is pinned, importing or unreadable, still has the journals of a backup that was
+    /// turned off, or this node is isolated from the controller.
     #[default]
     AllObjects,
-    /// The backup has no horizon, so only replaced chunks are garbage.
+    /// The backup has no usable horizon, so all points must stay. Only chunks that other chunks replace may be deleted.
     AllPoints,
-    /// The point at the horizon, and all later ones.
+    /// The objects of this point, which is the horizon, and of all later points must stay.
     PointsFrom(Arc<Point>),
-    /// The timeline has no backup.
+    /// The timeline has no backup, so no restore needs any object.
     Nothing,
 }
 
-/// The deletions that one node runs for the whole timeline. [`ChunkDeleter`] runs those of a partition.
+/// Runs garbage collection for the whole timeline. [`ChunkDeleter`] deletes the objects of a single partition.
 pub(super) struct GarbageCollector<'a> {
     pub(super) remote: &'a RemoteStorage,
 }
@@ -87,7 +88,7 @@ impl RemoteStorage {
         Ok(())
     }
 
-    /// Counts an error as a failed check, unless it is already counted as a failed request.
+    /// Converts the error, and counts it in the metrics unless it was already counted as a failed request.
     pub(super) fn count_backup_error(&self, error: BackupError) -> BucketError {
         match error {
             BackupError::Rejected(reason) | BackupError::Bucket(BucketError::Damaged(reason)) => {
@@ -108,7 +109,7 @@ impl GarbageCollector<'_> {
             if offset > previous || quorum.leader().borrow().is_local {
                 current_at = Instant::now();
             }
-            // An isolated node would miss that a topic has become tiered, and needs the chunks below its compacted copy.
+            // An isolated node must not delete: it would miss that a topic has become tiered, and needs its superseded chunks.
             let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
             let may_delete = is_current && !is_importing(&quorum.committed());
             let result = self.update_protection(backup, may_delete).await;
@@ -120,10 +121,10 @@ impl GarbageCollector<'_> {
         }
     }
 
-    /// A failure protects all objects until the next call.
+    /// Reads which objects must stay. After a failure, all objects stay until the next call.
     async fn update_protection(&self, backup: &Backup, may_delete: bool) -> Result<(), BucketError> {
         let read = self.read_protection(backup).await.map_err(|error| self.remote.count_backup_error(error));
-        // A directory that has been unmounted has no pins and no journals.
+        // Check the `start` object, because an unmounted `file://` directory would seem to have no pins and no journals.
         let verified = self.remote.verify_start(&backup.timeline).await.and(read);
         let protected = verified.clone().ok().filter(|_| may_delete);
         self.remote.protected.store(Arc::new(protected.unwrap_or_default()));
@@ -154,7 +155,7 @@ impl GarbageCollector<'_> {
         }
         match backup.point_at(horizon).await {
             Ok(point) => Ok(Protected::PointsFrom(Arc::new(point))),
-            // The horizon of a discarded backup is no point. The next horizon is one.
+            // The horizon that was stored when backups were turned off is not a point. The next horizon will be one.
             Err(BackupError::Rejected(_)) => Ok(Protected::AllPoints),
             Err(error) => Err(error),
         }

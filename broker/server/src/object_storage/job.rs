@@ -1,19 +1,19 @@
-//! The periodic job of one replica. It lasts for one leader epoch.
+//! The periodic job of one replica, which runs these steps. A new leader epoch starts a new job.
 //!
 //! | step | runs on | effect |
 //! |---|---|---|
-//! | list | the leader | finds the chunks of earlier leaders, and PUTs that completed after their timeout |
-//! | confirm | any replica | derives a lost log start from a full listing |
-//! | cover | the leader | finds the compacted copy and the chunks from which the backup continues |
-//! | expire | the leader | raises the log start by `retention.*` |
-//! | offload | any replica | deletes the segments that `local.retention.*` releases and that a new listing covers |
-//! | collect | the leader | deletes expired and replaced chunks and compacted copies |
-//! | measure | the leader | updates the number of bytes that are not uploaded |
+//! | list | the leader | finds the chunks of earlier leaders, and those whose PUT completed after its timeout |
+//! | confirm | any replica | derives a lost log start offset from a listing of all chunks |
+//! | cover | the leader | finds the baseline: the compacted copy and the chunks from which the backup continues |
+//! | expire | the leader | raises the log start offset as `retention.*` requires |
+//! | offload | any replica | deletes the segments that exceed `local.retention.*`, if a new listing shows their chunks |
+//! | collect | the leader | deletes unneeded chunks and compacted copies, in `deletion/chunks.rs` |
+//! | measure | the leader | updates the metric of the bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
 //! | copy compacted | the leader | uploads one object of a compacted copy |
-//! | release | any replica | raises the retention limit as far as a new listing covers the log |
+//! | release | any replica | raises the retention limit to the end of the records that a new listing shows |
 //!
-//! Each step has its own back-off, so that a failure delays no other step. For example, a full bucket is still collected.
+//! Each step has its own backoff, so a failure delays no other step. For example, deletion continues while the bucket is full.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,10 +38,10 @@ mod upload;
 const UPLOADS_MAX: usize = 4;
 /// Limit for the blocking calls of all jobs. Fetches need the same reader threads.
 const DISK_CALLS_MAX: usize = 4;
-/// Bounds of the time between a leader's full listings, in task intervals.
+/// The shortest and the longest time between a leader's listings of all its chunks, in task intervals.
 const LIST_INTERVALS_MIN: u32 = 10;
 const LIST_INTERVALS_MAX: u32 = 2_880;
-/// Longest time between two listings for a due segment that is not uploaded, in task intervals.
+/// The longest time between two listings while retention or the cleaner waits for an upload, in task intervals.
 const TAIL_INTERVALS_MAX: u32 = 10;
 
 const STEPS: [Step; 10] = [
@@ -71,7 +71,7 @@ pub(super) enum Step {
     Release,
 }
 
-/// Whether work remains that should not wait for the next interval.
+/// The result of a step. `More` means that work remains, so the job runs again without waiting for the next task interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Done,
@@ -94,16 +94,16 @@ pub(super) struct Job {
     full_listings: Backoff,
     tail_listings: Backoff,
     limit_listings: Backoff,
-    /// The last stable offset when the job first saw records without a chunk, and the time at which their chunk is due.
+    /// Set when the job sees records that are in no chunk: the last stable offset then, and the deadline for uploading them.
     pub(super) unchunked: Option<(Offset, Instant)>,
     draft: Option<backup::Draft>,
     cleaner_guard: Option<CleanerGuard<Arc<Partition>>>,
-    /// True from a failed PUT until the next full listing, because the object may exist.
+    /// True from a failed PUT until the next listing of all chunks, because the PUT may have stored the object anyway.
     must_list: bool,
-    /// The producers at the end of the last uploaded chunk.
+    /// The producer state at the end of the last uploaded chunk.
     seed: Option<Arc<ProducersAt>>,
     chunk_deleter: ChunkDeleter,
-    /// This job's part of the metric.
+    /// The bytes of this partition that are not uploaded, as last added to the broker's metric.
     pending_bytes: u64,
 }
 
@@ -149,7 +149,7 @@ impl Job {
         self.run_steps(&STEPS, partition).await
     }
 
-    /// Runs only the steps that the journal needs from a new leader. They upload nothing.
+    /// Runs only the steps that find a new leader's baseline, which journals wait for. These steps upload nothing.
     pub(super) async fn find_baseline(&mut self, partition: &Arc<Partition>) {
         self.run_steps(&[Step::List, Step::Confirm, Step::Cover], partition).await;
     }
@@ -176,7 +176,7 @@ impl Job {
                 {
                     backoff.reset(Duration::ZERO)
                 }
-                // These steps visit all chunks, so a backlog must not repeat them after each upload.
+                // These four steps visit all chunks, so pause them. Otherwise, they would run after each upload of a backlog.
                 Ok(Outcome::Done) => backoff.reset(self.remote.interval / 2),
                 Err(error) => {
                     let is_retry = backoff.has_delay();
@@ -210,7 +210,7 @@ impl Job {
     }
 
     fn report(&self, partition: &Partition, step: Step, error: &TaskError, is_retry: bool) {
-        // Failed requests are already counted, but successful journals can keep their share below the alert's threshold.
+        // Count a failed upload again, because the many successful PUTs of journals can keep the error rate below the alert's.
         if matches!(step, Step::Cover | Step::Upload | Step::CopyCompacted)
             && (is_retry || matches!(error, TaskError::Rejected(_)))
         {
@@ -259,7 +259,7 @@ impl Job {
             self.blocking(partition, expire).await?;
         }
         if self.first_gap(partition).is_some() {
-            // The administrator may have restored the object.
+            // List again, because the administrator may have put the missing object back.
             self.remote.list_fully(&self.entry, partition).await?;
         }
         let Some(gap) = self.first_gap(partition) else { return Ok(()) };
@@ -315,7 +315,7 @@ impl Job {
         self.entry.catalog(partition).filter(|_| self.entry.is_for(partition))
     }
 
-    /// Jobs do not report a missing timeline, because the task that opens it does.
+    /// A job skips its steps without an error until the timeline is open. The task that opens the timeline reports failures.
     fn has_timeline(&self) -> bool {
         self.remote.timeline.get().is_some()
     }

@@ -2,7 +2,7 @@
 //!
 //! | step | runs on | code |
 //! |---|---|---|
-//! | 1. choose the point, and begin a new timeline | the active controller | `milena_backup::prepare`, called by `quorum/restore.rs` |
+//! | 1. choose the point, and begin a new timeline | the active controller | `milena_backup::prepare` |
 //! | 2. commit the restored metadata | the active controller | `quorum/restore.rs` |
 //! | 3. create the logs | each broker, before log recovery | [`seed`] |
 //! | 4. copy the remaining records into the new timeline | the active controller | `import` |

@@ -1,9 +1,9 @@
 //! Queues one job in each task interval for every replica that is tiered or backed up, or whose topic has chunks.
 //!
-//! A job with more work goes to the back of the queue, so that a backlog in one partition does not stop the others. The queue
-//! holds each partition at most once. The journal can also request a job between two intervals.
+//! A job with more work goes to the back of the queue, so that a backlog in one partition does not stop the others. Each
+//! partition is queued at most once. The writer of journals can also request a job between two task intervals.
 //!
-//! The cluster has no point until each new leader has found its baseline, so these searches do not wait in the queue.
+//! The backup has no point until each new leader has found its baseline, so the searches for baselines bypass the queue.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
@@ -27,7 +27,7 @@ const JOBS_MAX: usize = 16;
 /// Limit for concurrent searches for a baseline. Each sends three requests in sequence.
 const SEARCHES_MAX: usize = 64;
 
-/// The partitions whose jobs must not wait for the next interval. Holds each partition at most once.
+/// The partitions whose jobs must run before the next task interval.
 #[derive(Default)]
 pub(super) struct Requests {
     keys: Mutex<BTreeSet<Key>>,
@@ -85,7 +85,7 @@ pub(super) async fn run(remote: Arc<RemoteStorage>, partitions: Partitions) {
 }
 
 async fn run_job(mut job: Job, partition: Arc<Partition>) -> (Key, Job, Outcome) {
-    // The job of an idle replica never waits, and a broker can have 100,000 of them.
+    // Yield, because the job of an idle replica never awaits anything, and a broker can have 100,000 such jobs.
     tokio::task::yield_now().await;
     let outcome = job.run(&partition).await;
     (partition.key(), job, outcome)
@@ -110,7 +110,7 @@ impl Schedule {
         }
     }
 
-    /// Also drops the state of the partitions that no longer need a job.
+    /// Queues each partition that needs a job, and drops the jobs and cached chunks of the others.
     fn queue_all(&mut self) {
         let stored = self.remote.stored_topics.load();
         let mut needed = BTreeSet::new();
@@ -144,7 +144,7 @@ impl Schedule {
         }
     }
 
-    /// Skips a running job. The journal repeats its request at the next tick.
+    /// Takes the next job that must find a baseline. Skips a running job, because the next tick repeats the request.
     fn take_search(&mut self) -> Option<(Job, Arc<Partition>)> {
         loop {
             let key = self.remote.baseline_requests.keys.lock().pop_first()?;
@@ -168,7 +168,7 @@ impl Schedule {
         Some((job, partition))
     }
 
-    /// Queues the job for its other steps.
+    /// Queues a job that has searched for its baseline, so that its other steps run.
     fn finish_search(&mut self, key: Key, job: Job) {
         self.taken.remove(&key);
         self.jobs.insert(key, job);

@@ -58,7 +58,7 @@ struct Leader {
 }
 
 impl Leader {
-    /// The log has five records. Local retention releases all but the last.
+    /// Creates a log with five records. All but the last exceed the local retention.
     async fn new(change: impl Fn(&mut TopicConfig)) -> Self {
         let partition = mk_partition(&MemDisk::new(), |config| {
             (config.remote_storage_enable, config.segment_bytes, config.local_retention_bytes) =

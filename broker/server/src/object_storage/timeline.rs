@@ -21,9 +21,9 @@ use crate::runtime::clock::now;
 
 /// Longest time between two checks for the first tiered topic.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The same with a backup, which begins right after the bootstrap.
+/// The same limit for a cluster with a backup, which needs its timeline as soon as the cluster is created.
 const BACKUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
-/// Bounds of the time before each report that the active controller has not created the timeline.
+/// The shortest and the longest time between two warnings that the active controller has not created the timeline.
 const REPORT_DELAY_MIN: Duration = Duration::from_secs(10);
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 const NO_TIMELINE: &str = "the active controller has not created a timeline; check its log, and set object.storage.url and \
@@ -43,7 +43,7 @@ impl Trailer {
 }
 
 impl RemoteStorage {
-    /// Fails until this process has verified the timeline's `start` object.
+    /// Returns the cluster's timeline. Fails until this process has verified the timeline's `start` object.
     pub(crate) fn timeline(&self) -> Result<Timeline, BucketError> {
         let unverified = || BucketError::Unreachable("the cluster's timeline is not verified yet".to_owned());
         self.timeline.get().cloned().ok_or_else(unverified)
@@ -66,7 +66,7 @@ impl RemoteStorage {
     /// Checks that the bucket has the `start` object of this cluster.
     pub(super) async fn verify_start(&self, timeline: &Timeline) -> Result<(), BucketError> {
         let key = timeline.start_key();
-        // Each listing of a partition needs this check, and after a restore the object describes all partitions.
+        // Read only the trailer if possible. Each listing needs this check, and after a restore the object has a large plan.
         if let Some(trailer) = self.start_trailer.get() {
             match self.bucket.get(&key, Some(trailer.range.clone())).await {
                 Ok(bytes) if bytes == trailer.bytes => return Ok(()),
@@ -104,7 +104,7 @@ impl RemoteStorage {
                 return timeline;
             }
             let is_active = quorum.leader().borrow().is_local;
-            // A restore commits its own timeline together with the first features.
+            // Wait for the first feature records, because a restore commits its own timeline together with them.
             let is_bootstrapped = !image.features().is_empty();
             let is_needed = is_bootstrapped && (backs_up || has_tiered_topic(&image));
             self.report_wait(is_needed && !is_active, &mut reports);
@@ -123,7 +123,7 @@ impl RemoteStorage {
         }
     }
 
-    /// Reports a long wait for the active controller, which reports nothing if it has no bucket.
+    /// Warns if this node waits long for the timeline. An active controller without a bucket cannot report that problem itself.
     pub(super) fn report_wait(&self, is_waiting: bool, reports: &mut Backoff) {
         if !is_waiting {
             reports.reset(REPORT_DELAY_MIN);
@@ -134,7 +134,7 @@ impl RemoteStorage {
         }
     }
 
-    /// `proposal` keeps the timeline of a failed PUT, so that retries leave no further objects.
+    /// Writes the `start` object and commits the timeline. After a failed PUT, `proposal` makes the retry use the same key.
     async fn create_timeline(
         &self,
         quorum: &QuorumHandle,

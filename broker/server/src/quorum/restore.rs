@@ -1,8 +1,8 @@
-//! Looks for a backup before a new cluster writes its first records.
+//! A restore begins here: the first active controller of a new cluster looks for a backup before it writes any metadata.
 //!
 //! The leader of an empty metadata log keeps its controller inactive until this task has a result. The task does not run on the
-//! quorum's thread, so elections and fetches continue. It retries every error of the bucket: only a search that succeeds can
-//! show that there is no backup. A loss of leadership cancels the search, and the next leader starts its own.
+//! quorum's thread, so elections and fetches continue. It retries after every error of the bucket, because only a successful
+//! search shows that there is no backup. A loss of leadership cancels the search, and the next leader starts its own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ use crate::metrics::ObjectStorageMetrics;
 use crate::metrics::bucket::{metered, metered_opener};
 use crate::runtime::task;
 
-/// The pause after a failed search doubles between these limits.
+/// The pause after a failed search starts at the minimum, and doubles up to the maximum.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// After a failed search, the check for running brokers is longer by this much. They retry a failed upload within 5 seconds.
+/// A failed search adds this time to the check for running old brokers. They retry a failed upload within 5 seconds.
 const EXTRA_WAIT_MIN: Duration = Duration::from_secs(6);
 const EXTRA_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The pause before each deletion of an unused attempt. A deletion can fail, and a failed or cancelled PUT can take effect later.
+/// An abandoned restore's objects are deleted after each of these pauses, because a DELETE can fail, and a PUT can arrive late.
 const DISCARD_PAUSES_SECONDS: &[u64] = &[0, 10, 80, 300];
 
 /// The reason why a search has no result.
@@ -43,7 +43,7 @@ pub(super) struct RestoreError {
     pub(super) cause: Option<BucketError>,
 }
 
-/// The state of the task.
+/// The task that searches for a backup, and passes the restored metadata to the quorum.
 pub(super) struct Restorer {
     pub(super) config: Arc<Config>,
     pub(super) cluster_id: ByteString,
@@ -54,9 +54,9 @@ pub(super) struct Restorer {
 }
 
 impl Restorer {
-    /// Runs until the quorum stops. `requests` has the epoch in which this node waits for a result.
+    /// Runs until the quorum stops. `requests` has the quorum epoch while this node, as the leader, waits for a search.
     pub(super) async fn run(self, mut requests: watch::Receiver<Option<LeaderEpoch>>) {
-        // The fault that made an attempt fail can also cause an election.
+        // Keep this value across elections, because the fault that made a search fail can also cause an election.
         let mut extra_wait = Duration::ZERO;
         loop {
             let epoch = *requests.borrow_and_update();
@@ -137,7 +137,7 @@ impl Restorer {
             Some(BackupError::Bucket(cause)) => Some(cause.clone()),
             _ => None,
         };
-        // The bucket has counted the failed requests.
+        // Failed requests are already counted in the bucket's metrics.
         if matches!(cause, None | Some(BucketError::Damaged(_) | BucketError::NotFound)) {
             self.metrics.check_failed();
         }
@@ -147,8 +147,8 @@ impl Restorer {
     }
 }
 
-/// Deletes the objects of an attempt whose records cannot be committed. Its pins would stop the source's garbage collection, and
-/// a later restore could follow its plan. Another leader can commit submitted records until the cluster has a timeline.
+/// Deletes the pins and the plan of an abandoned restore, which would stop the source's garbage collection and mislead a later
+/// restore. If the records were submitted, waits until the cluster has a timeline, because another leader can still commit them.
 pub(super) async fn discard_if_unused(
     attempt: Attempt,
     submitted: oneshot::Receiver<()>,
@@ -181,7 +181,7 @@ fn first_replicas(records: &[MetadataRecord]) -> BTreeSet<i32> {
     records.iter().filter_map(first).collect()
 }
 
-/// A committed feature level that this version does not support would stop every node.
+/// Returns the restored metadata records. Fails for an unsupported feature level, which would stop every node once committed.
 fn checked_records(backup: &MetadataImage, restoration: &Restoration) -> anyhow::Result<Vec<MetadataRecord>> {
     registration::check_current(backup)?;
     Ok(restored_records(backup, restoration)?)

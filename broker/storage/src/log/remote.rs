@@ -1,7 +1,7 @@
-//! The remote part of a tiered log: the offsets from the log start to the first segment. Their records are only in object
-//! storage, which the log never calls. The log keeps their start and their leader epochs in `.milena_remote`.
+//! The remote part of a tiered log. The log never calls the bucket. It only stores the log start offset and the leader epochs of
+//! the remote part, in the file `.milena_remote`.
 //!
-//! After a restart the log start may be too low, but never too high, because the objects below it are deleted.
+//! After a restart, the log start may be too low, but never too high, because the leader deletes the chunks below it.
 //!
 //! | event | the file |
 //! |---|---|
@@ -29,25 +29,25 @@ pub(super) use file::StoredStart;
 
 pub(super) const REMOTE_FILE: &str = ".milena_remote";
 
-/// The state with which a replica continues after records that it has not copied.
+/// The state from which a follower continues when it skips the records that are in the bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resume {
     /// The start of the remote part.
     pub log_start: Offset,
-    /// The leader epochs of the remote part, ascending. Later epochs are ignored.
+    /// The leader epochs of the remote part, ascending. Epochs that start after the remote part are ignored.
     pub epochs: Vec<EpochStart>,
     /// The producer state at the end of the remote part. The log continues at its offset.
     pub producers: ProducersAt,
 }
 
-/// The flags change only under the writer lock.
+/// The state of the file `.milena_remote`. The flags change only under the writer lock.
 #[derive(Debug, Default)]
 pub(super) struct RemoteState {
     /// True if the file may exist.
     has_file: AtomicBool,
-    /// True if the next sweep must write or remove the file.
+    /// True if the file is outdated, so that the next [`Log::sweep`] must write or remove it.
     is_file_due: AtomicBool,
-    /// True if the start of the remote part is only a lower bound.
+    /// True if the stored log start was lost, so that the current one may be too low.
     is_unconfirmed: AtomicBool,
 }
 
@@ -56,7 +56,7 @@ impl RemoteState {
         self.is_file_due.load(Ordering::Acquire)
     }
 
-    /// Returns true if only `leader-epoch-checkpoint` may have the remote epochs, so that each write of it must be synced.
+    /// Returns true if the epochs of the remote part may be stored only in `leader-epoch-checkpoint`, which must then be synced.
     pub(super) fn may_lack_file(&self) -> bool {
         self.is_file_due() || self.is_unconfirmed.load(Ordering::Acquire)
     }
@@ -72,13 +72,13 @@ impl Log {
         self.first_base_offset().max(self.start_offset())
     }
 
-    /// Returns false if the log has a remote part whose start was lost. The log start is then only a lower bound.
+    /// Returns false if the log has a remote part, and its stored log start was lost. The current log start may then be too low.
     pub fn is_start_confirmed(&self) -> bool {
         !self.remote.is_unconfirmed.load(Ordering::Acquire)
     }
 
-    /// Raises an unconfirmed log start to `start`, or at most to the local start. Returns whether the start is now confirmed,
-    /// which requires the leader epochs of the whole remote part.
+    /// Replaces a lost log start with `start`, but never lowers it, or raises it above the local start. Returns true if the start
+    /// is now confirmed, which requires that the log has the leader epochs of the whole remote part.
     ///
     /// # Errors
     /// Disk errors. If the log stays open, the call can be repeated.
@@ -95,8 +95,8 @@ impl Log {
         Ok(self.is_start_confirmed())
     }
 
-    /// Deletes the inactive segments that end at or below `end`, and returns their number. The log start and the epochs stay, so
-    /// the records must be in object storage. A log with an unconfirmed start deletes nothing.
+    /// Deletes the inactive segments that end at or below `end`, and returns their number. Their records must be in the bucket,
+    /// because the log start and the epochs stay. Deletes nothing unless [`Log::is_start_confirmed`].
     ///
     /// # Errors
     /// The same as [`Log::delete_old`].
@@ -109,8 +109,8 @@ impl Log {
         self.remove(&removed).map(|()| removed.len())
     }
 
-    /// Replaces the log with one that has only a remote part. The owner first lowers its checkpoints to `resume.log_start`, and
-    /// calls [`Log::replay`] afterwards. A crash leaves a prefix of the old log, an empty log at the new start, or the result.
+    /// Replaces the log with one that has only a remote part. The caller first lowers its checkpoints to `resume.log_start`, and
+    /// calls [`Log::replay`] afterwards. A crash leaves a prefix of the old log, an empty log at the new start, or the new log.
     ///
     /// # Errors
     /// `OutOfRange` if the offsets or the epochs do not ascend. Disk errors, after which the log is unchanged or closed.
@@ -125,7 +125,7 @@ impl Log {
         let mut writer = self.lock_to_change()?;
         self.empty_at(&mut writer, start)?;
         self.or_close(|| {
-            // Recovery ignores the snapshot and the file's epochs until the segment at `end` exists.
+            // Creating the segment at `end` commits the change. Until then, recovery ignores the snapshot and the new epochs.
             self.install_snapshot(&resume.producers)?;
             epochs::save(&*self.disk, &self.dir, &[], true)?;
             self.write_remote_file(&file::encode(start, &remote_epochs))?;
@@ -142,7 +142,7 @@ impl Log {
         })
     }
 
-    /// Completes an open: corrects the file if it differs from the recovered log.
+    /// Corrects `.milena_remote` after the log is opened, if the file differs from the recovered log.
     pub(super) fn open_remote(&self, stored: &StoredStart, has_file: bool) -> Result<(), StorageError> {
         let (writer, start) = (self.lock(), self.start_offset());
         let has_remote_part = start < self.first_base_offset();
@@ -160,7 +160,7 @@ impl Log {
         if is_current { Ok(()) } else { self.store_current_start(&writer) }
     }
 
-    /// Updates the file after a full disk or a change of the configuration. The caller must not hold the writer lock.
+    /// Updates `.milena_remote` if a full disk or a new configuration has left it outdated. Takes the writer lock.
     pub(super) fn store_start_if_due(&self) -> Result<(), StorageError> {
         if !self.remote.is_file_due() {
             return Ok(());
@@ -173,8 +173,8 @@ impl Log {
         self.store_start(writer, self.start_offset(), self.first_base_offset())
     }
 
-    /// Updates the file for a log that starts at `start` and has its first segment at `first_base`. If the log stays open after
-    /// an error, the file is unchanged or missing.
+    /// Updates `.milena_remote` for a log that starts at `start` and has its first segment at `first_base`. If the log stays open
+    /// after an error, the file is unchanged or missing.
     pub(super) fn store_start(
         &self,
         writer: &Writer,
@@ -211,14 +211,14 @@ impl Log {
         written.map(|()| self.remote.set_file_due(false))
     }
 
-    /// Removes the file unless it has `contents`. This needs no free space.
+    /// Removes `.milena_remote` unless it already has `contents`. Unlike a write, this succeeds on a full disk.
     fn remove_outdated_remote_file(&self, contents: &[u8]) -> Result<(), StorageError> {
         if self.disk.read(&self.dir.join(REMOTE_FILE)).is_ok_and(|stored| stored == contents) {
             self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
             self.remote.set_file_due(false);
             return Ok(());
         }
-        // The checkpoint becomes the only local record of the remote epochs.
+        // Sync `leader-epoch-checkpoint` first, because it becomes the only file with the epochs of the remote part.
         let path = self.dir.join(EPOCHS_FILE);
         match self.disk.open(&path, Open::Existing).context("open", &path) {
             Err(error) if error.is_missing() => {}

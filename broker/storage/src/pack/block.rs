@@ -1,4 +1,4 @@
-//! Blocks: the units in which the batches of an object are indexed, downloaded and verified.
+//! Divides the batches of a chunk into blocks. A reader downloads and verifies whole blocks.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use super::field::struct_field;
 use super::{PackError, require};
 use crate::producers::crc_of;
 
-/// A block ends with the batch that brings it to this size.
+/// A block ends with the batch that makes it reach this size.
 pub const BLOCK_BYTES: usize = 256 << 10;
 
 /// One or more consecutive, complete batches.
@@ -56,7 +56,7 @@ pub(super) fn index(bytes: &Bytes, base: Offset) -> Result<Vec<Block>, PackError
         (end, max_timestamp) = (header.next_offset(), max_timestamp.max(header.max_timestamp));
         open.end += batch.size_bytes();
         if open.len() >= BLOCK_BYTES || open.end == bytes.len() {
-            // The size fits, because a batch is smaller than 2 GiB.
+            // The size fits into `u32`, because a batch is smaller than 2 GiB.
             let (position, size_bytes) = (open.start as u64, open.len() as u32);
             blocks.push(Block {
                 end,

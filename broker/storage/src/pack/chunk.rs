@@ -1,5 +1,5 @@
-//! The footer of a chunk. A chunk holds one offset range of one partition. Its footer has the state that a `read_committed`
-//! consumer needs within that range, and the state that a new replica needs to continue at its end.
+//! The footer of a chunk. It has the aborted transactions that a `read_committed` consumer needs for the chunk's records, and the
+//! epochs and producer state that a new replica needs to continue after the chunk.
 
 use std::ops::Range;
 
@@ -25,9 +25,9 @@ pub struct ChunkInfo {
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
-    /// The first offset. It can be inside the first batch, or in a gap before it.
+    /// The first offset. It can be inside the first batch, or before it if the log has unused offsets there.
     pub base: Offset,
-    /// The offset after the chunk. A gap can precede it.
+    /// The offset after the chunk. It is above the end of the last batch if the log has unused offsets there.
     pub end: Offset,
     /// The leader's log start offset when it built the chunk.
     pub log_start: Offset,
@@ -39,12 +39,12 @@ pub struct ChunkInfo {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-/// The description and the index of a chunk.
+/// The footer of a chunk: its offsets and transaction state, and the index of its blocks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkFooter {
-    /// The description.
+    /// The offsets, leader epochs and transaction state.
     pub info: ChunkInfo,
-    /// Contiguous from position 0. Empty if the chunk covers only a gap between offsets.
+    /// The blocks, in order and without gaps from position 0. Empty if the chunk's offsets have no batches.
     pub blocks: Vec<Block>,
 }
 
@@ -58,7 +58,7 @@ struct Identity {
 struct_field!(Identity: topic_id, partition, base, end, log_start);
 
 impl ChunkFooter {
-    /// Indexes the batches of a chunk. It makes all checks of [`ChunkFooter::decode`], so that readers accept the result.
+    /// Builds the footer for `batches`. Makes all checks of [`ChunkFooter::decode`], so that readers accept the result.
     ///
     /// # Errors
     /// `Damaged` if `info` is inconsistent, or a batch has the wrong format, length, CRC or offsets.
@@ -82,7 +82,7 @@ impl ChunkFooter {
             .finish()
     }
 
-    /// Reads the footer of an object of `object_bytes`. `tail` is a suffix of the object with at least [`footer_bytes`].
+    /// Decodes the footer of an object of size `object_bytes`. `tail` is the end of the object, at least [`footer_bytes`] long.
     ///
     /// # Errors
     /// Any [`PackError`].

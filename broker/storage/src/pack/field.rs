@@ -1,13 +1,13 @@
-//! The values in a footer. Numbers are big-endian, a struct is its fields in order, and a list begins with a `u32` count.
+//! Encodes the values in a footer. Numbers are big-endian, a struct is its fields in order, and a list begins with a `u32` count.
 
 use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, ProducerId, Timestamp, TopicId, Uuid};
 
 use crate::{AbortedTransaction, EpochStart};
 
-/// A value whose encoding has at least one byte, and shows where it ends.
+/// A value in a footer. Its encoding has at least one byte, and a reader can tell where it ends.
 pub(super) trait Field: Sized {
     fn write(&self, out: &mut Vec<u8>);
-    /// Removes one value from the start of `bytes`. Returns `None` if they are too short.
+    /// Decodes one value, and advances `bytes` past it. Returns `None` if `bytes` is too short.
     fn read(bytes: &mut &[u8]) -> Option<Self>;
 }
 
@@ -79,7 +79,7 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
-        // The count is not verified, so no capacity is reserved for it.
+        // The count comes from the bucket and can be wrong, so it must not decide the size of an allocation.
         let mut items = Self::new();
         for _ in 0..u32::read(bytes)? {
             items.push(T::read(bytes)?);
@@ -88,7 +88,7 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-/// Saturates. A footer with such a length exceeds its size limit, and is rejected as a whole.
+/// Limits `length` to `u32::MAX`. That is safe, because a footer with such a length is rejected as too large.
 pub(super) fn stored_length(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }

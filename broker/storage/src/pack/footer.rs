@@ -21,7 +21,7 @@ pub const TRAILER_BYTES: usize = 14;
 pub const FOOTER_BYTES_MAX: usize = 64 << 20;
 const VERSION: u16 = 1;
 const MAGIC: u32 = u32::from_be_bytes(*b"MLNA");
-/// A reader skips an unknown section from this tag on, and rejects the object for a lower one.
+/// A reader skips an unknown section whose tag is at least this value. For a lower unknown tag, it rejects the object.
 const SKIPPABLE_TAG_MIN: u16 = 0x8000;
 
 /// The kind of an object. Each kind has its own section tags.
@@ -61,7 +61,7 @@ impl Trailer {
     }
 }
 
-/// Returns the size of the footer with its trailer. `tail` is a suffix of the object with at least [`TRAILER_BYTES`].
+/// Returns the size of the footer with its trailer. `tail` is the end of the object, at least [`TRAILER_BYTES`] long.
 ///
 /// # Errors
 /// `Damaged` without a trailer, `UnknownVersion` and `TooLarge`.
@@ -92,7 +92,7 @@ impl FooterWriter {
         self.bytes(tag, &contents)
     }
 
-    /// Returns the footer with its trailer, unless readers would reject its size.
+    /// Returns the footer with its trailer. Fails if it exceeds [`FOOTER_BYTES_MAX`].
     pub(super) fn finish(self) -> Result<Bytes, PackError> {
         let bytes = self.finish_small();
         footer_bytes(&bytes)?;

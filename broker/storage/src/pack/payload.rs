@@ -1,4 +1,4 @@
-//! Journals and metadata objects. Their footer has one section, whose contents `milena-core` encodes.
+//! The footer of journals and metadata objects. It has one section, the *payload*, which `milena-core` encodes.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use crate::producers::crc_of;
 
 const PAYLOAD: u16 = 1;
 
-/// Returns the footer with its trailer.
+/// Returns a footer that contains `payload`, with its trailer.
 ///
 /// # Errors
 /// `TooLarge`.
@@ -16,7 +16,7 @@ pub fn wrap(kind: Kind, payload: &[u8]) -> Result<Bytes, PackError> {
     FooterWriter::new(kind).bytes(PAYLOAD, payload).finish()
 }
 
-/// Returns the payload. `tail` is a suffix of the object that includes the whole footer.
+/// Returns the payload of a footer. `tail` is the end of the object, and includes the whole footer.
 ///
 /// # Errors
 /// Any [`PackError`].

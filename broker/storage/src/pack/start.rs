@@ -8,12 +8,12 @@ use super::{PackError, require};
 const CLUSTER_ID: u16 = 1;
 const PLAN: u16 = 2;
 
-/// Returns the whole object.
+/// Returns the `start` object for a timeline that does not begin with a restore.
 pub fn encode_start(cluster_id: &str) -> Bytes {
     FooterWriter::new(Kind::Start).bytes(CLUSTER_ID, cluster_id.as_bytes()).finish_small()
 }
 
-/// Returns the whole object for a timeline that begins with a restore.
+/// Returns the `start` object for a timeline that begins with a restore.
 ///
 /// # Errors
 /// `TooLarge`.
@@ -29,7 +29,7 @@ pub fn start_plan(object: &Bytes) -> Result<Option<Bytes>, PackError> {
     read_start(object).map(|(_, plan)| plan.map(|plan| object.slice_ref(plan)))
 }
 
-/// Returns the cluster id.
+/// Returns the cluster id that a `start` object stores.
 ///
 /// # Errors
 /// Any [`PackError`].

@@ -25,11 +25,11 @@ pub struct Restoration {
     pub timeline: Timeline,
     /// The time of the restore.
     pub now: Timestamp,
-    /// The leader epoch of all partitions. The first leader has the next one.
+    /// The leader epoch of all restored partitions. Their first leaders get the next epoch.
     pub epoch: LeaderEpoch,
     /// The first producer id that the new cluster allocates.
     pub next_producer_id: i64,
-    /// The brokers of the new cluster. If the set is empty, all replica lists stay.
+    /// The brokers of the new cluster. If the set is empty, all partitions keep their replicas.
     pub brokers: BTreeSet<NodeId>,
 }
 

@@ -1,4 +1,4 @@
-//! Tests of points, with one rule in each. `model` combines the rules at random, and `stored` tests the stored forms.
+//! Tests of the rules for points, one rule in each test. `model` combines the rules at random, and `stored` tests the encoding.
 
 use milena_protocol::messages::metadata_records::{ConfigRecord, PartitionRecord, TopicRecord};
 use milena_protocol::{MetadataRecord, PartitionIndex, ProducerEpoch, ProducerId, TopicId, Uuid};
@@ -102,7 +102,7 @@ fn mk_marker(time: i64) -> EndedTransaction {
     }
 }
 
-/// An entry of topic 1 that ends with `OPEN`.
+/// Returns an entry of topic 1 in which the transaction `OPEN` has no marker yet.
 fn mk_open(marker_time: Option<i64>) -> Entry {
     Entry {
         base: Offset(5),

@@ -1,10 +1,10 @@
-//! The listed compacted copies of a partition. A *compacted copy* is a copy of a compacted log, which replaces the chunks below its end.
+//! Lists the compacted copies of a partition, and checks whether a replica can rely on the newest one.
 //!
-//! Only the complete compacted copy with the highest id counts, because the others may be partly deleted. Only its last chunk
-//! is compared with a replica's history: a replica that copied a cleaned log lacks epochs, or sees them begin later.
+//! Only the complete copy with the highest id is used, because older ones may be partly deleted. Only its last chunk is compared
+//! with a replica's history, because a replica that fetched a compacted log can lack earlier epochs, or see them begin later.
 //!
-//! A compacted copy *supersedes* the older chunks below its end. Their DELETE can take effect at any later time, also after the topic
-//! has become tiered. So no replica gives up local records because of them, until the leader has stored them under new names.
+//! A leader deletes the chunks that a copy supersedes. Such a DELETE can take effect late, even after the topic has become
+//! tiered. A replica therefore offloads their records only after the leader has stored the chunks again under new keys.
 
 use milena_bucket::{BucketError, Object};
 use milena_core::fetcher::Key;
@@ -13,10 +13,10 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use crate::object_storage::RemoteStorage;
 
-/// The remainder of an id by this number is that of the leader epoch, so that a deposed leader does not choose the same id.
+/// A copy's id equals the leader epoch modulo this number, so that a former leader and the current one choose different ids.
 const ID_STEP_MS: i64 = 64;
 
-/// A complete compacted copy.
+/// A compacted copy, with the total size of its chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StoredCopy {
     pub(crate) compacted_copy: CompactedCopy,
@@ -25,7 +25,7 @@ pub(crate) struct StoredCopy {
 
 #[derive(Debug, Default)]
 pub(crate) struct CompactedCopies {
-    /// Includes incomplete compacted copies.
+    /// The highest id of all listed copies, including incomplete ones.
     id_max: i64,
     pub(crate) newest: Option<CompactedCopy>,
     /// The chunks of `newest`, in ascending order.
@@ -42,7 +42,7 @@ impl RemoteStorage {
         Ok(CompactedCopies::new(&objects))
     }
 
-    /// Like [`Self::load_compacted_copies`], but sends no request in a cluster that only tiers.
+    /// Like [`Self::load_compacted_copies`], but sends no request if backups are off and the topic is not known to have a copy.
     pub(crate) async fn compacted_copies_if_any(&self, key: Key) -> Result<CompactedCopies, BucketError> {
         if self.backs_up || self.topics_with_compacted_copies.load().contains(&key.topic_id) {
             return self.load_compacted_copies(key).await;
@@ -68,7 +68,7 @@ impl CompactedCopies {
         Self { id_max, newest, chunks }
     }
 
-    /// Returns the spans that end above `from`, and whose chunks this or an earlier compacted copy may have superseded.
+    /// Returns the spans that end above `from`, and whose chunks may be deleted because a compacted copy supersedes them.
     pub(crate) fn superseded(&self, catalog: &Catalog, from: Offset) -> Vec<Span> {
         let Some(CompactedCopy { id, end }) = self.newest.filter(|it| it.end > from) else {
             return Vec::new();
@@ -77,17 +77,17 @@ impl CompactedCopies {
         spans.filter(|span| span.end > from && span.chunk.base < end && span.chunk.written <= id).collect()
     }
 
-    /// Returns an id above all listed ones.
+    /// Returns the id for a new compacted copy. It is above all listed ids.
     pub(crate) fn next_id(&self, now: Timestamp, epoch: LeaderEpoch) -> Timestamp {
         let lowest = now.0.max(self.id_max.saturating_add(1));
         Timestamp(lowest.saturating_add(i64::from(epoch.0).wrapping_sub(lowest).rem_euclid(ID_STEP_MS)))
     }
 
-    /// Returns the newest compacted copy if it has all offsets from `start` to its end, and `history` includes that end.
+    /// Returns the newest copy if its chunks have all offsets from `start` to its end, and its last chunk is in `history`.
     pub(crate) fn valid(&self, start: Offset, history: &History) -> Option<StoredCopy> {
         let (compacted_copy, last) = (self.newest.filter(|it| it.end > start)?, *self.chunks.last()?);
         let extend = |end: Offset, chunk: &Chunk| if chunk.base <= end { end.max(chunk.end) } else { end };
-        // A log from Kafka can have no leader epoch until its next append.
+        // A log that Apache Kafka wrote can have no leader epoch until its next append.
         let is_in_history = (history.epochs.is_empty() && history.end == compacted_copy.end)
             || Catalog::new(vec![last], history).covered_end(last.base) == compacted_copy.end;
         let is_valid = is_in_history && self.chunks.iter().fold(start, extend) == compacted_copy.end;

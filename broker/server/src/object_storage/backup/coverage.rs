@@ -1,7 +1,7 @@
-//! Tells the journal how far the bucket holds the log of a leader: a compacted copy, if there is one, and the chunks after it.
+//! Computes the coverage of a leader's log: the offset up to which a compacted copy and chunks contain it. Journals start there.
 //!
-//! Chunks must not continue with records that were cleaned in the meantime. The cleaner may have removed a tombstone whose key is
-//! in an earlier chunk, and a restore would return that key. Such a log has no coverage until it has a new compacted copy.
+//! New chunks must not continue older ones if the cleaner has compacted the records in between. It may have removed a tombstone
+//! whose key is in an older chunk, and a restore would bring that key back. Such a log first needs a new compacted copy.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,38 +17,39 @@ use crate::object_storage::catalogs::Entry;
 use crate::replica::partition::{Partition, TierState};
 use crate::runtime::clock::now;
 
-/// Journals name a compacted copy this long after its completion, because it permits no point for three margins. Tests are short.
+/// Journals refer to a new compacted copy only after this delay, because they would otherwise give no point for three margins
+/// after the copy's completion. Tests use a shorter delay.
 pub(crate) const COMPACTED_COPY_DELAY_MS: i64 =
     if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };
-/// Limit for the bytes that are searched for the effects of a cleaning, and for one read of that search.
+/// Limits for the scan in [`has_all_records`]: the bytes in total, and the bytes of one read.
 const SCAN_BYTES_MAX: u64 = 64 << 20;
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The part of a log that a restore can read without journals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Coverage {
-    /// At least the local start. It falls if a listing shows that a chunk is lost.
+    /// The offset after the covered records, at least the local start. It falls if a listing shows that a chunk is lost.
     pub(crate) end: Offset,
     pub(crate) compacted_copy: Option<CompactedCopy>,
-    /// When this leader completed or found the compacted copy, or 0.
+    /// The time at which this leader completed or found the compacted copy, or 0.
     pub(crate) since: Timestamp,
 }
 
-/// The state from which a leader's chunks continue.
+/// The compacted copy that a leader's chunks continue, if any, and the offsets that decide when a new copy is needed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Baseline {
     pub(crate) compacted_copy: Option<StoredCopy>,
     pub(crate) since: Timestamp,
-    /// Records below this offset may have been cleaned before the log was opened or copied.
+    /// The cleaner may have compacted the records below this offset before this replica opened or fetched them.
     pub(crate) cleaned_end: Offset,
-    /// Chunks cannot restore the records below this offset, even if they cover them.
+    /// Only a new compacted copy can back up the records below this offset, even if chunks contain them.
     pub(crate) required_end: Offset,
-    /// The partition's number of cleanings when this state was set.
+    /// The number of times that the cleaner had started on this log when the baseline was set.
     pub(crate) cleanings: u64,
 }
 
 impl RemoteStorage {
-    /// Returns the coverage in the current leader epoch, without I/O. If there is none yet, the partition's job runs at once.
+    /// Returns the coverage in the current leader epoch, without I/O. If there is none yet, schedules the partition's job.
     pub(crate) fn coverage(&self, partition: &Arc<Partition>) -> Option<Coverage> {
         if !is_backed_up(partition) {
             return Some(Coverage {
@@ -75,7 +76,7 @@ impl RemoteStorage {
         coverage
     }
 
-    /// Runs the partition's job before the next task interval, so that it uploads the chunks that are due.
+    /// Schedules the partition's job at once instead of in the next task interval, so that it uploads the chunks that are due.
     pub(crate) fn request_chunk(&self, partition: &Arc<Partition>) {
         if is_backed_up(partition) {
             self.requests.add(partition.key());
@@ -92,14 +93,15 @@ impl Entry {
         self.coverage_from(self.baseline()?, partition)
     }
 
-    /// Continues from a compacted copy that has just been completed.
+    /// Sets the baseline for a newly completed compacted copy. Also keeps the previous baseline if it is still valid.
     pub(crate) fn replace_baseline(&self, baseline: Baseline, partition: &Partition) {
         let mut previous = self.lock_previous_baseline();
         let replaced = self.lock_baseline().replace(baseline);
         *previous = replaced.filter(|it| self.coverage_from(*it, partition).is_some());
     }
 
-    /// Returns the coverage without the newest compacted copy for [`COMPACTED_COPY_DELAY_MS`], as long as that coverage is valid.
+    /// Returns the coverage for journals. For [`COMPACTED_COPY_DELAY_MS`] after a new compacted copy, that is the previous
+    /// coverage, if it is still valid.
     fn journal_coverage(&self, partition: &Partition) -> Option<Coverage> {
         let mut previous = self.lock_previous_baseline();
         let current = self.coverage(partition)?;
@@ -109,7 +111,7 @@ impl Entry {
             .coverage_from(baseline, partition)
             .filter(|_| is_recent && TierState::of(partition).allows_compacted_copies());
         if earlier.is_none() {
-            // Garbage collection requires that no later point returns to an earlier compacted copy.
+            // Never use the previous baseline again. Garbage collection assumes that later points never use an older copy.
             *previous = None;
         }
         Some(earlier.unwrap_or(current))
@@ -119,7 +121,7 @@ impl Entry {
         let (catalog, state) = (self.catalog(partition), TierState::of(partition));
         let covered_end = |from: Offset| catalog.as_ref().map_or(from, |catalog| catalog.covered_end(from));
         let start = state.remote.end;
-        // A log with a remote part is restored from its chunks, once they hold all records of the compacted copy.
+        // A log with a remote part no longer needs its compacted copy once chunks contain all offsets of that copy.
         let unneeded_end = if state.remote.is_empty() { start } else { covered_end(start) };
         let compacted_copy =
             baseline.compacted_copy.map(|it| it.compacted_copy).filter(|it| it.end > unneeded_end);
@@ -134,7 +136,7 @@ impl Entry {
         })
     }
 
-    /// Returns the offset below which records may have been cleaned.
+    /// Returns the offset below which the cleaner may have removed records.
     pub(crate) fn cleaned_end(&self, partition: &Partition) -> Offset {
         self.baseline()
             .map_or(Offset::ZERO, |it| it.cleaned_end.max(partition.retention_limit().cleanings().end))
@@ -150,8 +152,8 @@ pub(crate) fn is_or_was_compacted(partition: &Partition) -> bool {
     partition.config().cleanup_compact || partition.cleaner().cleaned_to() > partition.local_start_offset()
 }
 
-/// Returns true if each of `offsets` is known to have its record and a leader epoch. The cleaner's checkpoint cannot show
-/// that, because a replica can have copied a log that was already cleaned. Blocks.
+/// Scans the log, and returns true if it has a leader epoch and a record at each of `offsets`. The cleaner's checkpoint cannot
+/// show this, because the replica may have fetched a log that was already compacted. Blocks.
 pub(crate) fn has_all_records(partition: &Partition, offsets: Range<Offset>) -> Result<bool, ErrorCode> {
     partition.read_log(|log| is_dense(log, offsets))
 }

@@ -1,15 +1,15 @@
-//! The continuous backup: at each *tick*, stores the batches that this broker's leaders have committed in a *journal* object.
+//! Writes the journals of the backup. At each tick, it uploads the batches that this broker's leaders have committed.
 //!
 //! | step of a tick | module |
 //! |---|---|
 //! | 1. ask the transaction coordinators for their commits | `commits` |
-//! | 2. take the high watermarks of the changed partitions, then the metadata image | `leaders` |
-//! | 3. store the durable metadata if it has changed | this one |
-//! | 4. copy the batches, on the reader threads of their directories | `cursor` |
-//! | 5. store one or more journals, while the next ticks run | `upload` |
+//! | 2. read the high watermarks of the changed partitions, then the metadata image | `leaders` |
+//! | 3. upload the cluster metadata if it has changed | this one |
+//! | 4. read the batches, on the reader threads of their log directories | `cursor` |
+//! | 5. upload one or more journals, while the next ticks run | `upload` |
 //!
-//! A restore relies on this order: the records of a listed commit are committed before step 2, and the image has every
-//! leadership in which this broker had accepted records. No async worker copies batches or visits all partitions.
+//! A restore relies on this order. The records of each commit from step 1 are below the high watermarks of step 2, and the image
+//! shows every leadership in which this broker accepted those records. No async task copies batches or visits all partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,24 +44,24 @@ use cursor::Tick;
 use leaders::Leaders;
 use upload::{Status, Store, Uploads};
 
-/// The size of the batches at which a journal ends. Each directory can exceed its share by one batch.
+/// A journal ends when its batches reach this size. Each log directory gets an equal part, and can exceed it by one batch.
 const JOURNAL_BYTES_MAX: usize = 64 << 20;
-/// One of this many ticks lists all led partitions.
+/// One in this many ticks is a full tick, which lists all partitions that the broker leads.
 const TICKS_PER_FULL: u64 = 20;
-/// If a tick is this much later than its interval, the batches that chunks hold by then are not copied.
+/// A tick that is delayed by more than this skips the batches that have been uploaded as chunks in the meantime.
 const TICK_DELAY_MAX: Duration = Duration::from_secs(10);
-/// A long interval has an extra tick this long before its end. In such an interval, records can be deleted before they are copied,
-/// and a coordinator can exceed its limit of commits. The next tick is then no point, but the tick after it is.
+/// A long interval has an extra tick this long before its end. During a long pause, records can be deleted before a journal has
+/// them, and a coordinator's list of commits can overflow. The first tick after that is not a point, but the second one is.
 const EXTRA_TICK_LEAD_MS: i64 = 2_000;
 const TIMELINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause before a new run, after a journal could not be built.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
-/// A restore omits the last moments before its point, so the last tick is at least this long after the stop signal.
+/// At shutdown, journals continue for this long, because a restore omits the commits from the last moments before its point.
 const CLOSE_DELAY_MS: i64 = 250;
 const CLOSE_INTERVAL_MS_MAX: i64 = 500;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The parts of the broker whose state the journals store.
+/// The components of the broker from which a journal's contents are read.
 pub(crate) struct JournalSources {
     pub(crate) node_id: NodeId,
     pub(crate) quorum: QuorumHandle,
@@ -98,7 +98,7 @@ impl Journals {
         });
     }
 
-    /// Waits until the bucket has all that is committed now, unless the bucket fails or is slow. The ticks continue.
+    /// At shutdown, waits until journals contain all committed records. Gives up if the bucket fails or is slow. Ticks continue.
     pub(crate) async fn close(&self) {
         self.interval_ms.send_modify(|interval_ms| *interval_ms = CLOSE_INTERVAL_MS_MAX.min(*interval_ms));
         let (after, mut status) = (now().plus_ms(CLOSE_DELAY_MS), self.status.subscribe());
@@ -149,7 +149,7 @@ impl Journals {
     }
 }
 
-/// A sequence of journals without gaps. Each journal depends on the earlier ones, so any error ends the run.
+/// Writes the journals of one run. Each journal depends on the earlier ones, so any error ends the run.
 struct Run {
     sources: Arc<JournalSources>,
     timeline: Timeline,
@@ -157,9 +157,9 @@ struct Run {
     uploads: Uploads,
     leaders: Leaders,
     responded: commits::Responded,
-    /// The time of the last tick, and the next sequence.
+    /// The name of the next journal, with the time of the last tick.
     name: JournalName,
-    /// The time of the last metadata object, and an image with the same durable contents.
+    /// The time in the key of the last metadata object, and an image with the same contents as that object.
     metadata: Option<(Timestamp, Arc<MetadataImage>)>,
 }
 
@@ -168,7 +168,7 @@ impl Run {
         let (mut count, mut previous) = (0_u64, Instant::now());
         let delay_max = clamp::millis(*interval_ms.borrow()).saturating_add(TICK_DELAY_MAX);
         loop {
-            // Skips the ticks for which there is no room.
+            // Skip ticks while the upload queue is full.
             drop(self.uploads.reserve().await?);
             self.name.time = wait_for_tick(self.name.time, &mut interval_ms).await;
             let is_late = std::mem::replace(&mut previous, Instant::now()).elapsed() > delay_max;
@@ -180,7 +180,7 @@ impl Run {
 
     async fn tick(&mut self, tick: Tick) -> anyhow::Result<()> {
         let mut decided = commits::ask(&self.sources, &mut self.responded).await;
-        // Partitions lead before the applied image shows it, so this needs the committed image.
+        // Use the committed image, because a replica becomes the leader before the applied image shows that.
         let quorum = self.sources.quorum.clone();
         let image = self.leaders.begin(tick, self.responded.clone(), move || quorum.committed()).await?;
         let (taken, clock) = (now().max(tick.time), self.sources.quorum.clock_offset());
@@ -218,7 +218,7 @@ impl Run {
         }
     }
 
-    /// Returns the time of a stored object that has the durable contents of `image`.
+    /// Uploads the cluster metadata if it has changed. Returns the time in the key of the object that has the current metadata.
     async fn store_metadata(&mut self, image: Arc<MetadataImage>) -> anyhow::Result<Timestamp> {
         let (last, new, tick) = (self.metadata.take(), image.clone(), self.name.time);
         let encoded = blocking(move || match last {
@@ -239,7 +239,7 @@ fn with_footer(mut parts: Vec<Bytes>, journal: &Journal) -> Result<Vec<Bytes>, P
     Ok(parts)
 }
 
-/// Returns the latest tick that the clock has reached, as soon as that is after `last`.
+/// Waits for a tick after `last`, and returns its time. If several ticks have passed, returns the latest one.
 async fn wait_for_tick(last: Timestamp, interval_ms: &mut watch::Receiver<i64>) -> Timestamp {
     let mut has_warned = false;
     loop {
@@ -258,7 +258,7 @@ async fn wait_for_tick(last: Timestamp, interval_ms: &mut watch::Receiver<i64>) 
     }
 }
 
-/// Returns the last tick up to `time`, and the next one.
+/// Returns the time of the last tick at or before `time`, and that of the next tick.
 fn ticks_around(time: Timestamp, interval_ms: i64) -> (Timestamp, Timestamp) {
     let start = time.plus_ms(-time.0.rem_euclid(interval_ms));
     let end = start.plus_ms(interval_ms);

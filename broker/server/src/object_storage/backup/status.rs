@@ -1,7 +1,7 @@
-//! The state of the backup and of a restore, for `/backup` and `milena_backup_lag_seconds`. Reading it sends no request.
+//! The state of the backup and of a restore, for `/backup` and `milena_backup_lag_seconds`. Reading it does not call the bucket.
 //!
-//! A broker knows only the partitions that it leads. The active controller therefore also searches the bucket for the newest
-//! point, whose age shows an offline partition or a broker without journals.
+//! A broker knows only the lag of the partitions that it leads. The active controller therefore also searches the bucket for the
+//! newest point. That point becomes old if any partition is offline, or any broker stops writing journals.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::object_storage::{Backoff, RemoteStorage};
 use crate::quorum::QuorumHandle;
 use crate::runtime::clock::now;
 
-/// The first delay between two searches of a new active controller. It doubles up to the task interval.
+/// The first delay between a new active controller's searches for points. It doubles up to the task interval.
 const SEARCH_DELAY_MIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Status(Mutex<State>);
@@ -26,12 +26,12 @@ pub(crate) struct Status(Mutex<State>);
 struct State {
     /// The time up to which this broker's journals are complete. At first, it is the start of the process.
     journaled: Timestamp,
-    /// When `journaled` last changed. It shows the lag while journals wait for a clock that was set back.
+    /// When `journaled` last changed, by the monotonic clock. The lag is measured from here if the system clock was set back.
     journaled_at: Option<Instant>,
     journal_error: Option<BucketError>,
-    /// From the last attempt to open the timeline, or to read its horizon and pins.
+    /// The error of the last attempt to open the timeline, or to read its horizon and pins.
     access_error: Option<BucketError>,
-    /// Exists only on the active controller.
+    /// `None` unless this node is the active controller.
     points: Option<Points>,
     /// Describes the restore that began the timeline.
     restored: Option<String>,
@@ -39,7 +39,7 @@ struct State {
 
 /// The result of the searches for points.
 struct Points {
-    /// Without a point, the lag counts from this time.
+    /// While the backup has no point, the lag is measured from this time.
     first_search: Timestamp,
     last_search: Timestamp,
     range: Option<(Timestamp, Timestamp)>,
@@ -47,7 +47,7 @@ struct Points {
 }
 
 impl RemoteStorage {
-    /// Records the result of a journal's upload. A time means that all led partitions are stored up to it.
+    /// Records the result of a journal's upload. With a time, all partitions that this broker leads are backed up to that time.
     pub(crate) fn report_journal(&self, result: Result<Option<Timestamp>, &BucketError>) {
         self.status.lock().record_journal(result);
     }
@@ -57,7 +57,7 @@ impl RemoteStorage {
         self.status.lock().access_error = error.cloned();
     }
 
-    /// Returns `None` without backups, and on a dedicated controller that is not active.
+    /// Returns the lag of the backup. It is `None` without backups, and on a dedicated controller that is not active.
     pub(crate) fn backup_lag_seconds(&self, is_broker: bool) -> Option<f64> {
         let state = self.status.lock();
         state.lag_seconds(is_broker && self.backs_up, state.corrected_time(now()))
@@ -80,7 +80,8 @@ impl RemoteStorage {
         })
     }
 
-    /// Reads the plan once, and searches for points while this node is the active controller. Runs until the future is dropped.
+    /// Keeps the status current: reads the timeline's plan once, and then searches for points while this node is the active
+    /// controller. Runs until the future is dropped.
     pub(crate) async fn watch_points(&self, backup: &Backup, quorum: &QuorumHandle) {
         let mut backoff = self.retry_backoff();
         while let Err(error) = self.describe_restore(backup).await {
@@ -147,7 +148,7 @@ impl State {
         now.max(self.journaled.plus_ms(i64::try_from(elapsed_ms).unwrap_or(i64::MAX)))
     }
 
-    /// A failed search keeps the previous range, so the lag grows.
+    /// Records a search for points. A failed search keeps the previous range, so the reported lag grows.
     fn record_search(
         &mut self,
         time: Timestamp,
@@ -169,7 +170,7 @@ impl State {
         let cluster_ms = self.points.as_ref().map(|points| {
             points.last_search.ms_since(points.range.map_or(points.first_search, |(_, until)| until))
         });
-        // After a clock was set back, the newest point is in the future, and lacks all records since then.
+        // A point far in the future also counts as lag: a clock was set back, and the point lacks all records since then.
         let distance = |ms: i64| if ms < -MARGIN_MS_MAX { ms.saturating_neg() } else { ms.max(0) };
         own_ms.map(distance).max(cluster_ms.map(distance)).map(|lag_ms| lag_ms as f64 / 1_000.0)
     }

@@ -1,6 +1,6 @@
-//! The leader of a partition deletes the chunks and compacted copies that no replica and no protected point needs.
+//! The leader of a partition deletes the chunks and compacted copies that no replica and no restorable point needs.
 //!
-//! Each limit is the lower of the leader's own and that of the horizon's point.
+//! An object is deleted only if it is unneeded both in the leader's current state and at the horizon's point.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,22 +16,22 @@ use crate::object_storage::job::Outcome;
 use crate::object_storage::{RemoteStorage, TaskError};
 use crate::replica::partition::{Partition, TierState};
 
-/// How long an unneeded chunk stays for the reads that have already chosen it, in task intervals.
+/// An unneeded chunk is deleted after this many task intervals, so that reads that have already chosen it can finish.
 const GARBAGE_INTERVALS: u32 = 10;
-/// Limit for the objects of compacted copies that one run deletes. The partition's uploads wait for the run.
+/// Limit for the objects of compacted copies that one call deletes, because the partition's uploads wait for that call.
 const COMPACTED_COPY_OBJECTS_MAX: usize = 256;
 
-/// The collection of one partition in one leader epoch.
+/// Deletes the unneeded chunks and compacted copies of one partition. It lasts for one leader epoch.
 #[derive(Default)]
 pub(crate) struct ChunkDeleter {
     garbage_since: BTreeMap<Chunk, Instant>,
-    /// The compacted copies have no garbage by these limits, so they need no listing.
+    /// The limits with which all unneeded compacted copies were deleted. No listing is necessary until the limits change.
     collected: Option<CompactedCopyLimits>,
-    /// True once the cache has been replaced while deletion was permitted, and so after any import.
+    /// True once the chunks were listed again at a time when deletion was allowed, which is never during an import.
     has_listed: bool,
 }
 
-/// The state of a partition's leader.
+/// The state of a partition's leader that decides which objects it still needs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaderState {
     pub(super) key: Key,
@@ -39,15 +39,15 @@ pub(super) struct LeaderState {
     pub(super) log_start: Offset,
     pub(super) floor: Option<Offset>,
     pub(super) compacted_copy: Option<CompactedCopy>,
-    /// All records are on the disk of each replica, and stay there.
+    /// True if each replica has all records on its disk, and will not offload any.
     pub(super) is_local: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
-    /// Chunks up to this offset and `epoch` are garbage.
+    /// Chunks can be deleted if they end at or below this offset, and their leader epoch is at most `epoch`.
     pub(super) end: Option<Offset>,
-    /// So are the chunks up to `epoch` that this compacted copy supersedes.
+    /// Chunks can also be deleted if this compacted copy supersedes them, and their leader epoch is at most `epoch`.
     pub(super) superseding: Option<CompactedCopy>,
     pub(super) epoch: LeaderEpoch,
     pub(super) compacted_copies: CompactedCopyLimits,
@@ -55,15 +55,15 @@ pub(super) struct Limits {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct CompactedCopyLimits {
-    /// All compacted copies with a lower id are garbage.
+    /// All compacted copies with a lower id can be deleted.
     oldest: Option<Timestamp>,
-    /// Incomplete compacted copies with a lower id are garbage. They cannot count even if a former leader completes them.
+    /// Incomplete copies with a lower id can be deleted. They would not be used even if a former leader completed them.
     current: Option<Timestamp>,
-    /// Objects up to this offset and compacted copy id are garbage.
+    /// An object of a copy can be deleted if it ends at or below this offset, and the copy's id is at most this time.
     expired: Option<(Offset, Timestamp)>,
 }
 
-/// A chunk of a compacted copy, or the object that completes it.
+/// An object of a compacted copy: one of its chunks, or the `end-<offset>` object that marks it as complete.
 pub(super) struct CopyObject {
     pub(super) id: Timestamp,
     end: Offset,
@@ -71,7 +71,7 @@ pub(super) struct CopyObject {
 }
 
 impl ChunkDeleter {
-    /// Deletes some garbage, if the replica still leads in the epoch of `entry`.
+    /// Deletes some unneeded objects, if the replica still leads in the epoch of `entry`.
     pub(in crate::object_storage) async fn run(
         &mut self,
         remote: &RemoteStorage,
@@ -80,7 +80,7 @@ impl ChunkDeleter {
     ) -> Result<Outcome, TaskError> {
         let (key, mut planned) = (partition.key(), self.plan(remote, entry, partition));
         if !self.has_listed && planned.as_ref().is_some_and(|(due, _)| !due.is_empty()) {
-            // During an import, the cache also gets chunks of the source. One without a copy replaces nothing.
+            // List again, because an import also caches chunks that exist only in the source. Those must not replace others.
             remote.replace_cache(entry, partition).await?;
             self.has_listed = true;
             planned = self.plan(remote, entry, partition);
@@ -114,16 +114,16 @@ impl ChunkDeleter {
             log_start: state.remote.start,
             floor: partition.lowest_start_offset(),
             compacted_copy: entry.coverage(partition).and_then(|coverage| coverage.compacted_copy),
-            // A follower may have offloaded before `remote.log.copy.disable` was set.
+            // Check `is_tiered` too, because a follower may have offloaded before `remote.log.copy.disable` was set.
             is_local: state.allows_compacted_copies() && !state.is_tiered,
         };
-        // The leader epoch is checked last, so that it applies to all values above.
+        // Check the leader epoch last, to prove that all values above were read in that epoch.
         let catalog = entry.catalog(partition).filter(|_| entry.is_for(partition))?;
         let limits = leader.limits(&remote.protection())?;
         Some((self.due_garbage(remote, limits.garbage(&catalog)), limits))
     }
 
-    /// Returns the oldest chunks that have been garbage for [`GARBAGE_INTERVALS`] without interruption.
+    /// Returns the first few chunks that have been unneeded for [`GARBAGE_INTERVALS`] without interruption.
     fn due_garbage(&mut self, remote: &RemoteStorage, garbage: Vec<Chunk>) -> Vec<Chunk> {
         let (known, now) = (std::mem::take(&mut self.garbage_since), Instant::now());
         let with_time = |chunk: Chunk| (chunk, known.get(&chunk).copied().unwrap_or(now));
@@ -159,7 +159,7 @@ impl ChunkDeleter {
 }
 
 impl LeaderState {
-    /// Returns `None` if nothing may be deleted.
+    /// Returns the limits up to which objects can be deleted, or `None` if nothing may be deleted.
     pub(super) fn limits(&self, protected: &Protected) -> Option<Limits> {
         let current = self.compacted_copy.map(|compacted_copy| compacted_copy.id);
         let compacted_copies = CompactedCopyLimits { current, ..CompactedCopyLimits::default() };
@@ -171,13 +171,13 @@ impl LeaderState {
             Protected::PointsFrom(point) => point,
         };
         let Some(cut) = point.partitions.get(&self.key) else { return Some(replaced_only) };
-        // `None` is lower than any value, so an unknown limit on either side permits nothing.
+        // `None` is lower than any offset, so no chunk expires if either of the two log starts is unknown.
         let floor = self.floor.min(cut.floor);
         let superseding = self
             .compacted_copy
             .zip(cut.compacted_copy)
             .map(|(a, b)| CompactedCopy { id: a.id.min(b.id), end: a.end.min(b.end) });
-        // If the log start has risen, the log may have had a remote part in between. The points of that time need its chunks.
+        // If the log start rose after the horizon, some points may have had a remote part, and need the superseded chunks.
         let was_local = self.is_local && self.log_start <= cut.log_start;
         let uses_compacted_copy = self.compacted_copy.or(cut.compacted_copy).is_some();
         Some(Limits {
@@ -194,7 +194,7 @@ impl LeaderState {
 }
 
 impl Limits {
-    /// The result can have duplicates.
+    /// Returns the chunks that can be deleted. The result can have duplicates.
     pub(super) fn garbage(&self, catalog: &Catalog) -> Vec<Chunk> {
         let is_superseded = |chunk: &Chunk| {
             chunk.epoch <= self.epoch
@@ -211,7 +211,7 @@ impl Limits {
 }
 
 impl CompactedCopyLimits {
-    /// Returns the names of the garbage in a complete listing of a partition's compacted copies.
+    /// Returns the names of the objects that can be deleted. `objects` must be a complete listing of the partition's copies.
     fn garbage<'a>(&self, objects: &'a [Object]) -> Vec<&'a str> {
         let parsed = objects
             .iter()

@@ -1,4 +1,4 @@
-//! The clock of garbage collection. It compares the system's clock with the monotonic one, so that a step expires nothing.
+//! The clock of garbage collection. It detects jumps of the system clock with the monotonic clock, so a jump expires no backup.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use milena_core::remote::MARGIN_MS_MAX;
 use milena_protocol::Timestamp;
 use tokio::time::Instant;
 
-/// A step must last at least this long to be accepted.
+/// A jump of the system clock is accepted only after it has lasted at least this long.
 const STEP_DURATION_MIN: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The last accepted time of the system's clock.
+/// The last accepted time of the system clock, and the monotonic time at which it was read.
 pub(crate) struct SteadyClock {
     time: Timestamp,
     read_at: Instant,
@@ -20,7 +20,7 @@ impl SteadyClock {
         Self { time, read_at }
     }
 
-    /// Returns `time`, without a step forward that has lasted less than `retention` or [`STEP_DURATION_MIN`].
+    /// Returns the system time `time`, minus a forward jump that has not yet lasted both `retention` and [`STEP_DURATION_MIN`].
     pub(super) fn correct(&mut self, time: Timestamp, read_at: Instant, retention: Duration) -> Timestamp {
         let elapsed = read_at.saturating_duration_since(self.read_at);
         let expected = self.time.plus_ms(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));

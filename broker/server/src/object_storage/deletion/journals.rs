@@ -1,8 +1,8 @@
 //! The active controller advances the horizon, and deletes the journals and metadata that only earlier points need.
 //!
-//! The horizon follows the newest point and not the clock, so a backup that has stopped does not expire. A pass deletes by the
-//! horizon of the previous pass, because other nodes may still be reading that point. The greatest horizon counts, so a late
-//! write of a former controller changes nothing.
+//! The horizon is computed from the newest point and not from the clock, so a backup that has stopped does not expire. Each pass
+//! deletes only up to the horizon of the previous pass, because other nodes may still be reading that point. If several horizons
+//! are stored, the latest time applies, so a delayed PUT of a former controller changes nothing.
 
 use bytes::Bytes;
 use milena_backup::{Backup, BackupError};
@@ -26,14 +26,14 @@ impl GarbageCollector<'_> {
         if backup.is_pinned(time).await? {
             return Ok(());
         }
-        // Later points come from clocks that were ahead. If the horizon is later too, there is no point and nothing is deleted.
+        // Ignore future points, which come from clocks that were ahead. With a future horizon too, nothing is deleted.
         let until = Some(time.plus_ms(MARGIN_MS_MAX));
         let Some(newest) = backup.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
         let deleted = match self.remote.protection() {
             Protected::PointsFrom(horizon) => self.delete_before(backup, &horizon, newest).await,
             _ => Ok(()),
         };
-        // The horizon advances after an error too, so that it can pass a damaged object.
+        // Advance the horizon even if the deletion failed, so that the horizon can move past a damaged object.
         deleted.and(self.advance_horizon(backup, newest).await)
     }
 
@@ -46,14 +46,14 @@ impl GarbageCollector<'_> {
         }
         let time = backup.last_point(Some(limit)).await?.map_or(current, |point| point.time);
         if time > current {
-            // The search ignored the journals after the limit, but readers of the horizon do not.
+            // Check that `time` is also a point with the journals after `limit`, because nodes that read the horizon use them.
             backup.point_at(time).await?;
             self.put_horizon(backup, time).await?;
         }
         Ok(())
     }
 
-    /// A restore learns only from this object that earlier points are being deleted, so a full bucket keeps them.
+    /// Stores the horizon. Only this object tells a restore that earlier points are deleted, so a full bucket keeps them.
     async fn put_horizon(&self, backup: &Backup, time: Timestamp) -> Result<(), BucketError> {
         let stored = self.remote.bucket.put(&backup.timeline.horizon_key(time), vec![Bytes::new()]).await;
         stored.map_err(|error| match error {
@@ -75,13 +75,13 @@ impl GarbageCollector<'_> {
         Ok(self.delete_horizons(backup, horizon.time).await?)
     }
 
-    /// Deletes the points of a backup that has been turned off. Leaders keep all chunks until the last journal is gone.
+    /// Deletes the points of a backup that has been turned off. Leaders keep all chunks until the last journal is deleted.
     async fn discard_backup(&self, backup: &Backup) -> Result<(), BackupError> {
         let time = now();
         if !has_journals(backup, time).await? || backup.is_pinned(self.steady_time()).await? {
             return Ok(());
         }
-        // During a rolling restart, other nodes can have backups enabled.
+        // Wait while journals are recent: during a rolling restart, other nodes can still have backups enabled.
         let recent_ms = self.pass_ms().saturating_add(self.journal_interval_ms());
         for node in backup.nodes().await? {
             if !backup.journals(node, time.plus_ms(-recent_ms)..=time).await?.is_empty() {
@@ -116,7 +116,7 @@ impl GarbageCollector<'_> {
         Ok(())
     }
 
-    /// Deletes the metadata that its node replaced before `before`, except the objects that the journals of `points` name.
+    /// Deletes each node's metadata objects from before `before`, except the newest one and those that `points` use.
     async fn delete_metadata(
         &self,
         backup: &Backup,
@@ -137,7 +137,7 @@ impl GarbageCollector<'_> {
             if times.is_empty() {
                 continue;
             }
-            // After a restart with an earlier clock, the object in use does not have the greatest time.
+            // If the node restarted with an earlier clock, the object in use is not the newest one, so ask the journals.
             for point in points {
                 let used = self.used_metadata(backup, node, *point).await?;
                 times.retain(|time| Some(*time) != used);
@@ -148,7 +148,7 @@ impl GarbageCollector<'_> {
         Ok(())
     }
 
-    /// Returns the metadata that the node's journal at `point` names.
+    /// Returns the time in the key of the metadata object to which the node's journal at `point` refers.
     async fn used_metadata(
         &self,
         backup: &Backup,

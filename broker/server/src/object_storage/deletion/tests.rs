@@ -1,4 +1,4 @@
-//! Collects a backup of one broker in an in-memory bucket. The task interval is zero, and the retention is 3 seconds.
+//! Tests garbage collection with one broker and an in-memory bucket. The task interval is zero, and the retention is 3 seconds.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -80,7 +80,7 @@ impl Fixture {
         Self { backup: Backup { bucket: remote.bucket.clone(), timeline }, bucket, remote }
     }
 
-    /// Stores one full journal for each second, and the metadata that they name.
+    /// Stores one full tick for each second, and the metadata object to which the journals refer.
     async fn write(&self, seconds: Range<i64>, metadata_ms: i64) {
         let (timeline, metadata) = (&self.backup.timeline, Timestamp(metadata_ms));
         let image = pack::wrap(Kind::Metadata, &encode_metadata(&MetadataImage::default())).unwrap();
@@ -113,7 +113,7 @@ impl Fixture {
         self.bucket.put(&key, vec![Bytes::new()]).await.unwrap();
     }
 
-    /// Runs one pass that advances the horizon, and one that deletes by it.
+    /// Runs one pass that advances the horizon, and one that deletes the objects before it.
     async fn collect(&self) -> Protected {
         for _ in 0..2 {
             self.collector().update_protection(&self.backup, true).await.unwrap();

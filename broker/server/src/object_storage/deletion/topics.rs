@@ -1,10 +1,10 @@
 //! Lists the topics in the bucket. The active controller also deletes the chunks and compacted copies of deleted topics.
 //!
-//! A topic that is missing from an old image may be a new one. So the controller commits a record after the listing, and checks
-//! an image that has this record. Topic ids are never reused.
+//! A topic that is missing from the metadata image may just have been created. So the controller commits a record after the
+//! listing, and deletes only if the topic is still missing from an image with that record. Topic ids are never reused.
 //!
-//! In the same way, a topic that is missing at the horizon may have been created later. If its objects are older than the
-//! horizon, it was deleted before, and no later point has it.
+//! A topic that is missing at the horizon may also have been created later. Its objects are therefore deleted only if they are
+//! older than the horizon. That proves that the topic was deleted before the horizon, so no restorable point has it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl GarbageCollector<'_> {
         Ok(())
     }
 
-    /// Returns the sorted keys of some objects of a deleted topic, or none if a protected point may have the topic.
+    /// Lists some objects of a deleted topic, and returns their sorted keys. Returns no keys if a restore may need the topic.
     pub(super) async fn list_unprotected(
         &self,
         timeline: &Timeline,
@@ -100,7 +100,7 @@ impl GarbageCollector<'_> {
         Ok(objects.into_iter().map(|(key, _)| key).collect())
     }
 
-    /// Lists the keys of the form `<prefix><partition>/<name>` for whose name `written` returns a time.
+    /// Lists the keys of the form `<prefix><partition>/<name>`, each with the time that `written` parses from its name.
     async fn list_written(
         &self,
         prefix: &str,

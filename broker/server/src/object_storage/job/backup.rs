@@ -1,7 +1,7 @@
-//! The steps of a job that only a backup needs: find a leader's coverage, upload compacted copies and raise the retention limit.
+//! The steps of a job that only a backup needs: find a leader's baseline, upload compacted copies and raise the retention limit.
 //!
-//! All chunks of a compacted copy come from one state of the log, so the job locks the cleaner out. It releases the lock after a
-//! failure, and continues later unless a cleaning has begun in between.
+//! All chunks of a compacted copy must come from one state of the log, so the job blocks the cleaner during the upload. After a
+//! failure, it unblocks the cleaner. It later continues the same copy if the cleaner has not run, and otherwise begins a new one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,24 +19,25 @@ use crate::object_storage::chunk::ChunkKind;
 use crate::replica::partition::{CleanerGuard, Partition, TierState};
 use crate::runtime::clock::now;
 
-/// After a cleaning, a compacted copy is due if the objects that it replaces reach this multiple of the log's size, or this age.
+/// Once the cleaner has run, a new compacted copy is due if the objects that it would replace reach this multiple of the log's
+/// size, or if one of them reaches `AGE_MS_MAX`.
 const SIZE_FACTOR_MAX: u64 = 2;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
-/// Limit for the superseded chunks that one run stores again.
+/// Limit for the superseded chunks that one call stores again under new keys.
 const RENEWALS_MAX: usize = 16;
 
-/// An incomplete compacted copy.
+/// A compacted copy that is still being uploaded.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Draft {
     stored: StoredCopy,
     /// The base of the next chunk.
     next: Offset,
-    /// The partition's number of cleanings when the draft began.
+    /// The number of times that the cleaner had started on the log when this copy began.
     cleanings: u64,
 }
 
 impl Job {
-    /// Sets the baseline, once in each leader epoch.
+    /// Finds the leader's baseline from listings of the bucket, once in each leader epoch.
     pub(super) async fn cover(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
         if !is_backed_up(partition)
             || self.entry.baseline().is_some()
@@ -68,7 +69,7 @@ impl Job {
 
     /// Uploads one object of a compacted copy, if one is due.
     pub(super) async fn copy_compacted(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
-        // Each early return releases the lock.
+        // Take the guard out of `self`, so that each early return unblocks the cleaner.
         let guard = self.cleaner_guard.take();
         if !TierState::of(partition).allows_compacted_copies() {
             self.draft = None;
@@ -142,7 +143,7 @@ impl Job {
         let built = match self.build(partition, draft.next, ChunkKind::Of(compacted_copy)).await? {
             Some(built) => built,
             None if partition.local_start_offset() > draft.next => return Ok(draft),
-            // The log has moved to another directory.
+            // The log has moved to another log directory.
             None => return Err(ErrorCode::ReplicaNotAvailable.into()),
         };
         let prefix = self.remote.timeline()?.compacted_copy_prefix(partition.key(), compacted_copy.id);
@@ -172,8 +173,8 @@ impl Job {
         Ok(())
     }
 
-    /// On a leader, stores some superseded chunks under names that are newer than the compacted copy. Each copy replaces its
-    /// original, so it must have the same records: earlier points need those that the cleaner has removed.
+    /// On a leader, stores some superseded chunks again, under keys that are newer than the compacted copy. It downloads them
+    /// instead of rebuilding them from the log, because earlier points need the records that the cleaner has removed.
     pub(super) async fn renew_superseded(
         &self,
         partition: &Partition,
@@ -192,7 +193,7 @@ impl Job {
                 return Err(self.failed_check(format!("{to} does not replace {from}")));
             }
             let Some(_permit) = self.resources.reserve_upload().await else { break };
-            // A copy by the bucket can be listed before it is complete.
+            // Do not use `Bucket::copy`, because a listing can show its result before it is complete.
             let object = read_object(&self.remote.bucket, &from, 0..renewed.size_bytes).await?;
             self.put(&to, vec![object]).await?;
             self.entry.add(partition, &[renewed]);
@@ -201,7 +202,7 @@ impl Job {
         Ok(outcome)
     }
 
-    /// Raises the retention limit as far as a new listing covers the log.
+    /// Raises the retention limit to the end of the records that a new listing shows in the bucket.
     pub(super) async fn raise_limit(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
         if partition.retention_limit().take_overrun() {
             self.remote.metrics.check_failed();
@@ -231,7 +232,7 @@ impl Job {
         Ok(())
     }
 
-    /// Requires a new compacted copy if the current one has lost an object, or a deposed leader has completed one with a higher id.
+    /// Requests a new compacted copy if the current one has lost an object, or a former leader completed one with a higher id.
     fn check_compacted_copy(&self, partition: &Partition, listed: &CompactedCopies) {
         let Some(current) = self.entry.coverage(partition).and_then(|it| it.compacted_copy) else { return };
         let valid = listed.valid(partition.local_start_offset(), &partition.history());
@@ -243,8 +244,8 @@ impl Job {
     }
 }
 
-/// Returns true if a chunk of a later epoch begins within a span above `from`. A replica that copied a cleaned log cannot tell
-/// which of the two an unclean election has discarded.
+/// Returns true if chunks of two leader epochs contain the same offset at or above `from`, and the catalog uses the earlier
+/// epoch. A replica that fetched a compacted log cannot tell which of the two chunks an unclean election has discarded.
 fn has_competing_epochs(catalog: &Catalog, from: Offset) -> bool {
     let mut chunks = catalog.chunks().iter().filter(|chunk| chunk.end > from);
     chunks
@@ -263,7 +264,7 @@ fn listed_end(
     if is_leader || !is_or_was_compacted(partition) {
         return end;
     }
-    // This follower can lack epochs whose records were all cleaned, and then sees gaps that the leader will never fill. Leaders
-    // upload in order, so its last valid chunk is enough. If it is elected, a gap makes it upload a compacted copy.
+    // A follower can lack epochs whose records were all compacted, and then sees gaps in the chunks that never close. Leaders
+    // upload in order, so it can trust its last valid chunk. If it becomes the leader, a gap makes it upload a compacted copy.
     catalog.spans().last().map_or(end, |last| last.end.max(end))
 }

@@ -1,6 +1,6 @@
-//! The steps of a leader's job that upload chunks and measure the backlog.
+//! The steps of a leader's job that upload chunks, and measure the bytes that are not uploaded yet.
 //!
-//! With a backup, every partition is uploaded, and also in short chunks, so that a restore needs only recent journals.
+//! With a backup, all partitions are uploaded, even before they fill a chunk, so that a restore needs only recent journals.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,14 +19,14 @@ use crate::object_storage::backup::coverage::is_backed_up;
 use crate::object_storage::chunk::{BuiltChunk, ChunkKind, build_chunk};
 use crate::replica::partition::{Partition, TierState};
 
-/// After this number of failed PUTs, a chunk's memory is freed.
+/// Limit for the attempts of one PUT. The job then frees the chunk's memory, and builds the chunk again later.
 const PUT_ATTEMPTS_MAX: usize = 3;
 /// How long a job waits before it is queued again, while uploads exceed their byte rate.
 const THROTTLE_DELAY: Duration = Duration::from_millis(100);
-/// With a backup, stable records wait this long for a full chunk. A simulated cluster runs for less than a minute.
+/// With a backup, records that do not fill a chunk are uploaded after this time. A simulation runs for less than a minute.
 const UNCHUNKED_AGE_MAX: Duration =
     Duration::from_secs(if cfg!(feature = "simulation") { 3 } else { 5 * 60 });
-/// The next short chunk replaces a last chunk below this size.
+/// If the last chunk is smaller than this, the next short chunk includes its records and replaces it.
 const REPLACED_BYTES_MAX: u64 = 1 << 20;
 
 impl Resources {
@@ -53,7 +53,7 @@ impl Job {
     }
 
     pub(super) fn set_pending_bytes(&mut self, bytes: u64) {
-        // The addition wraps too, so one atomic operation can also lower the sum.
+        // Both operations wrap around, so `fetch_add` also works if the value has fallen.
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.pending_bytes, bytes));
         self.remote.metrics.pending_bytes.fetch_add(change, Ordering::Relaxed);
     }
@@ -63,7 +63,7 @@ impl Job {
             return Ok(Outcome::Done);
         }
         if self.must_list {
-            // The failed PUT can also complete after this listing, so the next one follows soon.
+            // The failed PUT can still take effect after this listing, so reset the backoff to list again soon.
             self.full_listings.reset(Duration::ZERO);
             self.list(partition).await?;
         }
@@ -93,7 +93,7 @@ impl Job {
     ) -> Result<Outcome, TaskError> {
         let from = self.uploaded_end(partition);
         let BuiltChunk { chunk, parts, producers } = match self.build_next(partition, from, kind).await {
-            // The cleaner may have changed the records during the read.
+            // Discard the chunk, because the cleaner may have changed its records during the read.
             Ok(Some(built))
                 if built.chunk.base < self.entry.cleaned_end(partition)
                     && TierState::of(partition).allows_compacted_copies() =>
@@ -115,9 +115,9 @@ impl Job {
         Ok(Outcome::More)
     }
 
-    /// Builds the chunk that contains `from`. A short one includes a small previous chunk of the same segment and epoch.
+    /// Builds the chunk that contains `from`. A short chunk also includes a small previous chunk of the same segment and epoch.
     ///
-    /// A cleaned copy must not replace a stored chunk, because earlier points need the records that the cleaner has removed.
+    /// It does not if the cleaner has compacted that chunk's offsets, because earlier points need the removed records.
     async fn build_next(
         &self,
         partition: &Arc<Partition>,
@@ -167,7 +167,7 @@ impl Job {
         self.remote.bucket.put(key, parts).await
     }
 
-    /// Returns the first local offset that is not uploaded. A compacted copy does not count for a tiered log, whose readers need
+    /// Returns the first local offset that is not uploaded. For a tiered log, ignores the compacted copy, because reads need
     /// chunks.
     pub(super) fn uploaded_end(&self, partition: &Partition) -> Offset {
         let (catalog, state) = (self.entry.catalog(partition), TierState::of(partition));

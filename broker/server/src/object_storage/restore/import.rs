@@ -1,14 +1,14 @@
-//! The *import*: after a restore, it moves the records that are not on any disk from the source into the new timeline.
+//! The import after a restore: it copies the restored records that no broker has downloaded from the source to the new timeline.
 //!
 //! | module | job |
 //! |---|---|
 //! | `copy` | finds the offsets that the new timeline lacks, and copies inherited chunks |
-//! | `rebuild` | builds new chunks from journals, and from chunks that the restore changes |
-//! | `demand` | rebuilds at once for a waiting reader |
-//! | `finish` | on the active controller: imports everything, renews the pins and ends the import |
+//! | `rebuild` | builds new chunks from journals, and from chunks whose transactions the restore changes |
+//! | `demand` | rebuilds chunks at once if a read waits for them |
+//! | `finish` | on the active controller: imports all partitions, renews the pins and ends the import |
 //!
-//! During the import, listings and reads also see the source's inherited chunks, under the same names. Afterwards the new
-//! timeline has ordinary chunks for all restored offsets. Only pins are ever written to the source.
+//! During the import, listings and reads also find the inherited chunks in the source. Afterwards, the new timeline has its own
+//! chunks for all restored offsets. The import writes nothing to the source except pins.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -43,7 +43,7 @@ mod rebuild;
 /// Limit for [`RemoteStorage::start_delay`].
 const START_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// This process's part in an import. It is idle unless the metadata shows one.
+/// This process's state for an import. It does nothing unless the cluster metadata shows a running import.
 pub(crate) struct Import {
     bucket: Arc<dyn Bucket>,
     opener: Opener,
@@ -68,7 +68,7 @@ struct Importer {
 }
 
 impl RemoteStorage {
-    /// Lets this service take part in an import. Sends no request.
+    /// Prepares this node for an import, in case the cluster was restored. Sends no request to the bucket.
     pub(crate) fn enable_import(&self, config: &Config, quorum: &QuorumHandle) {
         let import = Import {
             bucket: self.bucket.clone(),
@@ -82,7 +82,7 @@ impl RemoteStorage {
         self.import.get_or_init(|| Arc::new(import));
     }
 
-    /// Returns the source of the restore. Needs no verified timeline, and also works if the import has just ended.
+    /// Returns the source of the restore. Also works before the timeline is verified, and just after the import has ended.
     pub(crate) async fn source(&self) -> Result<Arc<Source>, BackupError> {
         Ok(self.import.get().ok_or_else(not_restored)?.importer().await?.source.clone())
     }
@@ -92,12 +92,13 @@ impl RemoteStorage {
     }
 
     /// Returns how long a starting node postpones the import and the periodic jobs. Both list all partitions, which would delay
-    /// the first clients of a restored cluster. Journals, the jobs that they request, and readers do not wait.
+    /// the first clients of a restored cluster. Reads, journals and the jobs that journals request are not postponed.
     pub(crate) fn start_delay(&self) -> Duration {
         self.running_import().map_or(Duration::ZERO, |_| self.interval.min(START_DELAY_MAX))
     }
 
-    /// Returns true if the plan proves that the leader in `epoch` would find no compacted copy and no cleaned records.
+    /// Returns true if the plan shows that the log has no compacted copy and was not compacted. The leader of `epoch` then needs
+    /// no listing to find its baseline.
     pub(crate) fn has_restored_baseline(&self, partition: &Partition, epoch: LeaderEpoch) -> bool {
         let Some(importer) = self.import.get().and_then(|import| import.importer.load_full()) else {
             return false;
@@ -106,14 +107,14 @@ impl RemoteStorage {
             && !is_or_was_compacted(partition)
     }
 
-    /// Returns the offset from which a running import stores the partition's records. Listings may not show them yet.
+    /// During an import, returns the partition's restored log start offset. Listings may not show the chunks from there on yet.
     pub(crate) async fn import_start(&self, key: Key) -> Result<Option<Offset>, BucketError> {
         let Some(import) = self.running_import() else { return Ok(None) };
         let importer = import.importer().await.map_err(bucket_error)?;
         Ok(importer.source.remote_cut(key).map(|cut| cut.log_start))
     }
 
-    /// Adds the inherited chunks to `own`, a listing of the partition that has not begun yet.
+    /// Runs `own`, a listing of the partition in this timeline, and adds the inherited chunks. `own` must not have started yet.
     pub(crate) async fn with_inherited(
         &self,
         key: Key,
@@ -124,7 +125,7 @@ impl RemoteStorage {
         Ok(merge(own, inherited))
     }
 
-    /// Starts a task that ends when the cluster has no import. The timeline must be open.
+    /// Starts the task that runs the import. It ends as soon as the cluster has no running import. The timeline must be open.
     pub(crate) fn start_import(self: &Arc<Self>, stop: CancellationToken) {
         let remote = self.clone();
         task::spawn_essential("import", async move {
@@ -171,7 +172,7 @@ impl Import {
         Ok(inherited.into_iter().map(|it| it.0).collect())
     }
 
-    /// Reads a range of an own or inherited chunk.
+    /// Reads a byte range of a chunk, from the source or from the new timeline.
     pub(crate) async fn get(&self, key: Key, chunk: Chunk, range: Range<u64>) -> Result<Bytes, BucketError> {
         let importer = self.importer().await.map_err(bucket_error)?;
         importer.get(key, chunk, range).await
@@ -179,14 +180,15 @@ impl Import {
 }
 
 impl Importer {
-    /// A leader with a remote part uploads no compacted copy. The first leader has had one since the restore if its end is unchanged.
+    /// Returns true for the first leader after the restore, if its remote part still ends at the restored end. The log has then
+    /// had a remote part ever since the restore, and such a log gets no compacted copy.
     fn excludes_compacted_copies(&self, key: Key, epoch: LeaderEpoch, remote: Range<Offset>) -> bool {
         self.source.plan().epoch.0.checked_add(1) == Some(epoch.0)
             && !remote.is_empty()
             && self.source.remote_cut(key).is_some_and(|cut| cut.restored_end() == remote.end)
     }
 
-    /// Tries the original before its copy, which may not exist or be complete yet.
+    /// Reads from the source first, because the copy in the new timeline may be missing or incomplete.
     async fn get(&self, key: Key, chunk: Chunk, range: Range<u64>) -> Result<Bytes, BucketError> {
         let (mut holders, mut failure) = (self.source.holders(key, chunk), None);
         holders.push(&self.own);
@@ -201,7 +203,7 @@ impl Importer {
     }
 }
 
-/// Joins two listings. An inherited chunk hides its copy, because an incomplete copy is listed with another size.
+/// Merges two listings. If both have a chunk, keeps the inherited one, because an incomplete copy is listed with the wrong size.
 fn merge(mut own: Vec<Chunk>, inherited: Vec<Chunk>) -> Vec<Chunk> {
     let names: BTreeSet<Chunk> = inherited.iter().map(|chunk| Chunk { size_bytes: 0, ..*chunk }).collect();
     own.retain(|chunk| !names.contains(&Chunk { size_bytes: 0, ..*chunk }));

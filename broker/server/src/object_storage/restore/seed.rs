@@ -1,13 +1,13 @@
-//! *Seeding*: a broker of a restored cluster creates the logs of its replicas, before recovery opens them.
+//! Seeding: a broker of a restored cluster creates the logs of its replicas, before recovery opens them.
 //!
-//! | partition | a replica that may lead | another replica |
+//! | partition | a replica that may become the leader | another replica |
 //! |---|---|---|
-//! | downloaded | gets all records | gets no log, and copies the leader's |
+//! | downloaded: compacted, internal or mirrored | gets all records | gets no log, and fetches from the leader |
 //! | not in the plan | gets an empty log at offset 0 from recovery | the same |
-//! | any other | is empty at the restored end, and has the records as its remote part | the same |
+//! | any other | gets an empty log at the restored end; the records are its remote part | the same |
 //!
-//! A replica with a log or an assigned directory is not seeded. A restart therefore needs no bucket, and the backup never
-//! replaces a lost log. The broker stays fenced while the bucket fails, and a failed write stops it.
+//! A replica that has a log or an assigned log directory is not seeded. A restart therefore needs no bucket, and old records from
+//! the backup never replace a lost log. The broker stays fenced while the bucket fails, and it stops if a disk write fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ pub(crate) async fn seed(
         remote.report_journal(Err(&error));
         tokio::time::sleep(delay).await;
         delay = (delay * 2).min(RETRY_DELAY_MAX);
-        // An administrator can delete a topic whose backup is damaged.
+        // Retry with the current metadata, because an administrator may have deleted the topic whose backup is damaged.
         image = quorum.committed();
     }
 }
@@ -96,7 +96,7 @@ async fn attempt(
     Arc::new(seeding).run(seeds, move |keys| source.read(keys)).await
 }
 
-/// One attempt. No log gets its name before all are complete.
+/// One attempt to seed this broker's logs. They stay in a staging directory until all of them are complete.
 struct Seeding {
     partitions: Partitions,
     image: Arc<MetadataImage>,
@@ -136,7 +136,7 @@ impl Seeding {
         task::spawn_blocking(move || self.partitions.install_seeded(&self.image, &logs)).await?
     }
 
-    /// Distinguishes a partition that `restore.partial` did not find from one that was added after the restore.
+    /// Returns true for a partition that `restore.partial` did not find, and false for one that was created after the restore.
     fn is_omitted(&self, seed: &Seed) -> bool {
         let partition = self.image.partition(&seed.name.topic, seed.key.partition);
         seed.may_lead

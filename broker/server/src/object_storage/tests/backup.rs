@@ -18,7 +18,7 @@ use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::CopyCompacted, Step::Release];
 
-/// Each segment holds one record.
+/// Configures a compacted topic with one record in each segment.
 fn compacted(config: &mut TopicConfig) {
     (config.cleanup_compact, config.cleanup_delete, config.segment_bytes) = (true, false, 100);
     config.min_cleanable_dirty_ratio = 0.0;
@@ -48,7 +48,7 @@ fn mk_log(change: impl Fn(&mut TopicConfig)) -> Arc<Partition> {
     partition
 }
 
-/// Returns the end of the cleaning, if one was possible.
+/// Runs the cleaner, and returns the offset up to which it compacted the log, if it could run.
 fn compact(partition: &Partition) -> Option<i64> {
     let plan = partition.cleaner().plan(now()).unwrap()?;
     let _guard = CleanerGuard::try_new(partition)?;

@@ -1,7 +1,7 @@
 //! The read cache: verified footers and blocks of chunks, and the GETs that load them.
 //!
-//! No function here waits. A miss starts a GET in its own task, so the GET outlives the request and all readers share it. A
-//! failure is cached until its back-off ends.
+//! No function here waits. A cache miss starts a GET in its own task, so the GET outlives the fetch request, and all readers
+//! share it. A failure is cached until its backoff ends.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,11 +29,11 @@ mod table;
 
 use table::{Content, Id, Load, Table};
 
-/// Size of the first GET for a footer.
+/// The first GET for a footer reads this many bytes from the end of the object.
 const TAIL_BYTES: usize = 64 << 10;
 /// Maximum size of a GET of several blocks.
 const GET_BYTES_MAX: usize = 4 << 20;
-/// The pause before another attempt, if a limit has prevented a request.
+/// The pause before another attempt, if the throttle or a limit of the cache has prevented a request.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The reason why data is not available now.
@@ -76,7 +76,7 @@ impl Cache {
 #[derive(Default)]
 pub(crate) struct Blocks {
     pub(crate) contents: Vec<Bytes>,
-    /// The largest window that loaded one of them, or 0 if all have been read before.
+    /// The largest `Load::window_bytes` of the blocks that are read for the first time, or 0. It sets the size of the read-ahead.
     pub(crate) window_bytes: usize,
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct ChunkReader {
     pub(crate) key: Key,
     pub(crate) chunk: Chunk,
     pub(crate) throttle: Option<Arc<Throttle>>,
-    /// Set while the chunk can be in the source of a restore.
+    /// Set during an import, when the chunk may exist only in the source.
     pub(crate) import: Option<Arc<Import>>,
 }
 
@@ -98,7 +98,7 @@ impl ChunkReader {
         self.find_footer(false)
     }
 
-    /// Returns the first of the blocks `indexes`, and the cached ones after it until those have `bytes_max`.
+    /// Returns the first block of `indexes`, and up to about `bytes_max` of the cached blocks after it. Starts a GET on a miss.
     pub(crate) fn blocks(
         &self,
         footer: &Arc<ChunkFooter>,
@@ -106,7 +106,7 @@ impl ChunkReader {
         bytes_max: usize,
     ) -> Result<Blocks, Miss> {
         let (mut table, now) = (self.cache.table(), Instant::now());
-        // The reader may skip most of the first block.
+        // Do not count the first block against `bytes_max`, because the reader may skip most of it.
         let wanted =
             bytes_max.saturating_add(footer.blocks.get(indexes.start).map_or(0, |it| it.size_bytes as usize));
         let (mut blocks, mut total) = (Blocks::default(), 0);
@@ -131,8 +131,8 @@ impl ChunkReader {
         Ok(blocks)
     }
 
-    /// Loads the blocks of `offsets` that are within a reader's window. `distance` is the number of bytes between the reader and
-    /// `offsets`. Returns the distance after these blocks, or `None` if the read-ahead ends in this chunk.
+    /// Starts to load the blocks of `offsets` that are at most `window_bytes` ahead of a reader. `distance` is the bytes from the
+    /// reader to `offsets`. Returns the distance to the end of `offsets`, or `None` if the read-ahead ends before that.
     pub(crate) fn read_ahead(
         &self,
         offsets: Range<Offset>,
@@ -143,7 +143,7 @@ impl ChunkReader {
         let (indexes, get_bytes) = (blocks_of(&footer, offsets), GET_BYTES_MAX.min(window_bytes / 2));
         let mut table = self.cache.table();
         for index in indexes.clone() {
-            // Waiting until a whole GET fits avoids one small GET for each fetch.
+            // Stop unless a GET of the full size fits into the window. Otherwise, each fetch would cause one small GET.
             if distance + get_bytes > window_bytes {
                 return None;
             }
@@ -182,7 +182,7 @@ impl ChunkReader {
         Err(pending(self.start(&mut table, load, None)))
     }
 
-    /// Returns the missing blocks at the start of `indexes` that fit into one GET. The first may exceed `bytes_max`.
+    /// Returns the uncached blocks at the start of `indexes` that fit into one GET. The first block may exceed `bytes_max`.
     fn missing_blocks(
         &self,
         table: &Table,
@@ -271,7 +271,7 @@ impl ChunkReader {
             let content = body.as_mut().map_err(|error| error.clone()).and_then(|rest| {
                 let content = rest.split_to(bytes.min(rest.len()));
                 block.verify(&content).map_err(damaged)?;
-                // A slice would keep the memory of the other blocks after their eviction.
+                // Copy the block, because a slice would keep the whole response in memory after the other blocks are evicted.
                 Ok(Content::Block(Bytes::copy_from_slice(&content)))
             });
             results.push((id, content));
@@ -291,7 +291,7 @@ pub(crate) fn damaged(reason: impl ToString) -> BucketError {
     BucketError::Damaged(reason.to_string())
 }
 
-/// Waits for `loading`, or pauses if there is none.
+/// Returns a miss that makes the reader wait for `loading`, or for a short pause if no GET could start.
 pub(crate) fn pending(loading: Option<Loading>) -> Miss {
     Miss::Pending(loading.unwrap_or_else(|| sleep(RETRY_PAUSE).boxed()))
 }

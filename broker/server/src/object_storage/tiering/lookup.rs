@@ -1,7 +1,7 @@
 //! Offset lookups that include the remote part of a log: by timestamp, and for the end of the uploaded records.
 //!
-//! A search reads the local log first, and then the remote part as it is afterwards, so it also finds records that are offloaded
-//! in between. The timestamp of a chunk or block is only an upper bound, because its record can be outside the searched offsets.
+//! A search reads the local log first, and only then gets the bounds of the remote part, so it misses no record that is offloaded
+//! in between. The largest timestamp of a chunk or block is only an upper bound: that record can be outside the searched offsets.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -34,10 +34,10 @@ pub(crate) enum Goal {
     MaxTimestamp,
 }
 
-/// A lookup whose local step is complete.
+/// The result of a lookup after the local log has been searched.
 pub(crate) enum Lookup {
     Done(Option<ListedOffset>),
-    /// Waits for the bucket, within a time limit.
+    /// A future that searches the bucket, within a time limit.
     RemoteStorage(BoxFuture<'static, Found>),
 }
 
@@ -54,7 +54,7 @@ impl Lookups<'_> {
     pub(crate) async fn by_time(&self, goal: Goal, end: Offset) -> Result<Lookup, ErrorCode> {
         let local = self.partition.on_reader_thread(move |partition| match goal {
             Goal::Since(timestamp) => partition.offset_for_timestamp(timestamp, end),
-            // The comparison with the remote records needs the largest timestamp even if it is above `end`.
+            // Do not stop at `end`, because remote records are compared with the largest timestamp of the whole local log.
             Goal::MaxTimestamp => partition.offset_of_max_timestamp(Offset(i64::MAX)),
         });
         let search = Search { goal, best: local.await? };
@@ -70,7 +70,7 @@ impl Lookups<'_> {
         }))
     }
 
-    /// Finds the last uploaded offset. Unless `may_wait`, a missing catalog is OFFSET_NOT_AVAILABLE.
+    /// Finds the last uploaded offset. If that needs a listing and `may_wait` is false, fails with OFFSET_NOT_AVAILABLE.
     pub(crate) fn latest_tiered(&self, may_wait: bool) -> Result<Lookup, ErrorCode> {
         self.in_catalog(may_wait, |_, catalog| {
             let span = catalog.spans().last()?;
@@ -104,7 +104,7 @@ impl Lookups<'_> {
         may_wait: bool,
         find: fn(&Partition, &Catalog) -> Option<ListedOffset>,
     ) -> Result<Lookup, ErrorCode> {
-        // Only followers do not wait. They also need the chunks of a restored topic that is not tiered.
+        // `may_wait` is false only for followers. They also need the chunks of a restored topic that is not tiered.
         let state = TierState::of(self.partition);
         let Some(remote) = self.remote.filter(|_| state.is_tiered || (!may_wait && state.keeps_remote))
         else {
@@ -149,15 +149,15 @@ struct Search {
     best: Option<ListedOffset>,
 }
 
-/// The offsets that a step of a search examines.
+/// The offsets that a search by timestamp examines next, and the block that contains them.
 struct Candidate {
     offsets: Range<Offset>,
-    /// `None` if the timestamps show that these offsets have no better record.
+    /// `None` if the largest timestamps show that these offsets have no better match than the current one.
     block: Option<Bytes>,
 }
 
 impl Search {
-    /// Examines the most promising block of `offsets`, and then repeats that for the offsets before and after it.
+    /// Scans the block whose largest timestamp is the best match, and then repeats that for the offsets before and after it.
     async fn run(
         mut self,
         remote: &Arc<RemoteStorage>,
@@ -192,7 +192,7 @@ impl Search {
         Ok(self.best)
     }
 
-    /// Returns true if a record with this timestamp and offset is better than the best one.
+    /// Returns true if a record with this timestamp and offset matches the goal better than the best record so far.
     fn is_better(&self, timestamp: Timestamp, offset: Offset) -> bool {
         match self.goal {
             Goal::Since(since) => timestamp >= since && self.best.is_none_or(|best| offset < best.offset),
@@ -205,7 +205,7 @@ impl Search {
         }
     }
 
-    /// Makes a record the best one if it is better, and returns true in that case.
+    /// Stores `record` as the best match if it is better than the current one, and returns true in that case.
     fn offer(&mut self, record: ListedOffset) -> bool {
         let is_better = self.is_better(record.timestamp, record.offset);
         if is_better {
@@ -214,7 +214,7 @@ impl Search {
         is_better
     }
 
-    /// Returns the most promising span, clipped to `offsets`. Fails at a gap that could hide a better record.
+    /// Returns the span in `offsets` whose largest timestamp is the best match. Fails if a missing chunk could be better.
     fn best_span(mut self, catalog: &Catalog, offsets: Range<Offset>) -> Result<Option<Span>, BucketError> {
         let (mut offset, mut best) = (offsets.start, None);
         while offset < offsets.end && self.is_better(Timestamp(i64::MAX), offset) {
@@ -257,7 +257,7 @@ impl Search {
         Ok(Candidate { offsets, block: reader.blocks(&footer, index..index + 1, 0)?.contents.pop() })
     }
 
-    /// Offers the records of `block` that are in `offsets`.
+    /// Updates the best match with the records of `block` that are in `offsets`.
     fn scan(mut self, block: Bytes, offsets: Range<Offset>) -> Result<Self, BatchError> {
         for batch in batches(block) {
             let batch = batch?;

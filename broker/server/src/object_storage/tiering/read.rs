@@ -1,9 +1,9 @@
-//! Completes the reads that a partition marks as remote.
+//! Serves the fetches whose offset is in the remote part of a log.
 //!
-//! A read never waits for the bucket. It returns cached batches of one span, or else a [`Loading`]. A missing or damaged
-//! chunk causes a new listing, and is KAFKA_STORAGE_ERROR if the offset is still unreadable. After other failures the reader gets
-//! no records until the bucket works again. Offsets that no chunk covers are never skipped. During an import, the reader
-//! waits until they are rebuilt.
+//! A read never waits for the bucket. It returns cached batches of one chunk, or else a [`Loading`] that the caller can wait for.
+//! A missing or damaged chunk causes a new listing, and then KAFKA_STORAGE_ERROR if the offset is still unreadable. After other
+//! failures, reads return no records until the bucket works again. A read never skips offsets that are in no chunk. During an
+//! import, it waits until their chunks are rebuilt.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -69,14 +69,14 @@ pub(crate) struct RemoteRead {
 
 enum Step {
     Done(Read),
-    /// The span has no batch for the reader, which continues at this offset.
+    /// The examined blocks have no batch at or after the requested offset, so the read continues at this offset.
     Skip(Offset),
-    /// The follower must restart its log at the end of a chunk.
+    /// The reader is a follower that must skip the remote records, and restart its log at the end of a chunk.
     Moved,
 }
 
 impl RemoteStorage {
-    /// Adds the records to `read`, the partition's result for `request`. Waits only for the local disk.
+    /// Adds records from the cache to `read`, which is the partition's result for `request`. Never waits for the bucket.
     pub(crate) async fn read(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -93,14 +93,14 @@ impl RemoteStorage {
                     return Ok(RemoteRead { read, loading });
                 }
             }
-            // The divergence check applies only to the reader's own offset.
+            // Skip the check for a diverged log, because it applies only to the offset that the reader requested.
             request.last_fetched_epoch = LeaderEpoch::NONE;
             read = partition.read_async(&request).await?;
         }
         Ok(RemoteRead { read, loading: None })
     }
 
-    /// Returns the time for which a consumer's fetch waits for a load, even if its own limit is shorter.
+    /// Returns how long a consumer's fetch waits for records from the bucket, even if its own maximum wait is shorter.
     pub(crate) fn fetch_wait(&self) -> Duration {
         clamp::millis(self.live.current().int(&tier::REMOTE_FETCH_MAX_WAIT_MS))
     }
@@ -120,7 +120,7 @@ impl RemoteStorage {
         })
     }
 
-    /// Resolves a chunk to its bucket and object key. All reads use this function.
+    /// Returns a reader for a chunk. All reads of tiered records use this function.
     pub(crate) fn open_chunk(&self, key: Key, chunk: Chunk) -> Result<ChunkReader, BucketError> {
         let (bucket, object_key) = (self.bucket.clone(), self.timeline()?.chunk_key(key, &chunk));
         let (cache, import) = (self.reader.cache.clone(), self.running_import().cloned());
@@ -227,7 +227,7 @@ impl RemoteStorage {
         Ok(Step::Done(Read { records, aborted, ends_early: true, ..read.clone() }))
     }
 
-    /// Stops at the first failure. The read that needs those records handles it.
+    /// Starts to load the blocks after a read. Stops at the first failure, which the read that needs those records will handle.
     fn read_ahead(
         &self,
         partition: &Partition,
@@ -246,13 +246,13 @@ impl RemoteStorage {
     }
 }
 
-/// Returns the span of an offset in the remote part. A gap counts as damage.
+/// Returns the span that contains a remote offset. If no chunk has the offset, the error is `Damaged`.
 pub(crate) fn require_span(catalog: &Catalog, offset: Offset) -> Result<Span, BucketError> {
     catalog.span_at(offset).ok_or_else(|| damaged(format!("no chunk has offset {offset}")))
 }
 
 /// Returns the batches below `end` that fit into `request`, and the offset after them. Returns `None` if the blocks have no batch
-/// of any size in that range.
+/// between the requested offset and `end`. If the first batch is too large, returns empty records instead.
 fn select_batches(
     blocks: &[Bytes],
     request: &ReadRequest,

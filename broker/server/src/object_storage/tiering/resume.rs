@@ -1,7 +1,7 @@
 //! Chooses the offset at which a follower continues after OFFSET_MOVED_TO_TIERED_STORAGE (KIP-405, KIP-1023).
 //!
-//! The follower's own epochs do not show which chunks are valid. The footer of the leader's last chunk does, because two logs
-//! with the same epoch at one offset are equal below that offset.
+//! The follower cannot use its own history to check the chunks. It uses the epochs in the footer of the leader's last chunk,
+//! because two logs with the same leader epoch at one offset are equal below that offset.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use milena_storage::log::{ProducersAt, Resume};
 use crate::object_storage::RemoteStorage;
 use crate::replica::partition::Partition;
 
-/// After this number of resumes in one leader epoch, a follower continues after the last chunk. It would never reach the local
-/// start of a leader that offloads during each lookup.
+/// A follower first tries to resume at the leader's local start. After this many attempts in one leader epoch, it resumes after
+/// the last chunk instead, because it would never catch up with a leader that offloads during each attempt.
 const RESUMES_AT_LOCAL_START_MAX: u32 = 2;
 
 /// The leader's responses to ListOffsets.
@@ -31,7 +31,7 @@ pub(crate) struct LeaderTier {
 
 impl RemoteStorage {
     /// Returns the state with which the follower restarts its log. Fails if the follower would discard or skip a record that is
-    /// on its own disk or the leader's, but not in the bucket.
+    /// not in the bucket, but only on its own disk or the leader's.
     pub(crate) async fn find_resume(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -65,7 +65,7 @@ impl RemoteStorage {
         Ok(Resume { log_start, epochs: footer.info.epochs.clone(), producers })
     }
 
-    /// Returns the catalog for the leader's history, and the log start from which that history is known.
+    /// Returns the catalog for the leader's history, from a new listing, and the log start offset at which that history begins.
     async fn catalog_of_leader(
         self: &Arc<Self>,
         partition: &Arc<Partition>,

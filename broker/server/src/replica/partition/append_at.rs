@@ -1,4 +1,4 @@
-//! Appends batches that already have their offsets to the log of a leader. [`padding`] covers the gaps between them.
+//! Appends batches that already have their offsets to the log of a leader. [`padding`] fills the gaps between them.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ use crate::runtime::clock::now;
 
 pub(super) mod padding;
 
-/// Writes as the leader of `epoch`. Its creator holds the `writes` lock, and must publish the state.
+/// Appends as the leader of `epoch`. The code that creates it must hold the `writes` lock, and publish the state afterwards.
 pub(crate) struct OffsetWriter<'a> {
     pub(super) partition: &'a Partition,
     pub(super) epoch: LeaderEpoch,
 }
 
 impl Partition {
-    /// Runs `write` as the leader of `epoch`, and publishes its effect even if it fails. Returns the log end. Fails with
-    /// POLICY_VIOLATION unless the configuration `is_allowed`. Blocks.
+    /// Runs `write` as the leader of `epoch`, and publishes the new state even if it fails. Returns the log end offset. Fails
+    /// with POLICY_VIOLATION if `is_allowed` rejects the topic's configuration. Blocks.
     pub(crate) fn append_at_offsets(
         self: &Arc<Self>,
         epoch: LeaderEpoch,
@@ -45,7 +45,7 @@ impl Partition {
 }
 
 impl OffsetWriter<'_> {
-    /// Moves a log without batches and epochs up to `start`. Followers get OFFSET_OUT_OF_RANGE and restart there too.
+    /// Makes a log that has no batches and no epochs begin at `start`. Followers get OFFSET_OUT_OF_RANGE and restart there too.
     pub(crate) fn start_unused_log_at(&self, start: Offset) -> Result<(), ErrorCode> {
         let log = self.partition.log();
         if start <= log.end_offset() || log.last_epoch().is_some() || log.size_bytes() > 0 {

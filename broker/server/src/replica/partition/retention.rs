@@ -25,7 +25,7 @@ impl Partition {
             }
             let mut retention = total_retention(&config, now);
             if !remote_part(&self.log()).is_empty() && !RemotePart(self).may_expire_unlisted(&config, now) {
-                // Deleting a segment also discards the remote part, whose timestamps can be later than the segment's.
+                // Pause retention by time: deleting a segment also discards the remote part, whose timestamps can be later.
                 retention.age_ms_max = None;
             }
             let rolled = self.roll_if_expired(now, retention, self.high_watermark());
@@ -40,7 +40,7 @@ impl Partition {
         Ok(deleted.unwrap_or(0))
     }
 
-    /// Rolls if the log ends at or below `limit` and `retention` releases all of it. The caller holds the directory lock.
+    /// Rolls if the log ends at or below `limit`, and all its records have expired. The caller holds the directory lock.
     pub(super) fn roll_if_expired(
         &self,
         now: Timestamp,
@@ -111,7 +111,7 @@ impl Partition {
         Ok(moved?)
     }
 
-    /// Runs `change` under the directory lock if the leader epoch is still `epoch`. Publishes its effect even if it fails.
+    /// Runs `change` under the directory lock if the leader epoch is still `epoch`. Publishes the new state even if it fails.
     pub(super) fn change_in_epoch<T>(
         &self,
         epoch: LeaderEpoch,

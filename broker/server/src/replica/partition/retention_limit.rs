@@ -1,7 +1,7 @@
 //! The retention limit of a log: retention and the cleaner change only the records below it.
 //!
-//! When they need to pass the limit, they mark it as *reached*. The backup then lists the bucket, and raises the limit to the end
-//! of the uploaded records. If it is still reached at their next attempt and the disk is nearly full, they ignore it.
+//! If they want to pass the limit, they mark it as *reached*. The backup then lists the bucket, and raises the limit to the end
+//! of the uploaded records. They ignore the limit if the disk is full, or if it is nearly full and the limit was already reached.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_storage::Retention;
@@ -14,26 +14,26 @@ use crate::replica::log_dir::LogDir;
 #[cfg(not(test))]
 use crate::replica::log_dir::volume_bytes;
 
-/// Above this use of a disk, retention and the cleaner do not wait for uploads.
+/// If more than this percentage of a disk is used, retention and the cleaner do not wait for uploads.
 const DISK_PERCENT_MAX: i64 = 90;
 
-/// Its lock is never held during a disk call, or while another lock is taken.
+/// The retention limit of one log. Its lock is never held during a disk call, or while another lock is taken.
 #[derive(Debug, Default)]
 pub(super) struct State {
     offset: Offset,
     is_reached: bool,
-    /// True if records above the limit were discarded, until the job has counted that.
+    /// True if records above the limit were discarded, until the replica's job has counted that in the metrics.
     is_overrun: bool,
-    /// The base of the last chunk that could not be built, because of damage or the message formats 0 and 1.
+    /// The base offset of the last chunk that could not be built, because the log is damaged or has message format v0 or v1.
     unreadable: Option<Offset>,
     cleanings: Cleanings,
 }
 
-/// The cleanings that have begun since the log was opened.
+/// Counts how often the cleaner has started on this log since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Cleanings {
     pub(crate) count: u64,
-    /// They changed no record at or above this offset.
+    /// The cleaner has changed no record at or above this offset.
     pub(crate) end: Offset,
 }
 
@@ -46,7 +46,7 @@ impl Partition {
 }
 
 impl RetentionLimit<'_> {
-    /// Sets the limit to offset 0. Until then, the log has no limit.
+    /// Turns the limit on, at offset 0. Before this call, the log has no limit.
     pub(crate) fn enable(&self) {
         self.0.retention_limit.get_or_init(Box::default);
     }
@@ -60,8 +60,8 @@ impl RetentionLimit<'_> {
         self.lock().filter(|limit| limit.is_reached).map(|limit| limit.offset)
     }
 
-    /// Raises the limit to `covered_end`, which runs while no truncation can change the history. Returns whether the limit rose.
-    /// Blocks.
+    /// Raises the limit to the result of `covered_end`. The log cannot be truncated during that call. Returns true if the limit
+    /// rose. Blocks.
     pub(crate) fn raise(
         &self,
         epoch: LeaderEpoch,
@@ -91,14 +91,14 @@ impl RetentionLimit<'_> {
         let committed = self.0.high_watermark();
         let Some(unreadable) = self.lock().map(|limit| limit.unreadable) else { return Ok(committed) };
         let wanted = self.0.change_log(|log| log.expired_end(now, retention, committed))?;
-        // Uploads cannot continue until the unreadable records are deleted.
+        // Ignore the limit if that deletes unreadable records, because uploads cannot continue until they are deleted.
         let frees_uploads = unreadable.is_some_and(|at| (self.0.local_start_offset()..wanted).contains(&at));
         let end = if frees_uploads { wanted } else { self.permitted_end(wanted) };
         self.report_overrun(end);
         Ok(end.min(committed))
     }
 
-    /// Returns how far the records below `wanted` may be discarded. Marks the limit as reached if it is lower. Blocks.
+    /// Returns the offset below which records may be discarded, at most `wanted`. Marks a lower limit as reached. Blocks.
     pub(super) fn permitted_end(&self, wanted: Offset) -> Offset {
         let start = self.0.local_start_offset();
         let Some(mut limit) = self.lock() else { return wanted };
@@ -113,7 +113,7 @@ impl RetentionLimit<'_> {
         if dir.health.is_full() || (was_reached && is_nearly_full(&dir)) { wanted } else { offset }
     }
 
-    /// Must precede the first change of a cleaning that ends at `end`.
+    /// Records that the cleaner will compact the log below `end`. Call it before the cleaner changes any record.
     pub(super) fn record_cleaning(&self, end: Offset) {
         if let Some(mut limit) = self.lock() {
             limit.cleanings =
@@ -128,7 +128,7 @@ impl RetentionLimit<'_> {
         }
     }
 
-    /// The records that will replace those from `end` on are in no listing.
+    /// Lowers the limit after a truncation to `end`, because the records that are appended from there on are not uploaded.
     pub(super) fn truncate(&self, end: Offset) {
         if let Some(mut limit) = self.lock() {
             limit.offset = limit.offset.min(end);
@@ -154,9 +154,9 @@ impl RetentionLimit<'_> {
     }
 }
 
-/// A volume of unknown size keeps its records until a write fails.
+/// Returns true above [`DISK_PERCENT_MAX`]. Returns false if the volume's size is unknown, so records stay until a write fails.
 pub(super) fn is_nearly_full(dir: &LogDir) -> bool {
-    // The path of an in-memory disk must not be looked up on the host.
+    // The simulated disk is in memory, so its path must not be looked up in the real file system.
     if cfg!(feature = "simulation") {
         return false;
     }

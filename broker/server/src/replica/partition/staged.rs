@@ -1,4 +1,4 @@
-//! Writes the log of a restored partition without syncs. All calls block.
+//! Writes the log of a restored partition in the staging directory, without syncs. All calls block.
 
 use std::ops::Range;
 use std::path::Path;
@@ -17,7 +17,7 @@ use super::follow::{groups, placed};
 use super::{ReplicaProducers, log_config, replica_rules};
 use crate::runtime::clock::now;
 
-/// A log that no partition uses yet.
+/// A log that a restore is writing. No `Partition` uses it yet.
 pub(crate) struct StagedLog {
     disk: Arc<dyn Disk>,
     topic_id: TopicId,
@@ -27,12 +27,13 @@ pub(crate) struct StagedLog {
     epochs: Vec<EpochStart>,
     plan_epoch: LeaderEpoch,
     producers: Replica,
-    /// The empty state that replaces `producers` at the end. `None` for a mirror, whose source continues its transactions.
+    /// An empty producer state, which the final snapshot stores instead of `producers`. `None` for a mirrored topic, which keeps
+    /// its producers because the mirror's source continues their transactions.
     no_producers: Option<Replica>,
 }
 
 impl StagedLog {
-    /// Creates an empty log: at the log start if the partition is downloaded, otherwise at the restored end.
+    /// Creates an empty log. It begins at the log start offset if the partition is downloaded, and otherwise at the restored end.
     pub(crate) fn create(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -42,7 +43,7 @@ impl StagedLog {
         plan_epoch: LeaderEpoch,
     ) -> Result<Self, StorageError> {
         let end = cut.restored_end();
-        // A tiered log would sync its start.
+        // Open the log as not tiered, because a tiered log would sync `.milena_remote`.
         let log_config = LogConfig { is_tiered: false, preallocate: false, ..log_config(config) };
         let start_offset = Some(if cut.is_downloaded { cut.log_start } else { end });
         let options = LogOpenOptions { start_offset, now: now(), ..LogOpenOptions::default() };
@@ -74,10 +75,10 @@ impl StagedLog {
         groups(batches, self.segment_bytes).try_for_each(|group| self.write(&placed(&group)))
     }
 
-    /// Appends `added` from the restored end on, and writes the remaining files. Returns the offsets of the log.
+    /// Appends `added` after the restored records, and writes the log's other files. Returns the range of its offsets.
     pub(crate) fn finish(mut self, added: &[RecordBatch]) -> Result<Range<Offset>, StorageError> {
         if self.log.end_offset() < self.restored.end {
-            // The last batches were cleaned or left out. An empty batch prevents a second use of their offsets.
+            // The last batches were compacted or omitted. Append an empty batch, so that their offsets are not assigned again.
             let base_offset = self.restored.end + -1;
             let leader_epoch = self.epochs.last().map_or(self.plan_epoch, |last| last.epoch);
             self.write(&[AssignedBatch {
@@ -95,7 +96,7 @@ impl StagedLog {
             let replica = self.no_producers.as_mut().unwrap_or(&mut self.producers);
             self.log.write_snapshot(&ReplicaProducers::new(replica, now()))?;
         }
-        // This file comes after the batches, because the first append would sync it.
+        // Write the topic id after the batches, because the first append would sync its file.
         dir::write_topic_id(&*self.disk, self.log.dir(), self.topic_id)?;
         self.log.finish_restored(start, &self.epochs)?;
         Ok(start..end)

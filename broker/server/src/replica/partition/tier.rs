@@ -1,7 +1,7 @@
-//! The partition's side of tiered storage (KIP-405, KIP-950), called by `object_storage`. A partition never calls the bucket.
+//! Moves the bounds of a log's remote part (KIP-405, KIP-950). `object_storage` calls this; a partition never calls the bucket.
 //!
-//! The *remote part* of a log reaches from the log start offset to the local start offset. Only chunks hold its records. Both
-//! offsets change under the directory lock, which also excludes truncations and the end of a move.
+//! The remote part reaches from the log start offset to the local start. Both offsets change only under the directory lock, so a
+//! truncation or the end of a move between log directories cannot run at the same time.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ use super::retention_limit::is_nearly_full;
 use super::{Failure, Partition};
 use crate::runtime::clock::now;
 
-/// The remote part of a log, and the topic keys that apply to it.
+/// The remote part of a log, and the topic configuration that applies to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TierState {
     pub(crate) remote: Range<Offset>,
@@ -23,11 +23,11 @@ pub(crate) struct TierState {
     pub(crate) is_confirmed: bool,
     /// `remote.storage.enable`.
     pub(crate) is_tiered: bool,
-    /// True if the topic is tiered or restored.
+    /// True if the log may have a remote part, because the topic is tiered or restored.
     pub(crate) keeps_remote: bool,
-    /// True if the topic's keys allow local retention, and the uploads for it.
+    /// True if the topic's configuration allows uploading chunks for tiering, and offloading their segments.
     pub(crate) copies: bool,
-    /// The total retention.
+    /// `retention.ms` and `retention.bytes`, which apply to the local and remote records together.
     pub(crate) limits: Limits,
 }
 
@@ -50,7 +50,7 @@ impl TierState {
         }
     }
 
-    /// A compacted copy copies the whole log, so all records must be on the disk and stay there.
+    /// Returns true if all records are on the disk and stay there. A compacted copy requires that, because it has the whole log.
     pub(crate) fn allows_compacted_copies(&self) -> bool {
         self.remote.is_empty() && !self.copies
     }
@@ -60,8 +60,8 @@ impl TierState {
 pub(crate) struct RemotePart<'a>(pub(crate) &'a Partition);
 
 impl RemotePart<'_> {
-    /// Returns the end of the segments that local retention releases, and first rolls the active segment if it is one of them.
-    /// Discards the remote part of a topic that is no longer tiered. Blocks.
+    /// Returns the end of the segments that exceed the local retention. If the active segment does too, rolls it first. Also
+    /// discards the remote part of a topic that is no longer tiered. Blocks.
     pub(crate) fn plan_offload(&self) -> Result<Option<Offset>, ErrorCode> {
         let planned = self.0.with_dir_lock(|| -> Result<Option<Offset>, ErrorCode> {
             self.discard_unless_tiered()?;
@@ -70,11 +70,11 @@ impl RemotePart<'_> {
             }
             let (config, now, stable) = (self.0.config.load(), now(), self.0.progress().last_stable_offset);
             let retention = retention_of(config.local_retention_ms, config.local_retention_bytes);
-            // A mirror needs its last batch on disk, to compare it with the source.
+            // Do not roll a mirrored log. It needs its last batch on disk, to compare it with the mirror's source.
             let rolled =
                 if self.0.is_read_only() { Ok(()) } else { self.0.roll_if_expired(now, retention, stable) };
             let end = self.0.read_log(|log| log.expired_end(now, retention, stable))?;
-            // On a full disk, the roll may succeed only after the older segments are deleted.
+            // Ignore a failed roll here, because on a full disk it may succeed only after these segments are deleted.
             if end > self.0.local_start_offset() {
                 return Ok(Some(end));
             }
@@ -84,12 +84,12 @@ impl RemotePart<'_> {
         Ok(planned?.flatten())
     }
 
-    /// Deletes the segments below `end` and the last stable offset, and returns their number. A listing in `epoch` must have
-    /// shown chunks from the local start offset to `end`. Blocks.
+    /// Deletes the segments below both `end` and the last stable offset, and returns their number. A listing in `epoch` must have
+    /// shown chunks for all offsets from the local start to `end`. Blocks.
     pub(crate) fn offload(&self, end: Offset, epoch: LeaderEpoch) -> Result<usize, ErrorCode> {
         self.0.change_in_epoch(epoch, || {
             let (kept_from, flushed) = self.0.prepare_deletion(|| self.0.flush_if_old());
-            // The topic's keys can change during a long flush.
+            // Check again, because the topic's configuration can change during a long flush.
             if !self.may_offload() {
                 return Ok(0);
             }
@@ -99,7 +99,7 @@ impl RemotePart<'_> {
         })
     }
 
-    /// Raises the log start offset of the leader, because the chunks below `start` exceed the total retention. Blocks.
+    /// Raises the leader's log start offset to `start`, because the chunks below it exceed `retention.*`. Blocks.
     pub(crate) fn expire(&self, start: Offset, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         self.0.change_in_epoch(epoch, || {
             self.0.check_leader(epoch)?;
@@ -112,7 +112,7 @@ impl RemotePart<'_> {
         self.0.change_in_epoch(epoch, || Ok(self.0.change_log(|log| log.confirm_start(start))?))
     }
 
-    /// The caller holds the directory lock.
+    /// Discards the remote part if the topic is neither tiered nor restored. The caller holds the directory lock.
     pub(super) fn discard_unless_tiered(&self) -> Result<(), Failure> {
         debug_assert!(self.0.is_retired.is_locked(), "the caller holds the directory lock");
         let TierState { remote, keeps_remote, .. } = TierState::of(self.0);
@@ -134,8 +134,8 @@ impl RemotePart<'_> {
         state.copies && state.is_confirmed
     }
 
-    /// Returns true if the disk is nearly full, and the remote part was restored more than `retention.ms` ago. Its records
-    /// are then known to be that old without a listing. Blocks.
+    /// Returns true if the disk is nearly full, and a topic that is not tiered was restored more than `retention.ms` ago. Its
+    /// remote part has then expired, so retention needs no listing to check that. Blocks.
     pub(super) fn may_expire_unlisted(&self, config: &TopicConfig, now: Timestamp) -> bool {
         let dir = self.0.dir();
         !config.remote_storage_enable
@@ -145,8 +145,8 @@ impl RemotePart<'_> {
 }
 
 pub(super) fn remote_part(log: &Log) -> Range<Offset> {
-    // The log start rises before the first segment does, and falls after it. The higher of these two reads therefore never
-    // makes deleted records look remote.
+    // Read the log start twice, and use the higher value, so that deleted records never look remote. This works because the log
+    // start rises before the first segment's base offset does, and falls after it.
     let start_before = log.start_offset();
     let local_start = log.local_start_offset();
     let start = log.start_offset().max(start_before);

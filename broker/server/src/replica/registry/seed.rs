@@ -1,13 +1,13 @@
-//! The log directories of a restored cluster, before recovery. All calls block.
+//! Prepares the log directories of a restored cluster, and installs the seeded logs before recovery. All calls block.
 //!
 //! | step | after a crash |
 //! |---|---|
-//! | store the timeline in each directory that has no logs | the step is repeated |
+//! | store the timeline's name in each directory that has no logs | the step is repeated |
 //! | write the logs in a staging directory, and sync the disk | that directory is removed, and the logs are written again |
-//! | store their offsets in the checkpoint files | the same; a line for a replica without an assigned directory proves no loss |
-//! | rename the logs | each log is complete, or is written again |
+//! | store their offsets in the checkpoint files | the same; these replicas have no assigned directory, so no loss is reported |
+//! | move the logs out of the staging directory | each log is complete, or is written again |
 //!
-//! A restore keeps the topic ids and can keep the cluster id. Only the stored timeline shows that a log belongs to this cluster.
+//! A restore keeps the topic ids and can keep the cluster id. Only the stored timeline thus distinguishes logs from before it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,7 +31,7 @@ use crate::replica::log_dir::{Checkpoints, File};
 use crate::replica::partition::StagedLog;
 
 const TIMELINE_FILE: &str = ".milena_timeline";
-/// It has the name of a deleted log, so that recovery removes it.
+/// The staging directory is named like a deleted log, so that recovery removes it.
 const STAGING_DIR: &str = "restore-0.00000000000000000000000000000000-delete";
 
 /// A restored replica of this broker that has never had a log.
@@ -39,7 +39,7 @@ const STAGING_DIR: &str = "restore-0.00000000000000000000000000000000-delete";
 pub(crate) struct Seed {
     pub(crate) key: Key,
     pub(crate) name: PartitionKey,
-    /// False if the replica must first catch up with another one.
+    /// False if the replica can become the leader only after it has caught up with another replica.
     pub(crate) may_lead: bool,
     config: Arc<TopicConfig>,
     dir: Arc<LogDir>,
@@ -58,8 +58,8 @@ impl Seed {
 }
 
 impl Partitions {
-    /// Prepares the directories, and returns the replicas to seed. If a directory has logs from before the restore, fails without
-    /// a change.
+    /// Prepares the log directories, and returns the replicas to seed. Fails without a change if there are logs from before the
+    /// restore.
     pub(crate) fn prepare_seeds(
         &self,
         image: &MetadataImage,
@@ -91,7 +91,7 @@ impl Partitions {
         self.0.threads()
     }
 
-    /// Begins the log of `seed` in the staging directory.
+    /// Creates the log of `seed` in the staging directory.
     pub(crate) fn stage(
         &self,
         seed: &Seed,
@@ -101,7 +101,7 @@ impl Partitions {
         StagedLog::create(self.0.disk.clone(), &seed.staging_path(), seed.key, &seed.config, cut, epoch)
     }
 
-    /// Makes the logs durable and gives them their names. Recovery then treats all their records as committed.
+    /// Syncs the logs, and moves them out of the staging directory. Recovery then treats all their records as committed.
     pub(crate) fn install_seeded(&self, image: &MetadataImage, logs: &[SeededLog]) -> anyhow::Result<()> {
         debug_assert!(self.all().is_empty(), "seeded logs are installed before recovery");
         let disk = &*self.0.disk;
@@ -123,7 +123,7 @@ impl Partitions {
 }
 
 impl Inner {
-    /// As in recovery, an error takes one of several directories offline, and otherwise stops the start.
+    /// Handles an error as recovery does: takes the log directory offline if there are several, and otherwise fails the startup.
     fn or_fail<T>(&self, dir: &LogDir, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
         match result {
             Err(error) if self.dirs.all().len() > 1 && !is_out_of_files(&error) => {
@@ -156,7 +156,7 @@ impl Inner {
         self.remove_staging(&dir.path)
     }
 
-    /// First syncs the renames out of the staging directory, including those of a process that was killed.
+    /// Removes the staging directory. First syncs the moves out of it, including those of an earlier process that was killed.
     fn remove_staging(&self, dir: &Path) -> anyhow::Result<()> {
         self.disk.sync_dir(dir).with_context(|| format!("sync {}", dir.display()))?;
         let path = dir.join(STAGING_DIR);
@@ -189,7 +189,7 @@ impl Inner {
                 }
             }
         }
-        // Recovery counts these logs again.
+        // Undo the counting that `place` did, because recovery counts these logs again.
         seeds.iter().for_each(|seed| seed.dir.decrement_log_count());
         Ok(seeds)
     }
@@ -202,7 +202,7 @@ impl Inner {
     ) -> anyhow::Result<()> {
         let mut checkpoints = Checkpoints::read(&*self.disk, &dir.path)?;
         if checkpoints.was_absent(File::HighWatermarks) {
-            // The missing file shows that the directory was emptied. The new file must still show which logs were lost.
+            // The missing file shows that the directory was emptied. A new file hides that, so it must list the lost logs.
             let found = self.logs_in(dir)?;
             for topic in image.topics() {
                 let assigned =

@@ -1,4 +1,4 @@
-//! The format of `.milena_remote`, and the log start and epochs with which a log opens.
+//! Reads and writes `.milena_remote`, and chooses the log start offset and the leader epochs with which a log opens.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -21,7 +21,7 @@ use crate::producers::crc_of;
 
 const VERSION: u16 = 1;
 
-/// The source of the log start when a log opens.
+/// The state of `.milena_remote` when a log opens. It decides where the log start offset comes from.
 #[derive(Debug)]
 pub(in crate::log) enum StoredStart {
     /// The log has no remote part.
@@ -33,7 +33,7 @@ pub(in crate::log) enum StoredStart {
 }
 
 impl StoredStart {
-    /// Reads the file if `listing` has it. Fails if the file has an unknown version.
+    /// Reads the file if the directory listing has it. Fails if the file has an unknown version.
     pub(in crate::log) fn read(
         disk: &dyn Disk,
         dir: &Path,
@@ -52,7 +52,7 @@ impl StoredStart {
         }
     }
 
-    /// Returns the log start, before recovery limits it to the log end. `checkpoint` and `epochs` are from the checkpoint files.
+    /// Returns the log start offset, which recovery limits to the log end. `checkpoint` and `epochs` are from checkpoint files.
     pub(in crate::log) fn offset(
         &self,
         checkpoint: Option<Offset>,
@@ -63,7 +63,7 @@ impl StoredStart {
             Self::Local => checkpoint,
             Self::File { start, .. } => Some(*start),
             Self::Unknown => {
-                // The first epoch begins at a former log start, unless a recovery has derived it from the first segment.
+                // The start of the first epoch is an earlier log start offset, unless a recovery took it from the first segment.
                 let first_base = listing.segments.first().map(|first| first.base_offset);
                 let former =
                     epochs.first().map(|first| first.start_offset).filter(|at| Some(*at) < first_base);
@@ -72,8 +72,8 @@ impl StoredStart {
         }
     }
 
-    /// Combines the file's epochs of the remote part with the `recovered` epochs. The file's later epochs may have been
-    /// truncated since it was written.
+    /// Returns the file's epochs below `local_start`, followed by the `recovered` epochs. Ignores the file's other epochs,
+    /// because the log may have been truncated since the file was written.
     pub(in crate::log) fn complete_epochs(
         &self,
         recovered: Vec<EpochStart>,
@@ -84,7 +84,7 @@ impl StoredStart {
         for later in &recovered {
             epochs::add(&mut all, later.epoch, later.start_offset.max(local_start));
         }
-        // A difference below the log start must not cause a rewrite of the checkpoint, which a full disk would remove instead.
+        // Ignore differences below the log start, because rewriting the epoch checkpoint on a full disk would remove it.
         if *start >= local_start || epochs::trimmed(&recovered, *start) == all { recovered } else { all }
     }
 }

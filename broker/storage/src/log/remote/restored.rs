@@ -7,8 +7,8 @@ use crate::error::StorageError;
 use crate::log::{EpochStart, Log, epochs};
 
 impl Log {
-    /// Like [`Log::finish`], and stores `start` as the log start for the next open. A start below the first segment gives the log
-    /// a remote part with `remote_epochs`. Nothing is synced: the caller syncs the disk before it renames the directory.
+    /// Like [`Log::finish`], but also stores `start` as the log start offset. If it is below the first segment, the log gets a
+    /// remote part with `remote_epochs`. Syncs nothing: the caller syncs the disk before it renames the directory.
     ///
     /// # Errors
     /// `OutOfRange` if `start` is negative or above the log start, or if the epochs do not ascend. Disk errors.

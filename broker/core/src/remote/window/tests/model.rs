@@ -1,6 +1,6 @@
 //! Runs transactions in a model of three brokers, and checks that each point has exactly those that were committed in time.
 //!
-//! Clocks differ, ticks are late, skipped or split, markers are slow, and deposed leaders keep their claims for several ticks.
+//! Clocks differ, ticks are late, skipped or split, markers are slow, and former leaders keep their claims for several ticks.
 
 use twox_hash::XxHash3_64;
 
@@ -108,7 +108,7 @@ impl Model {
         self.brokers[leader].entries.insert(topic, entry);
     }
 
-    /// Appends a record, decides, appends a marker or completes.
+    /// Runs the next step of a transaction: appends a record, decides, appends a marker or completes.
     fn advance(&mut self, index: usize) {
         let (topic, choice, coordinator) = (1 + self.below(TOPICS - 1), self.below(12), self.logs[0].leader);
         let (producer, now) = (ProducerId(index as i64), self.clock(coordinator));

@@ -17,13 +17,13 @@ use crate::runtime::clock::now;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The coordinators that responded in the last tick, each with its leader epoch and the time since which no commit is missing.
+/// The coordinators that responded in the last tick, each with its leader epoch and the time since which no commit was missed.
 pub(super) type Responded = BTreeMap<Key, (LeaderEpoch, Timestamp)>;
 
-/// Returns the pending and the newly completed commits, and updates `responded`.
+/// Returns the commits that are in progress or have completed since the last tick, and updates `responded`.
 pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> Vec<DecidedCommit> {
     let mut calls = Vec::new();
-    // No coordinator of an earlier leadership runs once the applied image shows an epoch.
+    // Use the applied image: once it shows a leader epoch, no coordinator of an earlier epoch is running.
     if let Some(topic) = sources.quorum.image().topic(TRANSACTIONS_TOPIC) {
         for (partition, state) in topic.partitions().filter(|(_, state)| state.leader == sources.node_id) {
             let (key, epoch) = (Key { topic_id: topic.id, partition }, state.leader_epoch);
@@ -33,7 +33,7 @@ pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> 
     }
     let (before, mut commits) = (std::mem::take(responded), Vec::new());
     for (key, epoch, response) in join_all(calls).await {
-        // A lost response may have had completed commits, so the coordinator's time starts again with its next response.
+        // A lost response may have listed completed commits, so the known commits begin again at the coordinator's next response.
         let Ok(Ok(report)) = response else { continue };
         let continued = before.get(&key).filter(|(known, _)| *known == epoch && report.is_continuous);
         responded.insert(key, continued.copied().unwrap_or((epoch, now())));
@@ -42,7 +42,7 @@ pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> 
     commits
 }
 
-/// Omits the partitions of deleted topics.
+/// Converts a commit to its form in a journal, with topic ids instead of names. Omits the partitions of deleted topics.
 pub(super) fn with_keys(commit: &DecidedCommit, image: &MetadataImage) -> Commit {
     let keys = commit.partitions.iter().filter_map(|(topic, index)| {
         Some(Key { topic_id: image.topic(topic)?.id, partition: PartitionIndex(*index) })

@@ -1,12 +1,12 @@
-//! Copies the committed batches of one partition, and follows its transactions. Each byte is read and checksummed once.
+//! Reads one partition's committed batches for journals, and tracks its transactions. Each byte is read and checksummed once.
 //!
-//! A cursor is *placed* at the end of the chunks, and then moves without gaps, even if the chunks are ahead: a restore needs
-//! the recent markers in the footers. It is placed again in these cases:
+//! A cursor starts at the end of the partition's coverage. It then skips no batch, even if chunks already contain it, because a
+//! restore finds recent markers only in the footers of journals. It starts again at the end of the coverage in these cases:
 //!
-//! - A copy failed, or the log was reopened.
-//! - Retention or the cleaner removed records that it has not copied.
-//! - It missed a tick, and the chunks are ahead.
-//! - The chunks end earlier than before.
+//! - A read failed, or the log was reopened.
+//! - Retention or the cleaner removed records that the cursor has not read.
+//! - The partition missed a tick, and the coverage is ahead of the cursor.
+//! - The end of the coverage has fallen.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -28,14 +28,14 @@ use crate::object_storage::chunk::{ChunkKind, check_upload, upload_limit};
 use crate::replica::partition::{ChangedPartitions, Partition};
 use crate::runtime::clock::now;
 
-/// A read of this size is still in the CPU's cache when it is checksummed.
+/// Limit for one read, so that the bytes are still in the CPU's cache when they are checksummed.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// A cursor that missed a tick waits while the chunks are further behind.
+/// A new or delayed cursor with a larger backlog waits until chunks contain it, instead of copying it into journals.
 const BACKLOG_BYTES_MAX: u64 = 2 * CHUNK_BYTES as u64;
-/// Above this number of journals after the chunks, the oldest count as one. `journaled_from` can then be earlier than needed.
+/// Limit for `Place::journals`. At the limit, the two oldest are merged, which can make `journaled_from` earlier than necessary.
 const TRACKED_JOURNALS_MAX: usize = 32;
 
-/// The chunks of the led partitions. No method does I/O.
+/// Lets a cursor get a partition's coverage, and request the upload of its chunks. No method does I/O.
 pub(super) trait Chunks: Send + Sync {
     fn covered(&self, partition: &Arc<Partition>) -> Option<Coverage>;
     fn request(&self, partition: &Arc<Partition>);
@@ -59,33 +59,33 @@ pub(super) struct Tick {
     pub(super) is_late: bool,
 }
 
-/// The state of a partition at a tick.
+/// The state of a partition at a tick. A cursor copies the batches up to its `high_watermark`.
 pub(super) struct Target {
     pub(super) partition: Arc<Partition>,
     pub(super) epoch: LeaderEpoch,
     tick: Tick,
     chunks: Arc<dyn Chunks>,
-    /// Ends at or above `log_start`.
+    /// Its end is at or above `log_start`.
     coverage: Coverage,
     log_start: Offset,
     floor: Option<Offset>,
     epochs: Vec<(LeaderEpoch, Offset)>,
     high_watermark: Offset,
-    /// True if an earlier journal of the tick has an entry.
+    /// True if an earlier journal of the same tick already has an entry for the partition.
     is_begun: bool,
 }
 
-/// An entry without its position, and its batches.
+/// A partition's entry for a journal, and its batches. The entry's `position` is not set yet.
 pub(super) struct Copied {
     pub(super) entry: Entry,
     pub(super) parts: Vec<Bytes>,
 }
 
-/// The progress of a partition in one run and one leader epoch.
+/// Tracks how much of a partition the journals contain. It lasts for one run and one leader epoch.
 #[derive(Default)]
 pub(super) struct Cursor {
     place: Option<Place>,
-    /// During a backlog, the offset that chunks could reach at the previous tick.
+    /// While the cursor waits for chunks: the offset up to which chunks could be uploaded at the previous tick.
     backlog_end: Option<Offset>,
     has_warned: bool,
 }
@@ -94,18 +94,18 @@ struct Place {
     partition: Weak<Partition>,
     offset: Offset,
     since: Timestamp,
-    /// The values of the last entry.
+    /// `chunked` and `epochs` are the values in the partition's last journal entry.
     chunked: Offset,
     epochs: Vec<(LeaderEpoch, Offset)>,
     open: BTreeMap<ProducerId, OpenTransaction>,
-    /// The time and the end of each journal with batches at or above `chunked`.
+    /// For each journal with batches at or above `chunked`: its time, and the offset after those batches.
     journals: VecDeque<(Timestamp, Offset)>,
     /// The bytes copied since a chunk was last requested.
     unrequested_bytes: usize,
 }
 
 impl Target {
-    /// Returns `None` unless the replica leads, and knows its committed records and its chunks.
+    /// Returns `None` unless the replica is the leader, and knows both its high watermark and its coverage.
     pub(super) fn take(
         partition: Arc<Partition>,
         tick: Tick,
@@ -113,12 +113,12 @@ impl Target {
         changed: &Arc<ChangedPartitions>,
     ) -> Option<Self> {
         let epoch = partition.watch_next_change(changed).leader_epoch;
-        // Read before the high watermark and the log start, so that they are not above them.
+        // Read these two first, so that they cannot be above the high watermark and the log start that are read later.
         let (mut coverage, floor) = (chunks.covered(&partition)?, partition.lowest_start_offset());
         let high_watermark = partition.high_watermark();
         let (mut epochs, after) = (partition.history().epochs, partition.progress());
         epochs.retain(|(_, start)| *start <= high_watermark);
-        // Read after the epochs, which are trimmed when it rises.
+        // Read the log start after the epochs, because epochs are removed when the log start rises.
         let log_start = partition.log_start_offset();
         coverage.end = coverage.end.max(log_start);
         let is_ready = after.leader_epoch == epoch
@@ -139,7 +139,7 @@ impl Target {
         })
     }
 
-    /// The cleaner stops at the end of the chunks, which may have risen since the tick.
+    /// Returns true if the cleaner may have reached `offset`. It stops at the end of the coverage, which can rise during a tick.
     fn may_be_cleaned_at(&self, offset: Offset) -> bool {
         self.partition.config().cleanup_compact
             && self.chunks.covered(&self.partition).is_none_or(|now| now.end > offset)
@@ -147,7 +147,7 @@ impl Target {
 }
 
 impl Cursor {
-    /// Copies batches until the target is reached or no bytes are left. `None` leaves the partition to the next tick. Blocks.
+    /// Copies batches until `target` is reached or `bytes_left` is 0. Returns `None` if the partition must wait a tick. Blocks.
     pub(super) fn copy(&mut self, target: &mut Target, bytes_left: &mut usize) -> Option<Copied> {
         let copied = self.try_copy(target, bytes_left);
         target.is_begun = true;
@@ -174,7 +174,8 @@ impl Cursor {
         self.place.insert(place).copy(target, bytes_left).map(Some)
     }
 
-    /// Counts only the batches that chunks can hold. It omits those of the last tick, so that a busy partition's backlog ends.
+    /// Returns true if more than [`BACKLOG_BYTES_MAX`] of uncopied batches can be uploaded as chunks instead. While the cursor
+    /// waits, batches since the previous tick are not counted, so that the wait also ends in a busy partition.
     fn has_backlog(&mut self, target: &Target) -> Result<bool, ErrorCode> {
         let partition = &target.partition;
         let limit = upload_limit(partition, &partition.log(), ChunkKind::Full);
@@ -192,7 +193,8 @@ impl Place {
         let (partition, offset) = (&target.partition, target.coverage.end);
         let has_transactions = offset > Offset::ZERO && partition.with_state(may_have_transactions);
         let open = if has_transactions { open_transactions_at(partition, offset)? } else { Vec::new() };
-        // A restore changes recent markers and omits the recent records of coordinators. It finds both only in journals.
+        // A restore must find recent markers and recent records of internal topics in journals, because it changes or omits them.
+        // If the cursor may skip some, `since` prevents a point that needs them.
         let skips_events =
             has_transactions || offset > Offset::ZERO && topic_name::is_internal(partition.topic());
         Ok(Self {
@@ -226,7 +228,7 @@ impl Place {
             if self.offset <= from || self.offset > end {
                 return Err(ErrorCode::CorruptMessage);
             }
-            // The cleaner may have removed a record because of a later one that this tick does not have.
+            // Offsets are missing. The cleaner may have removed a record because of a newer one that this tick does not include.
             if count < self.offset - from && target.may_be_cleaned_at(from) {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
@@ -246,7 +248,7 @@ impl Place {
         Ok(Copied { entry, parts })
     }
 
-    /// Applies the batches to the transactions. Returns the offset after the last batch, and the number of records.
+    /// Updates the open and ended transactions from the batches. Returns the offset after the last batch, and the record count.
     fn scan(
         &mut self,
         bytes: &Bytes,
@@ -288,7 +290,7 @@ impl Place {
         Ok(Some(EndedTransaction { producer, first, marker: offset, is_commit, time: header.max_timestamp }))
     }
 
-    /// Records that a journal has the offsets from `base`. Returns its entry, without the fields that describe the batches.
+    /// Returns the journal entry for the offsets from `base` to the cursor, without the size, CRC and markers of its batches.
     fn next_entry(&mut self, target: &Target, base: Offset) -> Entry {
         self.chunked = target.coverage.end;
         if base < self.offset {
@@ -326,7 +328,7 @@ impl From<Entry> for Copied {
     }
 }
 
-/// Returns an entry that does not describe a log.
+/// Returns a journal entry that has only a claim, and no offsets or batches.
 pub(super) fn claim_only(key: Key, epoch: LeaderEpoch, claim: Claim) -> Entry {
     Entry {
         key,
@@ -350,12 +352,12 @@ pub(super) fn claim_only(key: Key, epoch: LeaderEpoch, claim: Claim) -> Entry {
     }
 }
 
-/// Returns false if no producer that has not expired has used a transaction.
+/// Returns false if none of the producers in the replica's state has used a transaction.
 fn may_have_transactions(state: &Replica) -> bool {
     state.may_have_markers() || state.producers().first_unstable_offset().is_some()
 }
 
-/// Reads the batch headers from the last producer snapshot to `offset`. Blocks.
+/// Returns the transactions that are open at `offset`. Reads the batch headers since the last producer snapshot. Blocks.
 fn open_transactions_at(partition: &Partition, offset: Offset) -> Result<Vec<OpenTransaction>, ErrorCode> {
     let producers = partition.read_log(|log| partition.producers_at(log, offset, None))?;
     let open = producers.entries.iter().filter(|it| it.transaction_start >= Offset::ZERO);
@@ -381,7 +383,7 @@ fn copy_batches(
         let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
         partition.dir().io.track(|| records.into_bytes()).map_err(failed)
     })?;
-    // A leader does not truncate, so the log did not change during the read.
+    // Check again: a leader never truncates, so the bytes are valid if the replica has led during the whole read.
     check_upload(partition, epoch)?;
     Ok(bytes)
 }

@@ -1,7 +1,7 @@
-//! Tracks the partitions that this broker leads, and collects their entries for each tick.
+//! Tracks the partitions that this broker leads, and collects their journal entries for each tick.
 //!
-//! A tick visits the partitions that have changed or are pending; a full tick visits all. A visited partition is `Pending` in
-//! the tick's last journal unless its copy has reached the high watermark, whatever the cause.
+//! A tick visits the partitions that have changed or are still `Pending`; a full tick visits all. If a visited partition is not
+//! copied up to its high watermark, for any reason, the tick's last journal claims it as `Pending`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -24,7 +24,7 @@ use crate::replica::partition::ChangedPartitions;
 use crate::replica::registry::Partitions;
 use crate::runtime::turn::with_yields;
 
-/// A partition that stays pending is logged at this interval.
+/// The time between two warnings about a partition that stays `Pending`.
 const WARNING_INTERVAL_MS: i64 = 30_000;
 
 /// The entries and batches of one journal.
@@ -33,11 +33,11 @@ pub(super) struct Contents {
     pub(super) parts: Vec<Bytes>,
     /// True if the tick needs another journal.
     pub(super) is_partial: bool,
-    /// True if the tick is complete and no partition is pending.
+    /// True if this is the tick's last journal, and no partition is `Pending`.
     pub(super) is_covered: bool,
 }
 
-/// The led partitions during one run.
+/// The state of the partitions that this broker leads, during one run.
 pub(super) struct Leaders {
     /// Only blocking threads lock it, one at a time.
     table: Arc<Mutex<Table>>,
@@ -52,18 +52,18 @@ struct Table {
     image: Arc<MetadataImage>,
     /// The partitions that this broker leads in `image`.
     led: BTreeMap<Key, LeaderEpoch>,
-    /// A cursor is in its job during a copy, and is lost if the directory stalls.
+    /// During a copy, a cursor moves from here into a [`DirJob`]. It is lost if that log directory stalls.
     cursors: BTreeMap<Key, Cursor>,
     responded: Responded,
-    /// The led partitions that need a `Covered` entry.
+    /// The partitions that this broker leads, and that still need an entry with the claim `Covered`.
     pending: BTreeSet<Key>,
-    /// One partition that has missed all ticks since this time.
+    /// For the warning: one partition that has stayed `Pending`, and the time since which it has.
     delayed: Option<(Key, Timestamp)>,
     /// The entries of the next journal.
     copied: BTreeMap<Key, Copied>,
 }
 
-/// The copies of one tick from one directory. They use one reader thread, which leaves the others to fetches.
+/// Reads one tick's batches from one log directory. It uses only one reader thread, so that the others stay free for fetches.
 struct DirJob {
     dir: Arc<LogDir>,
     waiting: VecDeque<(Cursor, Target)>,
@@ -89,7 +89,7 @@ impl Leaders {
         Self { table: Arc::new(Mutex::new(table)), jobs: Vec::new() }
     }
 
-    /// Takes the high watermarks, and returns an image that was read after them.
+    /// Begins a tick: reads the high watermarks, and then reads and returns the metadata image.
     pub(super) async fn begin(
         &mut self,
         tick: Tick,
@@ -98,7 +98,7 @@ impl Leaders {
     ) -> anyhow::Result<Arc<MetadataImage>> {
         let begun = self.with_table(move |table| {
             table.warn_if_delayed(tick.time);
-            // Without this earlier image, each new partition would be pending for one tick.
+            // Also apply the image before reading the high watermarks, or each new partition would be `Pending` for one tick.
             table.follow(image());
             let targets = table.targets(tick, &responded);
             table.follow(image());
@@ -110,7 +110,7 @@ impl Leaders {
         Ok(image)
     }
 
-    /// Returns the next journal of the tick.
+    /// Reads the batches for the tick's next journal, up to about `bytes_max`.
     pub(super) async fn copy(&mut self, bytes_max: usize) -> anyhow::Result<Contents> {
         let (share_bytes, mut reads) = (bytes_max.div_ceil(self.jobs.len().max(1)), Vec::new());
         for job in take(&mut self.jobs) {
@@ -224,7 +224,7 @@ impl Table {
         jobs
     }
 
-    /// Takes the results of the jobs, and removes the jobs that are complete.
+    /// Builds the contents of a journal from the batches that `jobs` have read, and removes the jobs that are complete.
     fn contents(&mut self, jobs: &mut Vec<DirJob>) -> Contents {
         for job in jobs.iter_mut() {
             self.cursors.extend(with_yields(job.done.drain(..)));
@@ -249,7 +249,7 @@ impl Table {
 }
 
 impl DirJob {
-    /// Blocks.
+    /// Copies the batches of the waiting partitions until `bytes_left` is used up. Blocks.
     fn run(mut self, mut bytes_left: usize) -> Self {
         for _ in with_yields(0..self.waiting.len()) {
             let Some((mut cursor, mut target)) = self.waiting.pop_front() else { break };

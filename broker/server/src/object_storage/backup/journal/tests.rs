@@ -70,7 +70,7 @@ impl Node {
         *self.chunked.0.lock() = end;
     }
 
-    /// Changes only the image.
+    /// Changes the leader in the metadata image, but not in the partition.
     fn elect(&mut self, leader: i32) {
         let change = PartitionChangeRecord {
             topic_id: self.partition.topic_id().0,
@@ -139,7 +139,7 @@ async fn large_tick_has_several_journals_and_an_entry_can_span_segments() {
 #[tokio::test]
 async fn journals_begin_at_or_below_the_end_of_the_chunks() {
     let mut node = Node::new(TOPIC).await;
-    // Each tick has two more records. The chunks follow, pass the cursor twice, and then lose an object.
+    // Each tick has two more records. The chunks first lag behind the cursor, then pass it twice, and then lose an object.
     let ticks = [
         (1, false, 1, 1),
         (1, false, 2, 1),

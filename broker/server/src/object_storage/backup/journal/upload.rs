@@ -1,7 +1,7 @@
-//! Stores the journals of a run concurrently, in bounded memory.
+//! Uploads the journals of a run concurrently, with a limit on their memory.
 //!
-//! A missing journal makes the later ones useless, so a PUT is retried with the same key and bytes until the broker stops.
-//! After a failure, only the oldest journal is sent until it is stored, because each attempt can hash and send a whole body.
+//! A missing journal makes the later ones useless, so a PUT is retried with the same key and bytes until the broker stops. After
+//! a failure, the newer journals wait until the oldest one is stored, because each attempt can hash and send a whole journal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::JOURNAL_BYTES_MAX;
 
-/// Maximum number of journals from the oldest one that is not stored.
+/// Limit for the journals in the queue. A stored journal keeps its place until all older ones are stored.
 pub(super) const UPLOADS_MAX: usize = 16;
 /// Maximum size of the journals that are being built or stored.
 const UPLOAD_BYTES_MAX: usize = 3 * JOURNAL_BYTES_MAX;
@@ -35,10 +35,10 @@ pub(super) struct Status {
     pub(super) stored_until: Timestamp,
 }
 
-/// See `RemoteStorage::report_journal`.
+/// Receives the result of each upload. See `RemoteStorage::report_journal`.
 type Report = Arc<dyn Fn(Result<Option<Timestamp>, &BucketError>) + Send + Sync>;
 
-/// The bucket, and the receivers of the results of its PUTs.
+/// Sends PUTs to the bucket, and reports their results to `status` and `report`.
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) bucket: Arc<dyn Bucket>,
@@ -50,20 +50,20 @@ pub(super) struct Store {
 pub(super) struct Upload {
     pub(super) key: String,
     pub(super) parts: Vec<Bytes>,
-    /// The time of the tick, in its last journal.
+    /// The time of the tick, if this is the tick's last journal.
     pub(super) ends_tick: Option<Timestamp>,
-    /// The same, if no partition is pending.
+    /// Like `ends_tick`, but `None` if a partition is `Pending`.
     pub(super) covered: Option<Timestamp>,
 }
 
-/// The queue of one run.
+/// The queue of the journals that one run uploads.
 pub(super) struct Uploads {
     queue: mpsc::Sender<(Upload, Permits)>,
     count: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
 }
 
-/// Room in the queue for one journal.
+/// A reservation in the upload queue for one journal.
 pub(super) struct Room {
     slot: mpsc::OwnedPermit<(Upload, Permits)>,
     permits: Permits,
@@ -75,7 +75,7 @@ struct Permits {
 }
 
 impl Uploads {
-    /// The future sends the PUTs. It completes when the queue is dropped and all its journals are stored.
+    /// Returns the queue, and the future that uploads its journals. The future ends when the queue is dropped and all are stored.
     pub(super) fn new(store: Store) -> (Self, BoxFuture<'static, ()>) {
         store.status.send_replace(Status { is_working: true, ..Status::default() });
         let (queue, queued) = mpsc::channel(UPLOADS_MAX);
@@ -91,7 +91,7 @@ impl Uploads {
 }
 
 impl Room {
-    /// Queues the journal with the next sequence.
+    /// Queues the journal. Journals must be queued in the order of their sequence numbers.
     pub(super) fn fill(mut self, upload: Upload) {
         let size_bytes: usize = upload.parts.iter().map(Bytes::len).sum();
         drop(self.permits.bytes.split(JOURNAL_BYTES_MAX.saturating_sub(size_bytes)));
@@ -121,7 +121,7 @@ impl Store {
         }
     }
 
-    /// Completes when the object is stored.
+    /// Stores an object, and retries until that succeeds.
     pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) {
         self.put_when(key, parts, |_| true).await;
     }

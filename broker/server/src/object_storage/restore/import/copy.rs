@@ -1,6 +1,6 @@
 //! Finds the restored offsets that the new timeline lacks, and stores them.
 //!
-//! Listings are the only record of the progress, so any node can continue after a restart.
+//! The import stores no progress. It derives the missing offsets from listings, so any node can continue after a restart.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -19,22 +19,22 @@ use milena_protocol::{NodeId, Offset};
 
 use super::{Importer, merge};
 
-/// Limit for concurrent copies. A copy from another URL holds its chunk in memory.
+/// Limit for the chunks that are copied concurrently. A copy from another URL keeps the whole chunk in memory.
 const COPIES_MAX: usize = 8;
 
 /// The state of one partition's import.
 #[derive(Default)]
 pub(super) struct Status<'a> {
-    /// The own and the inherited chunks that hold restored offsets.
+    /// The chunks that contain restored offsets, both in the new timeline and inherited from the source.
     pub(super) chunks: Vec<Chunk>,
-    /// The restored offsets that none of them has.
+    /// The restored offsets that are in none of `chunks`. The import must build new chunks for them.
     pub(super) gaps: Vec<Extent>,
-    /// Those of `chunks` that the new timeline lacks.
+    /// The inherited chunks that are not copied to the new timeline yet.
     uncopied: Vec<(Key, Chunk, &'a Backup)>,
 }
 
 impl Importer {
-    /// Lists a partition. Ignores the offsets below `start`.
+    /// Lists a partition's chunks to find what the import still has to do. Ignores the offsets below `start`.
     pub(super) async fn status(&self, key: Key, start: Offset) -> Result<Status<'_>, BucketError> {
         let cut = self.source.remote_cut(key).filter(|cut| start.max(cut.log_start) < cut.restored_end());
         let Some(cut) = cut else { return Ok(Status::default()) };
@@ -57,13 +57,13 @@ impl Importer {
         })
     }
 
-    /// The sort key that puts partitions in the order of their batches in the source's journals.
+    /// Returns a key that sorts partitions in the order in which the source's journals store their batches.
     pub(super) fn journal_order(&self, key: Key) -> (Option<NodeId>, Key) {
         (self.source.remote_cut(key).map(|cut| cut.journal.node), key)
     }
 
-    /// Stores each partition from its offset in `starts`. Returns true if the listings showed that nothing was missing, which
-    /// is the only proof that a copy is complete. Damage fails the call after the other partitions are stored.
+    /// Imports each partition from its offset in `starts`. Returns true if nothing was missing, because only a listing proves
+    /// that a copy is complete. If an object is damaged, imports the other partitions first, and then fails.
     pub(super) async fn store_missing(&self, mut starts: Vec<(Key, Offset)>) -> Result<bool, BucketError> {
         starts.sort_by_cached_key(|(key, _)| self.journal_order(*key));
         let (mut is_complete, mut damage) = (true, None);
@@ -93,8 +93,8 @@ impl Importer {
         damage.map_or(Ok(is_complete), Err)
     }
 
-    /// Skips a chunk that is no longer listed, because a leader deletes replaced chunks until it sees the pin. The next pass
-    /// finds the replacement, or the gap.
+    /// Copies an inherited chunk to the new timeline. Skips it if it was deleted, which the source's leader can do to a replaced
+    /// chunk until it sees the pin. The next pass then finds the replacing chunk, or reports the missing offsets.
     pub(super) async fn copy(&self, key: Key, chunk: Chunk, holder: &Backup) -> Result<(), BucketError> {
         let copied = self.copy_object(key, chunk, holder).await;
         let prefix = holder.timeline.partition_prefix(key);

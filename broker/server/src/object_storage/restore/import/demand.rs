@@ -1,7 +1,7 @@
-//! Rebuilds the gaps that readers wait for, ahead of the active controller.
+//! Builds the chunks that reads are waiting for, before the active controller's import reaches them.
 //!
-//! One rebuild runs at a time, and takes all gaps that were requested during the previous one. A waiting reader repeats its
-//! request, so a request can be dropped.
+//! A *gap* is a range of restored offsets that is in no chunk yet. One rebuild runs at a time, for all gaps that were requested
+//! during the previous one. It is safe to drop a request, because a waiting read repeats it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,22 +23,22 @@ use crate::object_storage::tiering::Loading;
 use crate::object_storage::tiering::cache::RETRY_PAUSE;
 use crate::replica::partition::{Partition, TierState};
 
-/// The time after which a gap with damage is tried again.
+/// The time before another attempt to rebuild offsets whose objects are damaged.
 const DAMAGE_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Demands {
     state: Mutex<State>,
     requested: Notify,
-    /// Changes after each successful rebuild.
+    /// Notifies the waiting reads after each successful rebuild.
     rebuilt: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct State {
-    /// At most [`PARTITIONS_MAX`] entries.
+    /// The first missing offset that a read needs, for at most [`PARTITIONS_MAX`] partitions.
     wanted: BTreeMap<Key, (Weak<Partition>, Offset)>,
-    /// The last gap of each partition that could not be rebuilt, and the time of its next attempt.
+    /// For each partition, the last offsets that could not be rebuilt, and the time of the next attempt.
     failed: BTreeMap<Key, (Range<Offset>, Instant)>,
 }
 
@@ -53,7 +53,7 @@ impl Demands {
 }
 
 impl RemoteStorage {
-    /// Requests the first gap in the remote part at or after `offset`. Returns `None` if the reader should not wait for it.
+    /// Requests chunks for the first remote offset from `offset` on that has none. Returns `None` if the read should not wait.
     pub(in crate::object_storage) fn request_rebuild(
         &self,
         partition: &Arc<Partition>,
@@ -81,7 +81,7 @@ impl RemoteStorage {
 }
 
 impl ImportTask<'_> {
-    /// Runs until the future is dropped.
+    /// Rebuilds the requested chunks until the future is dropped.
     pub(super) async fn serve_demands(&self) {
         let mut backoff = self.remote.retry_backoff();
         loop {
@@ -115,7 +115,7 @@ impl ImportTask<'_> {
                 gaps.push(gap);
                 partitions.push(partition.clone());
             } else if self.remote.gap_from(partition, *offset) == Some(*offset) {
-                // The plan does not have this offset.
+                // The plan does not include this offset, so no rebuild can provide it.
                 self.import.demands.fail(partition.key(), *offset..Offset(i64::MAX));
             }
         }
@@ -132,7 +132,7 @@ impl ImportTask<'_> {
         rebuilt.await
     }
 
-    /// Omits the gaps that the previous rebuild has filled.
+    /// Takes the requests of the waiting reads, except those that the previous rebuild has satisfied.
     fn take_wanted(&self, demands: &Demands) -> Vec<(Arc<Partition>, Offset)> {
         let wanted = std::mem::take(&mut demands.state().wanted);
         let open =

@@ -1,11 +1,11 @@
 //! The active controller's part of an import. Every step can be repeated, also by another controller.
 //!
-//! 1. Store all restored records, until a listing shows them. Renew the pins meanwhile.
+//! 1. Store all restored records in the new timeline, until a listing shows them. Renew the pins meanwhile.
 //! 2. Wait until each partition has had a leader, and the new timeline has a point. Until then, the source is needed.
-//! 3. Write `imported`, remove the pins, and commit `FinishImport`.
+//! 3. Write the `imported` object, remove the pins, and commit `FinishImport` to the metadata log.
 //!
-//! Records that were deleted after the restore are imported too, because earlier points have them. They are omitted only if
-//! the source is damaged, so that the administrator can end such an import by deleting records or topics.
+//! Records that were deleted after the restore are imported too, because earlier points contain them. They are omitted only if
+//! the source is damaged, so that the administrator can end such an import by deleting the affected records or topics.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::quorum::QuorumLeader;
 use crate::runtime::clock::now;
 
 const PIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
-/// After this number of failures, a pin stays until it expires.
+/// After this many failed attempts to remove the pins, the import ends anyway, and the pins stay until they expire.
 const UNPIN_ATTEMPTS_MAX: usize = 8;
 
 impl ImportTask<'_> {
@@ -66,7 +66,7 @@ impl ImportTask<'_> {
         finished.map_err(|rejection| BackupError::Rejected(rejection.code.to_string()))
     }
 
-    /// Runs until the future is dropped.
+    /// Renews the pins in the source and its ancestors until the future is dropped.
     async fn renew_pins(&self, importer: &Importer) {
         let mut backoff = self.remote.retry_backoff();
         loop {
@@ -91,7 +91,7 @@ impl ImportTask<'_> {
             }
             sleep(backoff.advance()).await;
         }
-        // A broker seeds its logs from the source, and only during the import.
+        // Wait until each partition has had a leader, because brokers can seed their logs only while the import runs.
         self.import.quorum.committed_where(is_seeded).await;
         if !self.import.backs_up {
             return;
@@ -109,7 +109,7 @@ impl ImportTask<'_> {
         }
     }
 
-    /// Returns true if the new timeline already had all records that it needs.
+    /// Imports the missing records. Returns true if the new timeline already had all records that it needs.
     async fn store_records(&self, importer: &Importer) -> Result<bool, BackupError> {
         let damage = match importer.store_missing(importer.all_starts()).await {
             Err(error) if is_damage(&error) => error,
@@ -138,7 +138,7 @@ async fn run_while_active<F: Future<Output = ()>>(
         tokio::select! {
             biased;
             has_stopped = async { leader.wait_for(|leader| !leader.is_local).await.is_err() } => {
-                // A stopped quorum keeps its last leader, so the loop would never wait again.
+                // Leave the loop, because a stopped quorum still reports its last leader, so the loop would spin.
                 if has_stopped {
                     break;
                 }
@@ -167,7 +167,7 @@ impl Importer {
         self.source.plan().point.partitions.iter().map(|(key, cut)| (*key, cut.log_start)).collect()
     }
 
-    /// Omits the records that neither the cluster nor a point from `point` on has.
+    /// Like [`Self::all_starts`], but omits the records and topics that neither the cluster nor any point from `point` on needs.
     fn retained_starts(&self, image: &MetadataImage, point: Option<&Point>) -> Vec<(Key, Offset)> {
         let retained = self.all_starts().into_iter().filter_map(|(key, start)| {
             match point.and_then(|point| point.partitions.get(&key)) {

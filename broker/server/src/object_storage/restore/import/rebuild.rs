@@ -22,19 +22,19 @@ use super::Importer;
 use crate::object_storage::tiering::cache::damaged;
 use crate::runtime::task;
 
-/// Limit for the unfinished chunks of one rebuild, and again for its chunks in flight.
+/// Limit for the memory of the chunks that one rebuild is filling. The same limit applies to those that it is uploading.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// Limit for the concurrent PUTs of one rebuild.
 const PUTS_MAX: usize = 32;
 
-/// Divides the pieces of one extent into chunks.
+/// Groups the downloaded batches of one offset range into chunks.
 struct Builder {
-    /// The index of the extent.
+    /// The index of the offset range in the argument of [`Importer::rebuild`].
     index: usize,
-    /// Starts at the base of the unfinished chunk. Empty after the last chunk or an error.
+    /// The offsets that are not in a finished chunk yet. Empty after the last chunk or an error.
     remaining: Extent,
     log_start: Offset,
-    /// Not empty.
+    /// The leader epochs of the restored log. Never empty.
     epochs: Vec<(LeaderEpoch, Offset)>,
     aborted: BTreeSet<AbortedTransaction>,
     batches: Vec<u8>,
@@ -51,8 +51,8 @@ struct Draft {
 }
 
 impl Importer {
-    /// Passes each stored chunk to `report`, with the index of its extent. Damage is reported in the same way, and ends only that
-    /// extent. Extents share more GETs if they are sorted by [`Self::journal_order`].
+    /// Builds and uploads chunks for `extents`, and passes each chunk to `report` with its extent's index. Reports a damaged
+    /// object in the same way, and continues with the other extents. Sorting the extents by [`Self::journal_order`] saves GETs.
     pub(super) async fn rebuild(
         &self,
         extents: &[Extent],
@@ -102,7 +102,7 @@ impl Importer {
         Ok((builder, layout))
     }
 
-    /// Takes as many extents from `queued` as fit into memory together.
+    /// Starts to rebuild the first offset ranges of `queued`, as many as fit into [`BUFFER_BYTES_MAX`] together.
     fn start_group(
         &self,
         queued: &mut Vec<(Builder, Layout)>,
@@ -128,7 +128,7 @@ impl Importer {
 }
 
 impl Builder {
-    /// Returns the chunks that the piece completes.
+    /// Adds downloaded batches, and returns the chunks that are now complete.
     fn push(&mut self, piece: Result<Piece, BucketError>) -> Vec<Result<Draft, BucketError>> {
         let piece = match piece {
             _ if self.remaining.offsets.is_empty() => return Vec::new(),
@@ -155,7 +155,7 @@ impl Builder {
         drafts.into_iter().map(Ok).collect()
     }
 
-    /// Ends a chunk at each end of an epoch or of the extent that is at or below `offset`.
+    /// Finishes a chunk at each boundary up to `offset`. A boundary is the end of a leader epoch or of the rebuilt range.
     fn finish_up_to(&mut self, offset: Offset, drafts: &mut Vec<Draft>) {
         while !self.remaining.offsets.is_empty() {
             let extent_end = self.remaining.offsets.end;
@@ -168,7 +168,7 @@ impl Builder {
         }
     }
 
-    /// Offsets before the first epoch belong to it.
+    /// Returns the index of the current chunk's epoch. Offsets below the start of the first epoch count as part of that epoch.
     fn epoch_index(&self) -> usize {
         self.epochs.iter().rposition(|(_, start)| *start <= self.remaining.offsets.start).unwrap_or(0)
     }

@@ -1,10 +1,10 @@
 //! Restores a partition of `__consumer_offsets` or `__share_group_state`.
 //!
-//! Its state ends one margin before the point. An application that commits after it has produced then finds its output for every
-//! restored offset. The later data batches at the end of the log are left out; transaction markers stay.
+//! The restored state ends one margin before the point. If an application produces and then commits its offsets, the point thus
+//! has its output for every restored offset. Later data batches at the end of the log are omitted, but transaction markers stay.
 //!
-//! A later timestamp comes from a wrong clock, and its batch stays, if an earlier timestamp follows it, if it is in a compacted copy,
-//! or if it is far after the point.
+//! A batch with a later timestamp stays if that timestamp must come from a wrong clock: if a batch with an earlier timestamp
+//! follows it, if it is in a compacted copy, or if it is far after the point.
 
 use milena_core::fetcher::Key;
 use milena_core::group::{Coordinator, GroupSettings, TopicPartition};
@@ -16,9 +16,9 @@ use milena_protocol::{Offset, Timestamp};
 
 use crate::coordinator::Kind;
 
-/// The first batch that is left out is at most this much later than the end of the state.
+/// The first omitted batch is at most this much later than the restored state. A later timestamp shows a wrong clock.
 const LATE_MS_MAX: i64 = 60_000;
-/// Limit for the batches that may be left out. At the limit, they stay.
+/// Limit for the batches that are buffered because they may be omitted. Above it, the buffered batches stay in the log.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 enum State {
@@ -26,19 +26,19 @@ enum State {
     Shares(ShareStates),
 }
 
-/// Selects the batches that stay, and replays them.
+/// Selects the batches of a coordinator's log that the restore keeps, and replays them to get the coordinator's state.
 pub(super) struct CoordinatorCut {
     state: State,
     until: Timestamp,
-    /// All batches below this offset stay.
+    /// The restore keeps all batches below this offset.
     kept_end: Offset,
-    /// The batches that are left out unless an earlier timestamp follows.
+    /// The batches after `until`. They are omitted, unless a data batch with an earlier timestamp follows.
     held: Vec<RecordBatch>,
     held_bytes: usize,
 }
 
 impl CoordinatorCut {
-    /// Returns `None` for any other topic.
+    /// Returns `None` unless `topic` is `__consumer_offsets` or `__share_group_state`.
     pub(super) fn new(topic: &str, plan: &Plan, cut: &PartitionCut) -> Option<Self> {
         let state = match topic {
             topic_name::CONSUMER_OFFSETS => {
@@ -53,7 +53,7 @@ impl CoordinatorCut {
         Some(Self { state, until, kept_end, held: Vec::new(), held_bytes: 0 })
     }
 
-    /// Takes the next batches of the log, and returns those that are now known to stay.
+    /// Takes the next batches of the log, and returns those that the restore is now sure to keep.
     pub(super) fn filter(&mut self, batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>, BatchError> {
         let mut kept = Vec::new();
         for batch in batches {
@@ -75,14 +75,14 @@ impl CoordinatorCut {
         self.replay(kept)
     }
 
-    /// Returns the markers that follow the last data batch that stays. Call it once, at the end of the log.
+    /// Returns the transaction markers that lie between the omitted batches. Call it once, at the end of the log.
     pub(super) fn release_markers(&mut self) -> Result<Vec<RecordBatch>, BatchError> {
         let markers =
             self.held.iter().filter(|batch| batch.header().attributes.is_control()).cloned().collect();
         self.replay(markers)
     }
 
-    /// Returns the batches that remove the members, and lower the offsets to the ends of the source's records.
+    /// Returns batches to append. They remove all group members, and lower each offset that is beyond the restored records.
     pub(super) fn into_added(
         self,
         point: &Point,

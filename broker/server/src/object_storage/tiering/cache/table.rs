@@ -1,8 +1,8 @@
 //! The entries of the read cache, and the rules for admission and eviction.
 //!
-//! The least recently used entry is evicted first. A loaded entry stays until its first use, for at most [`PIN_TIME`], so readers
-//! that compete for the cache still progress. A GET that a reader waits for is admitted while any space is free, so that small
-//! entries cannot exclude a large one. The cache can therefore exceed its capacity by one GET.
+//! The least recently used entry is evicted first. A new entry is not evicted before its first use, for at most [`PIN_TIME`], so
+//! readers that compete for the cache still progress. A GET for a waiting reader may start while any space is free, so that small
+//! entries cannot block a large one. The cache can therefore exceed its capacity by one GET.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum number of GETs in flight. Read-ahead stops at half of it.
 const GETS_MAX: usize = 64;
-/// Maximum time for which a loaded entry is reserved for its first use.
+/// A loaded entry that has not been read yet is protected from eviction for this long.
 pub(super) const PIN_TIME: Duration = Duration::from_secs(5);
-/// The size of an entry without its content. It also limits the number of entries.
+/// The size that is counted for each entry in addition to its content. This also limits the number of entries.
 const ENTRY_BYTES: usize = 512;
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 
-/// Identifies a part of one object.
+/// Identifies the footer or one block of a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Id {
     pub(super) key: Key,
@@ -40,7 +40,7 @@ pub(super) enum Content {
         bytes: usize,
         done: CancellationToken,
     },
-    /// The size of a footer that needs a larger GET.
+    /// The size of a footer that did not fit into the first GET.
     FooterSize(usize),
     Footer(Arc<ChunkFooter>),
     Block(Bytes),
@@ -54,7 +54,7 @@ pub(super) enum Content {
 pub(super) struct Load {
     /// Adjacent parts of an object, with their sizes.
     pub(super) parts: Vec<(Id, usize)>,
-    /// Stays cached with the first part, because a reader cannot use a block without the footer.
+    /// The chunk's footer. It is cached together with the first block, because a reader cannot use a block without it.
     pub(super) footer: Option<Arc<ChunkFooter>>,
     /// The number of bytes that the reader has requested or reads ahead.
     pub(super) window_bytes: usize,
@@ -64,12 +64,12 @@ pub(super) struct Load {
 struct Entry {
     content: Content,
     footer: Option<Arc<ChunkFooter>>,
-    /// `None` during the load.
+    /// The time from which the entry may be evicted. `None` while its GET is running.
     evictable_at: Option<Instant>,
     failures: u32,
-    /// As in [`Load`], until the first use.
+    /// [`Load::window_bytes`] until the entry is first read, and then 0.
     window_bytes: usize,
-    /// As in [`Load`], until the first use.
+    /// True if read-ahead has loaded the entry, and it has not been read yet.
     is_ahead: bool,
 }
 
@@ -104,7 +104,7 @@ impl Table {
         self.bytes
     }
 
-    /// Returns `None` if the part needs a GET.
+    /// Returns an entry's content without marking it as used. Returns `None` if a GET is necessary.
     pub(super) fn peek(&self, id: Id, now: Instant) -> Option<Content> {
         match self.entries.get(&id).map(|entry| &entry.content) {
             Some(Content::Failed { retry_at, .. }) if *retry_at <= now => None,
@@ -116,7 +116,7 @@ impl Table {
         }
     }
 
-    /// Records a use of a loaded entry. Returns the window of its load at the first use, and 0 afterwards.
+    /// Marks a loaded entry as used. Returns its [`Load::window_bytes`] at the first use, and 0 afterwards.
     pub(super) fn touch(&mut self, id: Id, now: Instant) -> usize {
         let Some(entry) = self.remove(id) else { return 0 };
         let window_bytes = entry.window_bytes;
@@ -124,7 +124,7 @@ impl Table {
         window_bytes
     }
 
-    /// Reserves space for a load, if the limits allow it. The caller must call [`Self::finish`] and then cancel the token.
+    /// Reserves space for a GET, if the limits allow it. Afterwards, the caller must call [`Self::finish`] and cancel the token.
     pub(super) fn admit(&mut self, load: &Load, now: Instant) -> Option<CancellationToken> {
         let mut footer = load.footer.clone();
         let needed = load.parts.iter().map(|(_, bytes)| ENTRY_BYTES + bytes).sum::<usize>()
@@ -158,7 +158,7 @@ impl Table {
         Some(done)
     }
 
-    /// Stores the result of each part of a load. Returns an error if a part has failed for the first time.
+    /// Stores the results of a GET. Returns an error to log if a block or footer has failed for the first time.
     pub(super) fn finish(
         &mut self,
         results: Vec<(Id, Result<Content, BucketError>)>,

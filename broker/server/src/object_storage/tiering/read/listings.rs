@@ -1,5 +1,5 @@
-//! The listings that reads have requested. A read keeps no state between its attempts, so this table shows whether a missing or
-//! damaged chunk has already caused a listing.
+//! Remembers the listings that reads have requested. A read keeps no state between its attempts, so it learns here whether its
+//! missing or damaged chunk has already caused a listing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::runtime::task;
 
 /// Maximum number of entries. If all are in progress, a read that needs another listing waits.
 const ENTRIES_MAX: usize = 1024;
-/// The time for which a listing confirms a failure.
+/// For this long after a listing, a read that still fails returns its error instead of causing another listing.
 const VALID_TIME: Duration = Duration::from_secs(10);
 
 /// The reason for a listing.
@@ -31,7 +31,7 @@ pub(super) struct Cause {
 
 pub(super) enum Listing {
     Pending(Loading),
-    /// `is_new` is true once for each listing.
+    /// `is_new` is true only for the first caller that sees this result, so that the failure is reported once.
     Complete {
         is_new: bool,
     },

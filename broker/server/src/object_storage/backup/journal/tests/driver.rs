@@ -23,7 +23,7 @@ pub(crate) struct JournalDriver {
 }
 
 impl JournalDriver {
-    /// Longer than the three margins that a point needs after a new cursor or compacted copy.
+    /// Longer than three margins, which is the time that a point needs after a new cursor or compacted copy.
     pub(crate) const INTERVAL_MS: i64 = 200;
 
     pub(crate) fn new(remote: Arc<RemoteStorage>, node: NodeId, run: u64) -> Self {
