@@ -45,7 +45,7 @@ const CLOSED_LOOP: Produce = Produce {
     requests: 15_500,
     checked: true,
 };
-/// 10 MB/s. The measured time includes one full journal of each broker.
+/// 10 MB/s. The measured time includes one full tick of each broker.
 const OPEN_LOOP: OpenLoop = OpenLoop {
     shape: Shape { batch_records: 10, ..REPLICATED },
     partitions: CONNECTIONS,

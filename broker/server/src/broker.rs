@@ -49,7 +49,7 @@ pub(crate) struct Broker {
     pub(crate) cluster_id: ByteString,
     pub(crate) disk_io: DiskIo,
     pub(crate) partitions: Partitions,
-    /// `None` unless tiered storage is enabled.
+    /// `None` unless the node uses a bucket, for tiered storage or backups.
     pub(crate) remote: Option<Arc<RemoteStorage>>,
     pub(crate) isr_changes: IsrChanges,
     pub(crate) mirrors: Arc<Mirrors>,

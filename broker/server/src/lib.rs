@@ -1,6 +1,6 @@
 //! The broker process. [`command`] parses the arguments and handles stop signals, and [`run`] runs a node.
 //!
-//! The `simulation` feature replaces the network and the tasks (`net`, `task`) with simulated ones and changes nothing else.
+//! The `simulation` feature replaces the network and the tasks in `runtime` with simulated ones and changes nothing else.
 //! Released binaries never enable it.
 
 // Standard error may be full or blocked. The `logging` module handles that; direct printing does not.

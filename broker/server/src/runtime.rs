@@ -1,4 +1,4 @@
-//! Sockets, tasks and the wall clock. With the feature `simulation`, sockets and tasks come from `milena-sim-runtime` instead of tokio.
+//! Sockets, tasks and the wall clock. With the feature `simulation`, sockets and tasks come from `milena-sim-runtime`.
 
 pub(crate) mod clock;
 pub(crate) mod mailbox;

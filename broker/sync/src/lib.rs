@@ -1,7 +1,7 @@
 //! The standard library's locks without poisoning. A panic of one task must not make each later user of its lock panic too.
 //!
-//! `parking_lot` cannot replace these types. It keeps the state of a waiting thread in a thread-local variable, but the simulation
-//! runs many waiting jobs on one thread, and suspends them in the `futex` call of the standard library.
+//! `parking_lot` cannot replace these types. It keeps the state of a waiting thread in a thread-local variable, but the
+//! simulation runs many waiting jobs on one thread, and suspends them in the `futex` call of the standard library.
 
 use std::sync::{self, PoisonError, TryLockError};
 pub use std::sync::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};

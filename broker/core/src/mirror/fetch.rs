@@ -5,8 +5,8 @@
 //! monotonic clock that starts at zero.
 //!
 //! `routes` finds the source's leaders, `link` exchanges requests with one of them, `copy` is the state machine of one partition,
-//! `batches` checks fetched bytes, `transactions` detects lost markers, `tombstones` limits the lag behind compaction, and `budget`
-//! limits the rate, the memory and the lag of followers.
+//! `batches` checks fetched bytes, `transactions` detects lost markers, `tombstones` limits the lag behind compaction, and
+//! `budget` limits the rate, the memory and the lag of followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 //! that a vote never waits behind a long-polling Fetch.
 //!
 //! Host names are resolved on every connection attempt. Delivery failures are returned immediately, with their kind: a refused or
-//! broken connection indicates that the remote process is down, while a timeout does not.
+//! broken connection indicates that the peer's process is down, while a timeout does not.
 
 use std::collections::HashMap;
 use std::sync::Arc;

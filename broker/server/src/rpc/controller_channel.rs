@@ -183,7 +183,7 @@ impl ControllerChannel {
         }
     }
 
-    /// Sends a request to the remote quorum leader, without retries. Fails if the leader changes first.
+    /// Sends a request to the quorum leader on another node, without retries. Fails if the leader changes first.
     pub(crate) async fn send_to_leader<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let leader = self.leader.borrow().clone();
         let started = Instant::now();

@@ -1,4 +1,4 @@
-//! Tests compaction against a model. The last record of each key keeps its offset, and tombstones remain until their horizon.
+//! Tests compaction against a model. Each key's last record keeps its offset, and tombstones remain until their delete horizon.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;

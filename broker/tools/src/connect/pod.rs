@@ -1,7 +1,7 @@
 //! Detects a plaintext listener of the broker in whose pod a tool runs.
 //!
 //! In a broker pod, `MILENA_BROKERS` names the local listener for nodes, and `MILENA_CLIENT_CONFIG` has its TLS settings. The
-//! broker's other listeners may or may not use TLS. Only local addresses in a pod are tested, so a remote host cannot disable TLS.
+//! broker's other listeners may or may not use TLS. Only local addresses in a pod are tested, so another host cannot disable TLS.
 //! On a workstation, a local port is often a tunnel to another host.
 
 use std::io::{self, Read as _, Write as _};

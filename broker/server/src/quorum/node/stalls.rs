@@ -7,7 +7,7 @@ use super::Node;
 use crate::quorum::peer_reader::{Replayed, ReplicaState};
 
 impl Node {
-    /// Returns the state from which the remote reader continues if a later disk call blocks.
+    /// Returns the state from which `peer_reader` continues if a later disk call blocks.
     pub(in crate::quorum) fn state(&self) -> ReplicaState {
         let replayed = Replayed { loader: self.loader.clone(), end: self.log.replayed_end(&self.loader) };
         ReplicaState { replayed, voters: self.raft.voters().clone() }

@@ -45,7 +45,7 @@ pub(crate) struct CompactionStats {
     pub(crate) bytes_after: u64,
 }
 
-/// Gives one thread at a time the exclusive right to clean a partition, or to copy it into the bucket.
+/// Gives one thread at a time the exclusive right to clean a partition, or to upload a compacted copy of it.
 pub(crate) struct CleanerGuard<P: Deref<Target = Partition>>(P);
 
 impl<P: Deref<Target = Partition>> CleanerGuard<P> {

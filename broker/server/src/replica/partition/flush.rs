@@ -99,8 +99,8 @@ impl Partition {
         synced
     }
 
-    /// Lets the high watermark advance over the unsynced records that are now durable. On a full disk, a sync can fail after it has
-    /// made them durable.
+    /// Lets the high watermark advance over the unsynced records that are now durable. On a full disk, a sync can fail after it
+    /// has made them durable.
     fn release_synced(&self, synced: Result<(), Failure>) {
         let mut state = self.lock();
         if state.unsynced_from().is_some() && synced != Err(Failure::Closed) {

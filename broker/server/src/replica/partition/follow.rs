@@ -241,8 +241,8 @@ impl Partition {
     fn may_truncate(&self, epoch: LeaderEpoch, target: &TruncationTarget) -> bool {
         let is_follower = self.lock().check_follower(epoch).is_ok();
         let TruncationTarget::Resume(resume) = target else { return is_follower };
-        // A late resume would remove records that were reported to the leader. If the local image does not show the topic as
-        // tiered yet, retention would discard the new remote part.
+        // Do not resume if the log has grown past that offset, because the leader already knows of those records. Also wait
+        // until the topic's configuration allows a remote part, because retention would discard it otherwise.
         is_follower && self.log_end_offset() < resume.producers.offset && self.config.load().keeps_remote()
     }
 

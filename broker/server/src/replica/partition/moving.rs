@@ -233,7 +233,7 @@ impl LogCopy {
     }
 
     /// Empties the copy at the local start of `log`. Returns false without a change if `log` lost segments or records meanwhile.
-    /// The copy inherits the remote part without reading the bucket.
+    /// The copy gets the same remote part as `log`, without a request to the bucket.
     fn restart(&self, partition: &Partition, state: &mut Replica, log: &Log) -> Result<bool, StorageError> {
         let remote = remote_part(log);
         if remote.is_empty() {

@@ -246,7 +246,7 @@ impl Partition {
         ListedOffset { timestamp: Timestamp::NONE, offset, leader_epoch }
     }
 
-    /// Returns the leader epochs and the high watermark, which decide how far a chunk is valid.
+    /// Returns the leader epochs and the high watermark. They decide which records of a chunk belong to this log.
     pub(crate) fn history(&self) -> History {
         // In this order, a concurrent append or truncation does not make the last epoch look longer than it is.
         let high_watermark = self.high_watermark();
@@ -281,7 +281,7 @@ fn with_records(read: Read, log: &Log, request: &ReadRequest) -> Result<Read, St
         }
     };
     let (records, aborted) = match found {
-        // The last stable offset of a new replica can be in the remote part.
+        // Check the limit too, because the last stable offset of a new replica can be in the remote part.
         Err(StorageError::OutOfRange { .. }) if remote_part(log).contains(&request.offset) => {
             return Ok(Read { is_remote: request.offset < limits.end_offset, ..read });
         }

@@ -79,7 +79,8 @@ pub(super) enum Operation {
     LoseCheckpoint {
         loses_remote_file: bool,
     },
-    /// The backup's job uploads, collects, and raises the retention limit. A round uploads one chunk and one part of a compacted copy.
+    /// The backup's job uploads, collects, and raises the retention limit. A round uploads one chunk and one part of a
+    /// compacted copy.
     BackUp {
         rounds: u16,
         /// Short chunks are due.
