@@ -52,14 +52,12 @@ TEST := cargo test --locked --workspace
 NEXTEST := hack/tool.sh cargo-nextest nextest run --locked --workspace
 # Tests that start Apache Kafka servers, whose JVMs are slow. Only `ci-full` runs them. A few others stay in `test`: they compare
 # ACLs and random requests with Kafka, or are the only test of a client pitfall.
-WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka) - test(formatted_by_its_defaults)
-# `test-slow` runs these tests, so that `ci` stays within its time limit.
-SLOW := binary(tools) & (test(10_000_partitions) | test(streams_tool_of_kafka)) | test(/^security_files::/) | test(outlive_a_lost_disk)
+WITH_KAFKA := binary(quorum) | (binary(broker) | binary(cluster)) & test(apache_kafka)
+# Only `ci-full` runs the tests in a module called `slow`.
+SLOW := test(/\bslow::/)
 # `test-object-storage` runs these tests, which start an S3 server or several JVMs.
 WITH_S3 := test(/^(tiered|backup)::s3::/)
 TIERED_CLIENTS := test(/^tiered::clients::/)
-# `model` runs this test with an optimised build.
-SLOW_MODEL := test(wal_records_survive_a_power_loss_at_every_call_of_other_operations)
 # By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
 KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: binaries
@@ -110,21 +108,20 @@ test: setup kafka binaries ## the tests that every commit must pass; they need n
 
 .PHONY: test-unit
 test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
-	MILENA_MODEL_CASES=300 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz -E 'not ($(SLOW_MODEL))'
+	MILENA_MODEL_CASES=300 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz -E 'not ($(SLOW))'
 	$(NEXTEST) --exclude milena-tests --test '*'
 	$(TEST) --test golden
 	$(TEST) --doc
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
 # A search can need hundreds of seeds, so it uses the optimised build of `sim`.
-SIM_SEARCHES := every_fault every_pair rare_faults is_found
 .PHONY: test-sim
 test-sim: ## a few seeds of the simulation, and its determinism
-	cargo test --locked --manifest-path tests/sim/Cargo.toml -- $(addprefix --skip ,$(SIM_SEARCHES))
+	cargo test --locked --manifest-path tests/sim/Cargo.toml -- --skip slow::
 
 .PHONY: test-sim-searches
 test-sim-searches: ## rare faults and pairs of features in the simulation, and injected bugs that it must find
-	nice cargo test --release --locked --manifest-path tests/sim/Cargo.toml --test simulation -- --test-threads=1 $(SIM_SEARCHES)
+	nice cargo test --release --locked --manifest-path tests/sim/Cargo.toml --test simulation -- --test-threads=1 slow::
 
 .PHONY: test-broker
 test-broker: kafka binaries ## crashes and hostile bytes against a broker process
@@ -135,7 +132,7 @@ test-broker: kafka binaries ## crashes and hostile bytes against a broker proces
 test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
 	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS))'
-	$(NEXTEST) --test disks --test-threads=1 -E 'not ($(SLOW))'
+	$(NEXTEST) --test disks --test-threads=1
 	$(NEXTEST) --test checker -E 'not test(/^mirror::/)'
 
 .PHONY: test-kafka
@@ -206,9 +203,9 @@ test-clients: kafka binaries ## real clients of six families against a broker pr
 	$(NEXTEST) --test clients --test tools --test-threads=2 -E 'not ($(SLOW))'
 
 .PHONY: test-slow
-test-slow: kafka binaries ## every way to lose a disk, every form of security file, and slow tests of the tools
+test-slow: kafka binaries ## every form of security file, and slow tests of the tools
 	@tests/clients/install.sh
-	$(NEXTEST) --test tools --test broker --test disks --test-threads=1 -E '$(SLOW)'
+	$(NEXTEST) --test tools --test broker --test-threads=1 -E '$(SLOW)'
 
 .PHONY: test-console
 test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHOTS=dir saves every page, PICTURE=file the manual's picture
@@ -247,12 +244,12 @@ test-packages: binaries ## the unpacked image and the installed packages serve a
 .PHONY: test-operator
 test-operator: kafka binaries ## the operator against a real API server
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
-	$(TEST) --test operator -- --test-threads=3 --skip changes_converge --skip extremes::
+	$(TEST) --test operator -- --test-threads=3 --skip slow::
 
 .PHONY: test-operator-long
 test-operator-long: binaries ## every change while the operator is killed, rejected or restored; every CRD field at its extremes
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
-	$(TEST) --test operator -- --test-threads=3 --nocapture disruptions:: extremes::
+	$(TEST) --test operator -- --test-threads=3 --nocapture slow::
 
 .PHONY: e2e
 e2e: setup compile kafka kubernetes quick-images ## broker and operator as pods of the real Kubernetes

@@ -332,7 +332,7 @@ impl Client {
 
 /// Pitfalls 17 and 18.
 #[test]
-fn directory_that_apache_kafka_formatted_by_its_defaults_is_served_and_goes_back() {
+fn directory_that_kafka_formatted_by_its_defaults_is_served_and_goes_back() {
     let mut broker = TestBroker::start_kafka_by_default(&SETTINGS).unwrap();
     let mut client = Client::new(&broker);
     client.create_topic();

@@ -354,17 +354,21 @@ async fn check(disruption: Disruption) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_converge_if_the_operator_is_killed_after_each_write() -> Result<()> {
-    check(Disruption::Kill).await
-}
+mod slow {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_converge_if_each_kind_of_object_is_rejected_in_turn() -> Result<()> {
-    check(Disruption::Reject).await
-}
+    #[tokio::test(flavor = "multi_thread")]
+    async fn changes_converge_if_the_operator_is_killed_after_each_write() -> Result<()> {
+        check(Disruption::Kill).await
+    }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_converge_after_a_restore() -> Result<()> {
-    check(Disruption::Restore).await
+    #[tokio::test(flavor = "multi_thread")]
+    async fn changes_converge_if_each_kind_of_object_is_rejected_in_turn() -> Result<()> {
+        check(Disruption::Reject).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn changes_converge_after_a_restore() -> Result<()> {
+        check(Disruption::Restore).await
+    }
 }

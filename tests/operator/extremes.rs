@@ -123,34 +123,38 @@ async fn check(kind: &str, bases: &[(&str, Value)]) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn extreme_clusters_are_rejected_or_reconciled() -> Result<()> {
-    let oauth = json!({"type": "oauth", "validIssuerUri": "https://a.example", "jwksEndpointUri": "https://a.example/keys"});
-    let listeners = json!([
-        {"name": "a", "port": 9094, "type": "LoadBalancer", "tls": true, "authentication": oauth},
-        {
-            "name": "a", "port": 9094, "type": "TLSRoute", "tls": true, "gateway": {"name": "g"}, "service": {"host": "b{id}"},
-            "certificate": {"issuerRef": {"name": "ca"}},
-        },
-    ]);
-    let spec = json!({"brokers": 1, "storage": {"size": "1Gi"}, "config": {"log.retention.ms": 1}});
-    let mut with_listeners = spec.clone();
-    with_listeners["listeners"] = listeners;
-    check("KafkaCluster", &[("", spec), (".listeners", with_listeners)]).await
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn extreme_topics_are_rejected_or_reconciled() -> Result<()> {
-    check(
-        "KafkaTopic",
-        &[("", json!({"clusterRef": {"name": "demo"}, "partitions": 1, "config": {"retention.ms": 1}}))],
-    )
-    .await
-}
+    #[tokio::test]
+    async fn extreme_clusters_are_rejected_or_reconciled() -> Result<()> {
+        let oauth = json!({"type": "oauth", "validIssuerUri": "https://a.example", "jwksEndpointUri": "https://a.example/keys"});
+        let listeners = json!([
+            {"name": "a", "port": 9094, "type": "LoadBalancer", "tls": true, "authentication": oauth},
+            {
+                "name": "a", "port": 9094, "type": "TLSRoute", "tls": true, "gateway": {"name": "g"}, "service": {"host": "b{id}"},
+                "certificate": {"issuerRef": {"name": "ca"}},
+            },
+        ]);
+        let spec = json!({"brokers": 1, "storage": {"size": "1Gi"}, "config": {"log.retention.ms": 1}});
+        let mut with_listeners = spec.clone();
+        with_listeners["listeners"] = listeners;
+        check("KafkaCluster", &[("", spec), (".listeners", with_listeners)]).await
+    }
 
-#[tokio::test]
-async fn extreme_users_are_rejected_or_reconciled() -> Result<()> {
-    let acls = json!({"type": "simple", "acls": [{"resource": {"type": "topic", "name": "a"}, "operations": ["Read"]}]});
-    let user = |kind| json!({"clusterRef": {"name": "demo"}, "authentication": {"type": kind}, "authorization": acls});
-    check("KafkaUser", &[("", user("scram-sha-512")), (".authentication", user("tls"))]).await
+    #[tokio::test]
+    async fn extreme_topics_are_rejected_or_reconciled() -> Result<()> {
+        check(
+            "KafkaTopic",
+            &[("", json!({"clusterRef": {"name": "demo"}, "partitions": 1, "config": {"retention.ms": 1}}))],
+        )
+        .await
+    }
+
+    #[tokio::test]
+    async fn extreme_users_are_rejected_or_reconciled() -> Result<()> {
+        let acls = json!({"type": "simple", "acls": [{"resource": {"type": "topic", "name": "a"}, "operations": ["Read"]}]});
+        let user = |kind| json!({"clusterRef": {"name": "demo"}, "authentication": {"type": kind}, "authorization": acls});
+        check("KafkaUser", &[("", user("scram-sha-512")), (".authentication", user("tls"))]).await
+    }
 }

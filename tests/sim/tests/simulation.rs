@@ -1,6 +1,6 @@
 //! The simulation tests that run in CI. They check that a seed is deterministic, that a time-limited range of seeds has no
 //! violation, that every kind of fault and transition and every pair of features is reached, and that each injectable bug is
-//! found. `SIM_SEARCHES` in the Makefile selects, by name, the tests that run only in `make test-sim-searches`.
+//! found. The tests in `slow` run only in `make test-sim-searches`.
 
 use std::process::Command;
 
@@ -157,60 +157,73 @@ fn the_first_seeds_keep_every_invariant() {
     assert!(succeeded && output.contains("  records acknowledged\n"), "{output}");
 }
 
-#[test]
-fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
-    let required = REACHED.join(",");
-    let (succeeded, output) =
-        sim(&["many", "--seeds", CI_SEEDS, "--seconds", CI_SECONDS, "--until", &required, "--each-feature"]);
-    assert!(succeeded, "{output}");
-    for name in REACHED {
-        assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
-    }
-    let fewest =
-        output.split("at least ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
-    assert!(fewest.is_some_and(|fewest| fewest >= EVENTS_MIN), "{output}");
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn rare_faults_keep_every_invariant() {
-    for (name, options) in RARE {
+    #[test]
+    fn a_share_of_the_seeds_keeps_every_invariant_and_reaches_every_fault() {
+        let required = REACHED.join(",");
+        let (succeeded, output) = sim(&[
+            "many",
+            "--seeds",
+            CI_SEEDS,
+            "--seconds",
+            CI_SECONDS,
+            "--until",
+            &required,
+            "--each-feature",
+        ]);
+        assert!(succeeded, "{output}");
+        for name in REACHED {
+            assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
+        }
+        let fewest =
+            output.split("at least ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
+        assert!(fewest.is_some_and(|fewest| fewest >= EVENTS_MIN), "{output}");
+    }
+
+    #[test]
+    fn rare_faults_keep_every_invariant() {
+        for (name, options) in RARE {
+            let (succeeded, output) =
+                sim(&[&["many", "--seeds", SEARCH, "--seconds", "0", "--until", name], options].concat());
+            assert!(succeeded && output.contains(&format!("  {name}\n")), "{name}:\n{output}");
+        }
+    }
+
+    #[test]
+    fn rare_faults_of_restores_keep_every_invariant() {
+        let required = BACKUP_EVENTS.join(",");
         let (succeeded, output) =
-            sim(&[&["many", "--seeds", SEARCH, "--seconds", "0", "--until", name], options].concat());
-        assert!(succeeded && output.contains(&format!("  {name}\n")), "{name}:\n{output}");
+            sim(&["many", "--with", "backup", "--seeds", SEARCH, "--seconds", "0", "--until", &required]);
+        assert!(succeeded, "{output}");
+        for name in BACKUP_EVENTS {
+            assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
+        }
     }
-}
 
-#[test]
-fn rare_faults_of_restores_keep_every_invariant() {
-    let required = BACKUP_EVENTS.join(",");
-    let (succeeded, output) =
-        sim(&["many", "--with", "backup", "--seeds", SEARCH, "--seconds", "0", "--until", &required]);
-    assert!(succeeded, "{output}");
-    for name in BACKUP_EVENTS {
-        assert!(output.contains(&format!("  {name}\n")), "{name} was not reached:\n{output}");
+    #[test]
+    fn every_pair_of_features_keeps_every_invariant() {
+        let (succeeded, output) = sim(&["many", "--seeds", PAIR_SEARCH, "--seconds", "0", "--all-pairs"]);
+        assert!(succeeded && output.contains(" pairs of features, 0 missing"), "{output}");
     }
-}
 
-#[test]
-fn every_pair_of_features_keeps_every_invariant() {
-    let (succeeded, output) = sim(&["many", "--seeds", PAIR_SEARCH, "--seconds", "0", "--all-pairs"]);
-    assert!(succeeded && output.contains(" pairs of features, 0 missing"), "{output}");
-}
-
-#[test]
-fn every_injected_bug_is_found() {
-    for flaw in ["acks", "truncation", "vote"] {
-        let (is_found, output) = sim(&["many", "--flaw", flaw, "--seeds", SEARCH, "--find"]);
-        assert!(is_found, "{flaw}:\n{output}");
+    #[test]
+    fn every_injected_bug_is_found() {
+        for flaw in ["acks", "truncation", "vote"] {
+            let (is_found, output) = sim(&["many", "--flaw", flaw, "--seeds", SEARCH, "--find"]);
+            assert!(is_found, "{flaw}:\n{output}");
+        }
     }
-}
 
-#[test]
-fn wal_without_syncs_is_found() {
-    let (is_found, output) =
-        sim(&["many", "--flaw", "wal", "--only", "synced-writes", "--seeds", SEARCH, "--find"]);
-    assert!(is_found, "{output}");
-    let seed = output.lines().find_map(|line| line.strip_prefix("seed ")?.split_once(" failed: ")).unwrap().0;
-    let (succeeded, output) = sim(&["one", "--only", "synced-writes", "--seed", seed]);
-    assert!(succeeded, "the seed also fails without the bug:\n{output}");
+    #[test]
+    fn wal_without_syncs_is_found() {
+        let (is_found, output) =
+            sim(&["many", "--flaw", "wal", "--only", "synced-writes", "--seeds", SEARCH, "--find"]);
+        assert!(is_found, "{output}");
+        let seed =
+            output.lines().find_map(|line| line.strip_prefix("seed ")?.split_once(" failed: ")).unwrap().0;
+        let (succeeded, output) = sim(&["one", "--only", "synced-writes", "--seed", seed]);
+        assert!(succeeded, "the seed also fails without the bug:\n{output}");
+    }
 }

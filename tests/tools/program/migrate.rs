@@ -286,21 +286,25 @@ fn keys_of_kafka_3_9_and_reporters_cause_warnings_at_startup() {
     assert!(!broker.process().lines().concat().contains("ignoring org.apache"));
 }
 
-#[test]
-fn check_reads_10_000_partitions() {
-    let (shell, cluster) = (Shell::new(), TestCluster::start(1, &[]).unwrap());
-    let records =
-        Vec::from_iter((0..500).map(|index| format!(r#"{{"partition":{index},"value":"v"}}"#))).join("\n");
-    for number in 0..20 {
-        create(&cluster, &format!("t{number}"), 500, &[1]);
-        let produce =
-            format!("produce t{number} --json --keep-partitions -b {} << {records}", cluster.bootstrap());
-        shell.check(&produce, 0, "Wrote 500 records");
+mod slow {
+    use super::*;
+
+    #[test]
+    fn check_reads_10_000_partitions() {
+        let (shell, cluster) = (Shell::new(), TestCluster::start(1, &[]).unwrap());
+        let records = Vec::from_iter((0..500).map(|index| format!(r#"{{"partition":{index},"value":"v"}}"#)))
+            .join("\n");
+        for number in 0..20 {
+            create(&cluster, &format!("t{number}"), 500, &[1]);
+            let produce =
+                format!("produce t{number} --json --keep-partitions -b {} << {records}", cluster.bootstrap());
+            shell.check(&produce, 0, "Wrote 500 records");
+        }
+        let file = cluster.node(1).dir().join("server.properties");
+        let started = Instant::now();
+        let found = Findings::of(&shell, &format!("{} --config {}", cluster.bootstrap(), file.display()));
+        eprintln!("migrate check of 10,000 partitions: {:.1?}", started.elapsed());
+        assert!(found.blockers().is_empty() && !found.has("not-checked", ""), "{found:#?}");
+        found.assert_has("no-spare-replica", "topic t19, partitions 0-499");
     }
-    let file = cluster.node(1).dir().join("server.properties");
-    let started = Instant::now();
-    let found = Findings::of(&shell, &format!("{} --config {}", cluster.bootstrap(), file.display()));
-    eprintln!("migrate check of 10,000 partitions: {:.1?}", started.elapsed());
-    assert!(found.blockers().is_empty() && !found.has("not-checked", ""), "{found:#?}");
-    found.assert_has("no-spare-replica", "topic t19, partitions 0-499");
 }

@@ -251,23 +251,27 @@ fn broker_with_description(members: &[&str]) -> TestBroker {
     app.broker
 }
 
-#[test]
-fn output_and_effects_match_the_streams_tool_of_kafka() {
-    let members = ["a", "b"];
-    let [theirs, ours] = [(); 2].map(|()| broker_with_description(&members));
-    let (mut kafka, mut milena) = (Kafka::start(&theirs), Ours::new(&ours, &theirs.data()));
-    let mut compare = || {
-        for arguments in CALLS {
-            let call =
-                calls::parse_line(&format!("kafka-streams-groups --bootstrap-server {{b}} {arguments}"));
-            let [expected, found] = [kafka.run(&call), milena.run(&call)]
-                .map(|outcome| crate::members::sorted(&outcome.to_string()));
-            assert_eq!(found, expected, "{arguments}");
-            assert_eq!(state::for_broker(&ours), state::for_broker(&theirs), "{arguments}");
-        }
-    };
-    compare();
-    leave(&theirs.bootstrap(), &members);
-    leave(&ours.bootstrap(), &members);
-    compare();
+mod slow {
+    use super::*;
+
+    #[test]
+    fn output_and_effects_match_the_streams_tool_of_kafka() {
+        let members = ["a", "b"];
+        let [theirs, ours] = [(); 2].map(|()| broker_with_description(&members));
+        let (mut kafka, mut milena) = (Kafka::start(&theirs), Ours::new(&ours, &theirs.data()));
+        let mut compare = || {
+            for arguments in CALLS {
+                let call =
+                    calls::parse_line(&format!("kafka-streams-groups --bootstrap-server {{b}} {arguments}"));
+                let [expected, found] = [kafka.run(&call), milena.run(&call)]
+                    .map(|outcome| crate::members::sorted(&outcome.to_string()));
+                assert_eq!(found, expected, "{arguments}");
+                assert_eq!(state::for_broker(&ours), state::for_broker(&theirs), "{arguments}");
+            }
+        };
+        compare();
+        leave(&theirs.bootstrap(), &members);
+        leave(&ours.bootstrap(), &members);
+        compare();
+    }
 }

@@ -325,23 +325,6 @@ fn deletion_without_file_descriptors_keeps_the_producers_of_deleted_batches() {
 }
 
 #[test]
-fn wal_records_survive_a_power_loss_at_every_call_of_other_operations() {
-    let topic = Topic { segment_bytes: 700, commits_appends: true, ..COMPACTED };
-    let (appends, stop) = (|count| produce(&vec![Kind::Plain; count]), Stop::PowerLoss(0));
-    let others =
-        [Truncate(2), Compact, Move, Operation::Recreate, DeleteRecords(1), KILL, restart(Stop::Clean)];
-    for other in others {
-        // The first count ends inside a segment in the WAL, and the second one just after it.
-        for count in [7, 10] {
-            let case = case(topic, [appends(count), other.clone(), appends(5), restart(stop)]);
-            for index in 1..4 {
-                at_every_call(&case, index, |call| Disturbance::Crash { call, stop });
-            }
-        }
-    }
-}
-
-#[test]
 fn committed_records_survive_a_power_loss_whichever_call_of_the_wal_fails() {
     let topic = Topic { commits_appends: true, ..ONE_SEGMENT };
     let case = case(topic, [produce(&[Kind::Plain; 16]), restart(Stop::PowerLoss(0))]);
@@ -399,4 +382,25 @@ fn leader_epochs_survive_compaction_below_a_log_start_that_a_restart_lowers() {
     ];
     let case = case(Topic { mirror_gap: Some(1), ..COMPACTED }, operations);
     at_every_call(&case, 3, |call| Disturbance::FailFrom { call, errno: Errno::MFILE });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn wal_records_survive_a_power_loss_at_every_call_of_other_operations() {
+        let topic = Topic { segment_bytes: 700, commits_appends: true, ..COMPACTED };
+        let (appends, stop) = (|count| produce(&vec![Kind::Plain; count]), Stop::PowerLoss(0));
+        let others =
+            [Truncate(2), Compact, Move, Operation::Recreate, DeleteRecords(1), KILL, restart(Stop::Clean)];
+        for other in others {
+            // The first count ends inside a segment in the WAL, and the second one just after it.
+            for count in [7, 10] {
+                let case = case(topic, [appends(count), other.clone(), appends(5), restart(stop)]);
+                for index in 1..4 {
+                    at_every_call(&case, index, |call| Disturbance::Crash { call, stop });
+                }
+            }
+        }
+    }
 }
