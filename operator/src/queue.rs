@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -54,7 +54,7 @@ struct State {
 impl Queue {
     /// Makes `key` due now.
     pub(crate) fn push(&self, key: ClusterKey) {
-        self.state().due.insert(key, Instant::now());
+        self.state.lock().due.insert(key, Instant::now());
         self.changed.notify_waiters();
     }
 
@@ -64,7 +64,7 @@ impl Queue {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            let wake_at = match self.state().take(Instant::now()) {
+            let wake_at = match self.state.lock().take(Instant::now()) {
                 Ok(key) => return key,
                 Err(wake_at) => wake_at,
             };
@@ -76,12 +76,8 @@ impl Queue {
     }
 
     pub(crate) fn done(&self, key: &ClusterKey, requeue: Requeue) {
-        self.state().finish(key, requeue, Instant::now());
+        self.state.lock().finish(key, requeue, Instant::now());
         self.changed.notify_waiters();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -141,11 +137,14 @@ mod tests {
         let taken = queue.next().await;
         queue.push(key("a"));
         queue.push(key("a"));
-        assert!(queue.state().take(Instant::now()).is_err(), "a running key is not given to a second worker");
+        assert!(
+            queue.state.lock().take(Instant::now()).is_err(),
+            "a running key is not given to a second worker"
+        );
         queue.done(&taken, Requeue::Never);
         assert_eq!(queue.next().await, key("a"));
         queue.done(&taken, Requeue::Never);
-        assert!(queue.state().due.is_empty());
+        assert!(queue.state.lock().due.is_empty());
     }
 
     #[tokio::test]
@@ -153,12 +152,12 @@ mod tests {
         let queue = Queue::default();
         let now = Instant::now();
         for expected in [500, 1000, 2000] {
-            queue.state().due.clear();
-            queue.state().finish(&key("a"), Requeue::Backoff, now);
-            assert_eq!(queue.state().due[&key("a")], now + Duration::from_millis(expected));
+            queue.state.lock().due.clear();
+            queue.state.lock().finish(&key("a"), Requeue::Backoff, now);
+            assert_eq!(queue.state.lock().due[&key("a")], now + Duration::from_millis(expected));
         }
-        queue.state().finish(&key("a"), Requeue::Never, now);
-        assert!(queue.state().failures.is_empty());
+        queue.state.lock().finish(&key("a"), Requeue::Never, now);
+        assert!(queue.state.lock().failures.is_empty());
         assert_eq!(backoff(40), BACKOFF_MAX);
     }
 

@@ -20,7 +20,7 @@ use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage, topic_name};
 use milena_core::transaction::{Effect, Transactions};
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -181,7 +181,7 @@ impl<K: Kind> Coordinators<K> {
         &self,
         request: &Q,
     ) -> Vec<Result<Q::Response, ErrorCode>> {
-        let partitions: Vec<_> = self.table().keys().copied().collect();
+        let partitions: Vec<_> = self.running.lock().keys().copied().collect();
         let pending =
             partitions.into_iter().map(|partition| self.call_when_ready(partition, request.clone()));
         futures::future::join_all(pending).await
@@ -201,8 +201,11 @@ impl<K: Kind> Coordinators<K> {
         let serving = async {
             let mut changes = self.changes.subscribe();
             loop {
-                let running =
-                    self.table().get(&partition).map(|handle| (handle.calls.clone(), handle.ready.clone()));
+                let running = self
+                    .running
+                    .lock()
+                    .get(&partition)
+                    .map(|handle| (handle.calls.clone(), handle.ready.clone()));
                 if let Some((calls, mut ready)) = running {
                     return ready
                         .wait_for(|ready| *ready)
@@ -215,7 +218,8 @@ impl<K: Kind> Coordinators<K> {
         };
         // Pipelined requests wait one after the other, so a timeout for each of them would add up.
         let loading_for = self
-            .table()
+            .running
+            .lock()
             .get(&partition)
             .filter(|handle| !*handle.ready.borrow())
             .map(|handle| handle.started.elapsed());
@@ -281,7 +285,7 @@ impl<K: Kind> Coordinators<K> {
         leader_log: LeaderLog,
         keep: impl Fn(&CoordinatorHandle<K>) -> bool,
     ) {
-        let mut table = self.table();
+        let mut table = self.running.lock();
         if !table.get(&index).is_some_and(keep) && !self.stopped.is_cancelled() {
             if let Some(replaced) = table.get(&index) {
                 replaced.stop.cancel();
@@ -327,7 +331,7 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn stop_others(&self, leader_logs: &BTreeMap<PartitionIndex, (Term, LeaderLog)>) {
-        self.table().retain(|index, running| {
+        self.running.lock().retain(|index, running| {
             // A task that stopped by itself can no longer use its log, so remove that task too. `apply` starts a new task if this
             // broker leads the partition.
             let is_led = leader_logs.get(index).is_some_and(|(term, _)| *term == running.term);
@@ -346,7 +350,7 @@ impl<K: Kind> Coordinators<K> {
         if deleted.is_empty() {
             return;
         }
-        for running in self.table().values() {
+        for running in self.running.lock().values() {
             let mut pending = running.deleted_topics.lock();
             if pending.is_empty() {
                 crate::runtime::task::spawn(remove_state(
@@ -361,7 +365,7 @@ impl<K: Kind> Coordinators<K> {
     /// Stops every coordinator. Waiting callers get NOT_COORDINATOR.
     pub(crate) async fn stop(&self) {
         let running = {
-            let mut table = self.table();
+            let mut table = self.running.lock();
             self.stopped.cancel();
             std::mem::take(&mut *table)
         };
@@ -369,10 +373,6 @@ impl<K: Kind> Coordinators<K> {
         for handle in running.into_values() {
             let _ = handle.task.await;
         }
-    }
-
-    fn table(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, CoordinatorHandle<K>>> {
-        self.running.lock()
     }
 }
 

@@ -15,7 +15,7 @@ use milena_core::config::group::GroupConfig;
 use milena_core::group::{Partitions as PartitionSet, TopicPartition};
 use milena_core::share::{Acknowledgement, RecordCounts, SessionKey, Sessions, ShareKey, ShareSettings};
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
@@ -99,7 +99,7 @@ impl Shares {
         session: &SessionKey,
         epoch: i32,
     ) -> Result<(), ErrorCode> {
-        self.table().sessions.advance(session, epoch, (context.peer, context.listener.port))
+        self.table.lock().sessions.advance(session, epoch, (context.peer, context.listener.port))
     }
 
     /// Updates the partitions of a session, and returns them in fetch order.
@@ -109,12 +109,12 @@ impl Shares {
         added: &PartitionSet,
         forgotten: &PartitionSet,
     ) -> Result<Vec<TopicPartition>, ErrorCode> {
-        self.table().sessions.partitions(session, added, forgotten)
+        self.table.lock().sessions.partitions(session, added, forgotten)
     }
 
     /// Closes a session and releases the records that its member has acquired.
     pub(crate) fn close(&self, session: &SessionKey) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.sessions.close(session);
         let first = ShareKey { group: session.group.clone(), partition: (TopicId::ZERO, PartitionIndex(0)) };
         let group_partitions =
@@ -127,7 +127,7 @@ impl Shares {
 
     /// Closes the sessions of a closed connection.
     pub(crate) fn disconnected(&self, peer: SocketAddr, listener: &Listener) {
-        let sessions = self.table().sessions.for_connection(&(peer, listener.port));
+        let sessions = self.table.lock().sessions.for_connection(&(peer, listener.port));
         sessions.iter().for_each(|session| self.close(session));
     }
 
@@ -140,8 +140,12 @@ impl Shares {
         may_renew: bool,
     ) -> Result<impl Future<Output = Result<(), ErrorCode>> + use<>, ErrorCode> {
         self.log(partition)?;
-        let share_partition =
-            self.table().share_partitions.get(&ShareKey { group: session.group.clone(), partition }).cloned();
+        let share_partition = self
+            .table
+            .lock()
+            .share_partitions
+            .get(&ShareKey { group: session.group.clone(), partition })
+            .cloned();
         let share_partition = share_partition.ok_or(ErrorCode::InvalidRecordState)?;
         let result = share_partition.change(|state, now| {
             state.acknowledge(now, &session.member, batches, may_renew).map(|()| state.changes())
@@ -152,7 +156,7 @@ impl Shares {
 
     /// Returns the record counts of every share partition that this broker leads.
     pub(crate) fn record_counts(&self) -> Vec<(ShareKey, RecordCounts)> {
-        let all: Vec<_> = self.table().share_partitions.values().cloned().collect();
+        let all: Vec<_> = self.table.lock().share_partitions.values().cloned().collect();
         all.iter()
             .filter_map(|share_partition| {
                 Some((share_partition.key.clone(), share_partition.change(|state, _| state.record_counts())?))
@@ -173,7 +177,7 @@ impl Shares {
     /// Returns the share partition. If it does not exist yet, creates it and starts loading its state.
     fn share_partition(self: &Arc<Self>, key: ShareKey) -> Result<Arc<LeaderSharePartition>, ErrorCode> {
         let log = self.log(key.partition)?;
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if let Some(share_partition) = table.share_partitions.get(&key) {
             return Ok(share_partition.clone());
         }
@@ -184,9 +188,5 @@ impl Shares {
         table.share_partitions.insert(key, share_partition.clone());
         task::spawn_essential("share partition", share_partition.clone().run(self.clone()));
         Ok(share_partition)
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
     }
 }

@@ -16,7 +16,7 @@ use kube::runtime::reflector::ObjectRef;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::watcher::{self, Event};
 use kube::{Resource, ResourceExt};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::Queues;
@@ -96,40 +96,36 @@ impl WatchStatus {
         Self { kind, namespace, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(super) fn covers(&self, namespace: &str) -> bool {
         self.namespace.as_ref().is_none_or(|watched| watched == namespace)
     }
 
     /// Returns true once the first list is complete. Until then, an object that the cache lacks may still exist.
     pub(super) fn is_listed(&self) -> bool {
-        self.state().is_listed
+        self.state.lock().is_listed
     }
 
     /// Returns true if the cache has the objects and still receives their changes.
     pub(super) fn is_current(&self) -> bool {
-        self.is_listed() && !(self.is_failing() && self.state().forbidden >= FORBIDDEN_MAX)
+        self.is_listed() && !(self.is_failing() && self.state.lock().forbidden >= FORBIDDEN_MAX)
     }
 
     pub(crate) fn is_failing(&self) -> bool {
-        self.state().failed_at.is_some_and(|at| at.elapsed() < FAILURE_LIFETIME)
+        self.state.lock().failed_at.is_some_and(|at| at.elapsed() < FAILURE_LIFETIME)
     }
 
     pub(super) fn decoding_error(&self, key: &ClusterKey) -> Option<String> {
-        self.state().unreadable.get(key).cloned()
+        self.state.lock().unreadable.get(key).cloned()
     }
 
     pub(super) fn deleted_uids(&self) -> Vec<String> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.expire_deletions();
         state.deleted.iter().map(|(_, uid)| uid.clone()).collect()
     }
 
     pub(crate) fn unreadable_count(&self) -> usize {
-        self.state().unreadable.len()
+        self.state.lock().unreadable.len()
     }
 }
 
@@ -156,8 +152,8 @@ impl<K: Watched, F: Fn(&K, &Queues)> WatchTask<K, F> {
                 Ok(Event::Delete(object)) => {
                     let object = decode(object);
                     let key = key_of(&object);
-                    self.status.state().record_deletion(metadata_of(&object));
-                    self.status.state().unreadable.remove(&key);
+                    self.status.state.lock().record_deletion(metadata_of(&object));
+                    self.status.state.lock().unreadable.remove(&key);
                     self.remove(&key);
                 }
                 Ok(Event::Init) => {
@@ -184,11 +180,11 @@ impl<K: Watched, F: Fn(&K, &Queues)> WatchTask<K, F> {
         match object {
             Ok(object) => {
                 self.writer.apply_watcher_event(&Event::Apply(object.clone()));
-                self.status.state().unreadable.remove(&key);
+                self.status.state.lock().unreadable.remove(&key);
                 (self.on_change)(&object, &self.queues);
             }
             Err(invalid) => {
-                self.status.state().unreadable.insert(key.clone(), invalid.error);
+                self.status.state.lock().unreadable.insert(key.clone(), invalid.error);
                 self.remove(&key);
                 self.queues.unreadable.push(key);
             }
@@ -205,7 +201,7 @@ impl<K: Watched, F: Fn(&K, &Queues)> WatchTask<K, F> {
     fn finish_list(&mut self, unreadable: BTreeMap<ClusterKey, String>) {
         // The previous objects include those that were deleted while the watch was down.
         let before = self.writer.as_reader().state();
-        let mut state = self.status.state();
+        let mut state = self.status.state.lock();
         self.writer.apply_watcher_event(&Event::InitDone);
         let deleted = std::mem::take(&mut state.deleted);
         *state = State { is_listed: true, unreadable, deleted, ..State::default() };
@@ -235,7 +231,7 @@ async fn report_failure(status: &WatchStatus, events: &OperatorEvents, error: wa
     };
     let is_new = !status.is_failing();
     {
-        let mut state = status.state();
+        let mut state = status.state.lock();
         let is_forbidden = matches!(&error, kube::Error::Api(status) if status.code == FORBIDDEN);
         state.forbidden =
             if is_forbidden && !is_new { state.forbidden.saturating_add(1) } else { is_forbidden.into() };

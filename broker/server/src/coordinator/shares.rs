@@ -34,7 +34,7 @@ impl Coordinators<ShareStates> {
         let interval_ms = properties.int(&keys::SHARE_COORDINATOR_STATE_TOPIC_PRUNE_INTERVAL_MS);
         loop {
             tokio::time::sleep(Duration::from_millis(interval_ms.unsigned_abs().into())).await;
-            let running: Vec<_> = self.table().keys().copied().collect();
+            let running: Vec<_> = self.running.lock().keys().copied().collect();
             for index in running {
                 if let Err(code) = self.prune(index).await {
                     tracing::debug!(%code, %index, "cannot prune share coordinator log");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_storage::{Disk, DiskFile, LazyDisk};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -83,21 +83,17 @@ pub(super) struct DroppedFile {
 
 impl Descriptors {
     pub(super) fn add_sliced(&self, file: &File) {
-        self.state().sliced.insert(file.as_raw_fd());
+        self.state.lock().sliced.insert(file.as_raw_fd());
     }
 
     pub(super) fn has_sliced(&self, file: &File) -> bool {
-        self.state().sliced.contains(&file.as_raw_fd())
+        self.state.lock().sliced.contains(&file.as_raw_fd())
     }
 
     /// Never blocks, and needs no runtime.
     pub(super) fn close_later(&self, file: DroppedFile) {
-        self.state().dropped.push(file);
+        self.state.lock().dropped.push(file);
         self.queued.notify_one();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -113,21 +109,21 @@ pub(super) async fn run(dir: Arc<DirIo>) {
 impl DirIo {
     /// Blocks.
     pub(super) fn close_if_queue_is_full(&self) {
-        if self.descriptors.state().dropped.len() >= QUEUED_FILES_MAX {
+        if self.descriptors.state.lock().dropped.len() >= QUEUED_FILES_MAX {
             self.close_dropped();
         }
     }
 
     /// Closes the queued files that no response uses. Blocks.
     pub(super) fn close_unused(&self) {
-        let in_responses = std::mem::take(&mut self.descriptors.state().in_responses);
+        let in_responses = std::mem::take(&mut self.descriptors.state.lock().in_responses);
         in_responses.into_iter().for_each(|file| self.close_sliced(file));
         self.close_dropped();
     }
 
     /// Blocks.
     pub(super) fn close_dropped(&self) {
-        let dropped = std::mem::take(&mut self.descriptors.state().dropped);
+        let dropped = std::mem::take(&mut self.descriptors.state.lock().dropped);
         for DroppedFile { file, sliced } in dropped {
             self.bulk_calls.track(|| drop(file));
             if let Some(file) = sliced {
@@ -139,11 +135,11 @@ impl DirIo {
     fn close_sliced(&self, file: Arc<File>) {
         match Arc::try_unwrap(file) {
             Ok(file) => {
-                self.descriptors.state().sliced.remove(&file.as_raw_fd());
+                self.descriptors.state.lock().sliced.remove(&file.as_raw_fd());
                 self.bulk_calls.track(|| drop(file));
             }
             Err(file) => {
-                self.descriptors.state().in_responses.push(file);
+                self.descriptors.state.lock().in_responses.push(file);
                 self.descriptors.queued.notify_one();
             }
         }

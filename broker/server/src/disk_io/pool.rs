@@ -54,7 +54,7 @@ impl Pool {
     }
 
     pub(crate) fn submit(self: &Arc<Self>, job: Job) {
-        let (now, mut state) = (Instant::now(), self.state());
+        let (now, mut state) = (Instant::now(), self.state.lock());
         state.jobs.push_back((now, job));
         let has_thread = self.is_brief && state.threads > 0 && (state.is_starting || task::is_brief());
         if !has_thread && state.threads < self.threads_max {
@@ -69,7 +69,7 @@ impl Pool {
 
     /// Starts another thread if a brief job has waited too long.
     pub(super) fn grow_if_late(self: &Arc<Self>) {
-        self.grow(self.state(), Instant::now());
+        self.grow(self.state.lock(), Instant::now());
     }
 
     fn grow(self: &Arc<Self>, mut state: MutexGuard<'_, State>, now: Instant) {
@@ -91,14 +91,14 @@ impl Pool {
     /// If only one job is queued, yields so that other tasks can queue theirs. The jobs then share the cost of a thread start.
     async fn collect_jobs(self: Arc<Self>) {
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.starts_until_yield = state.starts_until_yield.saturating_sub(1);
             if state.jobs.len() > 1 || state.starts_until_yield > 0 || !state.is_starting {
                 return;
             }
         }
         tokio::task::yield_now().await;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.jobs.len() < COLLECTED_JOBS_MIN {
             state.starts_until_yield = YIELD_INTERVAL_STARTS;
         }
@@ -106,9 +106,9 @@ impl Pool {
 
     fn run_jobs(self: Arc<Self>) {
         let started_at = Instant::now();
-        self.state().is_starting = false;
+        self.state.lock().is_starting = false;
         loop {
-            let (now, mut state) = (Instant::now(), self.state());
+            let (now, mut state) = (Instant::now(), self.state.lock());
             if !state.jobs.is_empty() && now - started_at > BRIEF_TURN && task::is_brief() {
                 drop(state);
                 return task::after_brief(move || self.spawn(true));
@@ -120,10 +120,6 @@ impl Pool {
             self.grow(state, now);
             catch_unwind(AssertUnwindSafe(task::report_panic(self.name, job))).ok();
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -144,14 +140,14 @@ mod tests {
     /// Returns a pool whose only thread has not taken a job yet.
     fn mk_starting() -> Arc<Pool> {
         let pool = Pool::for_brief_jobs("test", 2);
-        *pool.state() = State { threads: 1, is_starting: true, ..State::default() };
+        *pool.state.lock() = State { threads: 1, is_starting: true, ..State::default() };
         pool
     }
 
     #[test]
     fn start_yields_for_a_single_job_while_yields_collect_more() {
         let pool = mk_starting();
-        let queue = |count| pool.state().jobs.resize_with(count, || (Instant::now(), Box::new(|| ())));
+        let queue = |count| pool.state.lock().jobs.resize_with(count, || (Instant::now(), Box::new(|| ())));
         let yields = |before, after| {
             queue(before);
             let mut collect = pin!(pool.clone().collect_jobs());
@@ -166,7 +162,7 @@ mod tests {
     #[tokio::test]
     async fn late_start_does_not_hold_back_later_jobs() {
         let (pool, (sender, done)) = (mk_starting(), std::sync::mpsc::channel());
-        pool.state().jobs.push_back((Instant::now() - BRIEF_DELAY, Box::new(|| ())));
+        pool.state.lock().jobs.push_back((Instant::now() - BRIEF_DELAY, Box::new(|| ())));
         pool.submit(Box::new(move || sender.send(()).unwrap()));
         assert_eq!(done.recv_timeout(Duration::from_secs(60)), Ok(()));
     }

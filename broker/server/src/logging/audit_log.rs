@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use bytestring::ByteString;
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use serde::Serialize;
 
 use super::file::LogFile;
@@ -65,7 +65,7 @@ impl AuditLog {
 
     /// Returns the number of lost lines.
     pub(crate) fn lost_lines(&self) -> u64 {
-        self.0.as_ref().map_or(0, |log| log.output.lost() + log.uses().lost)
+        self.0.as_ref().map_or(0, |log| log.output.lost() + log.uses.lock().lost)
     }
 
     /// Waits briefly for the buffered lines to be written.
@@ -88,13 +88,7 @@ impl AuditLog {
     pub(crate) fn is_new(&self, used: Use) -> bool {
         let Some(log) = &self.0 else { return false };
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        log.uses().is_new(since_1970.as_secs() / SECONDS_PER_HOUR, used)
-    }
-}
-
-impl Inner {
-    fn uses(&self) -> MutexGuard<'_, Uses> {
-        self.uses.lock()
+        log.uses.lock().is_new(since_1970.as_secs() / SECONDS_PER_HOUR, used)
     }
 }
 

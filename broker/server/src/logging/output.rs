@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use milena_sync::{Condvar, Mutex, MutexGuard};
+use milena_sync::{Condvar, Mutex};
 
 /// Maximum number of buffered bytes. Further lines are dropped.
 const BUFFER_BYTES_MAX: usize = 1024 * 1024;
@@ -53,7 +53,7 @@ impl Output {
     pub(super) fn drain(&self, timeout: Duration) {
         let is_busy = |buffer: &mut Buffer| buffer.is_writing || !buffer.lines.is_empty();
         // Lines that remain after the timeout are lost when the process exits.
-        drop(self.0.changed.wait_timeout_while(self.0.lock(), timeout, is_busy));
+        drop(self.0.changed.wait_timeout_while(self.0.buffer.lock(), timeout, is_busy));
     }
 }
 
@@ -70,12 +70,8 @@ impl Write for Output {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Buffer> {
-        self.buffer.lock()
-    }
-
     fn put(&self, lines: &[u8]) {
-        let mut buffer = self.lock();
+        let mut buffer = self.buffer.lock();
         if buffer.lines.len() + lines.len() > BUFFER_BYTES_MAX {
             self.lost.fetch_add(count(lines), Ordering::Relaxed);
             return;
@@ -95,14 +91,14 @@ impl Shared {
                 tracing::warn!(lines = lost - reported, "dropped log lines that could not be written");
                 reported = lost;
             }
-            self.lock().is_writing = false;
+            self.buffer.lock().is_writing = false;
             self.changed.notify_all();
         }
     }
 
     fn take(&self) -> Vec<u8> {
         let is_idle = |buffer: &mut Buffer| buffer.lines.is_empty();
-        let mut buffer = self.changed.wait_while(self.lock(), is_idle);
+        let mut buffer = self.changed.wait_while(self.buffer.lock(), is_idle);
         buffer.is_writing = true;
         std::mem::take(&mut buffer.lines)
     }
@@ -165,7 +161,7 @@ mod tests {
         for _ in 0..offered {
             output.write_all(&line).expect("a write never fails");
         }
-        assert!(output.0.lock().lines.len() <= BUFFER_BYTES_MAX);
+        assert!(output.0.buffer.lock().lines.len() <= BUFFER_BYTES_MAX);
         // The buffered lines are written when the output resumes.
         drop(result_sender);
         output.drain(TIMEOUT);

@@ -14,7 +14,7 @@ use milena_core::fetcher::Key;
 use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::fetch::{Assignment, Command, CopyStatus, Event, MirrorFetcher};
 use milena_protocol::Timestamp;
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -75,7 +75,7 @@ impl FetcherTask {
 
     /// Starts to copy a partition, unless it is already copied to the same replica in the same epoch. Applies its topic keys.
     pub(super) fn add(&self, assignment: Assignment, leader: &Leader) {
-        let (mut state, key) = (self.shared.state(), assignment.key);
+        let (mut state, key) = (self.shared.state.lock(), assignment.key);
         if state.leaders.insert(key, leader.clone()).as_ref() != Some(leader) {
             state.fetcher.add(assignment);
             self.shared.assigned.notify_one();
@@ -85,7 +85,7 @@ impl FetcherTask {
     }
 
     pub(super) fn remove(&self, key: Key) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.leaders.remove(&key).is_some() {
             state.fetcher.remove(key);
             self.shared.assigned.notify_one();
@@ -93,7 +93,7 @@ impl FetcherTask {
     }
 
     pub(super) fn status(&self, key: Key) -> CopyStatus {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         let status = state.fetcher.status(self.shared.now(), key);
         CopyStatus { error: state.options_error.clone().or(status.error), ..status }
     }
@@ -114,7 +114,7 @@ impl Shared {
                     (Command::Local(..), None) => continue,
                 });
             }
-            let deadline = self.state().fetcher.next_deadline();
+            let deadline = self.state.lock().fetcher.next_deadline();
             let deadline = deadline.map(|at| self.started_at + clamp::millis(at.0));
             tokio::select! {
                 biased;
@@ -133,7 +133,7 @@ impl Shared {
     /// Applies the events and returns the next commands. It finds their replicas under the same lock, because a command is not
     /// valid for a later assignment of its partition.
     fn step(&self, events: Vec<Event>, links: &Links) -> Vec<(Command, Option<Leader>)> {
-        let (mut state, now) = (self.state(), self.now());
+        let (mut state, now) = (self.state.lock(), self.now());
         for event in events {
             state.fetcher.handle(now, event);
         }
@@ -152,7 +152,7 @@ impl Shared {
     async fn options(&self) -> Options {
         loop {
             let options = source::options(&self.settings).await;
-            self.state().options_error = options.as_ref().err().map(ToString::to_string);
+            self.state.lock().options_error = options.as_ref().err().map(ToString::to_string);
             if let Ok(options) = options {
                 return options;
             }
@@ -162,9 +162,5 @@ impl Shared {
 
     fn now(&self) -> Timestamp {
         Timestamp(i64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(i64::MAX))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }

@@ -13,7 +13,7 @@ use milena_core::config::effective::Values;
 use milena_core::mirror::sync::{self, Copies, SyncState};
 use milena_core::mirror::{MIRRORS_MAX, MirrorSettings, mirrors};
 use milena_protocol::Timestamp;
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -105,12 +105,8 @@ struct Mirror {
 }
 
 impl Mirror {
-    fn state(&self) -> MutexGuard<'_, SyncState> {
-        self.state.lock()
-    }
-
     fn fail(&self, error: &str) {
-        self.state().findings.fail(error);
+        self.state.lock().findings.fail(error);
     }
 
     /// Returns the monotonic time since the start of the task.
@@ -121,7 +117,7 @@ impl Mirror {
     /// Returns the current topics, and records the time of each change of state.
     fn copies(&self) -> Copies {
         let copies = sync::copies(&self.context.quorum.image(), &self.name);
-        self.state().promotion.track(self.now(), &copies);
+        self.state.lock().promotion.track(self.now(), &copies);
         copies
     }
 

@@ -296,13 +296,9 @@ impl Inner {
         Arc::new(image.topic_config(self.node_id, topic, &self.properties))
     }
 
-    fn lock_changes(&self) -> MutexGuard<'_, ()> {
-        self.changes.lock()
-    }
-
     /// Applies `change` to the hosted partitions under the registry's lock, and publishes the result. `change` must not block.
     fn publish(&self, change: impl FnOnce(&mut HostedPartitions)) {
-        let _changes = self.lock_changes();
+        let _changes = self.changes.lock();
         let mut hosted = HostedPartitions::clone(&self.hosted.load());
         change(&mut hosted);
         self.hosted.store(Arc::new(hosted));
@@ -322,7 +318,7 @@ impl Inner {
         let dirs = self.dirs.all();
         let mut guards: Vec<_> =
             dirs.iter().flat_map(|dir| [dir.changes.lock(), dir.truncations.lock()]).collect();
-        guards.push(self.lock_changes());
+        guards.push(self.changes.lock());
         for dir in dirs {
             self.delete(dir, self.job(dir).with_updates(|updates| std::mem::take(updates).deleted));
         }

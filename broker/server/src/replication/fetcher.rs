@@ -13,7 +13,7 @@ use milena_core::config::broker::server;
 use milena_core::fetcher::{FetcherSettings, Key};
 use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{LeaderEpoch, NodeId};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
@@ -111,7 +111,7 @@ impl Followers {
     /// Updates the followed partitions to match the new image. `delta` is its difference from the previous image. Makes no
     /// disk call.
     pub(crate) fn apply(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
-        let mut newest = self.image();
+        let mut newest = self.0.image.lock();
         newest.clone_from(image);
         for topic in &delta.deleted_topics {
             self.release_topic(topic);
@@ -129,15 +129,11 @@ impl Followers {
             let (followers, notify) = (self.clone(), notify.clone());
             let update = move || {
                 notify();
-                let newest = followers.image();
+                let newest = followers.0.image.lock();
                 newest.topics().for_each(|topic| followers.update_topic(topic));
             };
             task::spawn_blocking(task::report_panic("reopened replicas", update)).await.ok();
         }
-    }
-
-    fn image(&self) -> MutexGuard<'_, Arc<MetadataImage>> {
-        self.0.image.lock()
     }
 
     fn release_topic(&self, topic: &TopicImage) {

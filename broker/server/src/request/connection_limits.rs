@@ -14,7 +14,7 @@ use milena_core::clamp;
 use milena_core::quota::Windows;
 use milena_core::quota::connections::{self as quota, Limits};
 use milena_protocol::Timestamp;
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -69,7 +69,7 @@ impl Connections {
 
     /// Applies new limits, and closes the connections that exceed them.
     pub(crate) fn limit(&self, limits: Limits) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.counts.set_limits(limits);
         state.end_excess();
         drop(state);
@@ -102,7 +102,7 @@ impl Connections {
 
     /// Counts a connection against the creation rates. Returns the number of milliseconds that it must wait.
     fn arrive(&self, listener: &str, ip: IpAddr) -> Result<i64, ConnectionRejection> {
-        let (mut state, now) = (self.lock(), self.now());
+        let (mut state, now) = (self.state.lock(), self.now());
         let pause = |ms: i64| ConnectionRejection::TooFast(clamp::millis(ms));
         state.counts.arrive_from(now, ip).map_err(pause)?;
         Ok(state.counts.arrive(now, listener))
@@ -113,7 +113,7 @@ impl Connections {
         listener: &Arc<Listener>,
         ip: IpAddr,
     ) -> Option<Result<Slot, ConnectionRejection>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.counts.has_room(&listener.name) {
             return None;
         }
@@ -135,10 +135,6 @@ impl Connections {
 
     fn now(&self) -> Timestamp {
         Timestamp(i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -176,7 +172,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut state = self.table.lock();
+        let mut state = self.table.state.lock();
         state.open.remove(&self.id);
         state.counts.close(&self.open.listener.name, self.open.ip);
         drop(state);

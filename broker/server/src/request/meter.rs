@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::time;
 
 /// The meter of a connection. Clones share the state.
@@ -48,10 +48,6 @@ impl State {
 }
 
 impl Meter {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock()
-    }
-
     /// Runs the connection's task, and measures its polls while `is_enabled` returns true.
     pub(crate) async fn run<F: Future>(
         &self,
@@ -61,11 +57,11 @@ impl Meter {
         let poll = std::future::poll_fn(|context| {
             let is_measured = is_enabled();
             if is_measured {
-                self.state().since = Some(Instant::now());
+                self.0.state.lock().since = Some(Instant::now());
             }
             let polled = task.as_mut().poll(context);
             if is_measured {
-                self.state().end_poll(Instant::now());
+                self.0.state.lock().end_poll(Instant::now());
             }
             polled
         });
@@ -74,12 +70,12 @@ impl Meter {
 
     /// Returns the time that has not been charged yet, and resets it.
     pub(crate) fn charge(&self) -> Duration {
-        self.state().charge(Instant::now())
+        self.0.state.lock().charge(Instant::now())
     }
 
     /// Mutes the connection for at least `pause`.
     pub(crate) fn mute(&self, pause: Duration) {
-        self.state().mute(time::Instant::now().checked_add(pause));
+        self.0.state.lock().mute(time::Instant::now().checked_add(pause));
         self.0.is_muted.store(true, Ordering::Relaxed);
     }
 
@@ -88,7 +84,7 @@ impl Meter {
         if !self.0.is_muted.load(Ordering::Relaxed) {
             return None;
         }
-        let until = self.state().muted_until.filter(|until| *until > time::Instant::now());
+        let until = self.0.state.lock().muted_until.filter(|until| *until > time::Instant::now());
         if until.is_none() {
             self.unmute();
         }
@@ -97,7 +93,7 @@ impl Meter {
 
     /// Lets the connection read again.
     pub(crate) fn unmute(&self) {
-        self.state().muted_until = None;
+        self.0.state.lock().muted_until = None;
         self.0.is_muted.store(false, Ordering::Relaxed);
     }
 }
@@ -138,7 +134,7 @@ mod tests {
             meter
                 .run(
                     || is_enabled,
-                    std::pin::pin!(async { assert_eq!(meter.state().since.is_some(), is_enabled) }),
+                    std::pin::pin!(async { assert_eq!(meter.0.state.lock().since.is_some(), is_enabled) }),
                 )
                 .await;
             assert_eq!(meter.charge().is_zero(), !is_enabled);

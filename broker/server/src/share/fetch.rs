@@ -61,7 +61,7 @@ impl Shares {
         }
         fetch.bytes_max = fetch.bytes_max.min(RESPONSE_BYTES_MAX);
         let start = Instant::now();
-        while !sources.is_empty() && self.table().sessions.contains(&fetch.session) {
+        while !sources.is_empty() && self.table.lock().sessions.contains(&fetch.session) {
             let mut changes: FuturesUnordered<_> =
                 sources.iter().map(|share_partition| changed(share_partition)).collect();
             let is_due = Instant::now() >= fetch.deadline;
@@ -200,7 +200,7 @@ impl Fetch {
             Err(code) => return Err(code),
         };
         let bytes = share_partition.log.copy_records(read.records).await?;
-        if !shares.table().sessions.contains(&self.session) {
+        if !shares.table.lock().sessions.contains(&self.session) {
             return Ok(None);
         }
         let headers: Vec<_> =

@@ -150,7 +150,7 @@ impl LeaderSharePartition {
         }
         let end = Some(served.err().unwrap_or(ErrorCode::NotLeaderOrFollower));
         self.set_state(None);
-        let removed = shares.table().share_partitions.remove(&self.key);
+        let removed = shares.table.lock().share_partitions.remove(&self.key);
         debug_assert!(removed.is_some_and(|it| Arc::ptr_eq(&it, &self)), "a task removes its own entry");
         self.stored.send_modify(|stored| stored.1 = end);
         self.availability.send_replace(Availability { next_available: None, end });
@@ -177,7 +177,7 @@ impl LeaderSharePartition {
     async fn persist(&self, shares: &Shares, state_epoch: i32) -> Result<(), ErrorCode> {
         let leader_epoch = self.leadership.leader_epoch.0;
         loop {
-            let has_session = shares.table().sessions.has_group(&self.key.group);
+            let has_session = shares.table.lock().sessions.has_group(&self.key.group);
             let mut is_used = has_session;
             let step = self.change(|state, now| {
                 // Pause for at most `lock_ms`, so that an acquisition lock that is taken during the pause cannot expire before

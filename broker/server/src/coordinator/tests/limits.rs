@@ -115,7 +115,7 @@ async fn removal_of_a_deleted_topic_is_retried_after_a_rejected_append() {
         started: Instant::now(),
         deleted_topics: Arc::default(),
     };
-    coordinators.table().insert(PartitionIndex(0), running);
+    coordinators.running.lock().insert(PartitionIndex(0), running);
     let mut request = offsets(5);
     request.topics[0].id = topic.id;
     send_request(&calls, Request::Commit(request)).await.unwrap();

@@ -61,7 +61,7 @@ struct Snapshot {
 }
 
 pub(super) async fn run(mirror: &Mirror, settings: &MirrorSettings) {
-    mirror.state().topics_pattern = settings.topics_pattern().into();
+    mirror.state.lock().topics_pattern = settings.topics_pattern().into();
     let mut rounds = Rounds {
         mirror,
         settings,
@@ -94,14 +94,14 @@ impl Rounds<'_> {
         self.advertised = addresses(&metadata).into_values().collect();
         source.connect_brokers(&metadata).await;
         let snapshot = self.read(&source, &metadata, copies).await?;
-        mirror.state().offsets.update(&snapshot.offsets, copies, &snapshot.topics, &mut self.findings);
-        mirror.state().offsets.read_at = Some(started_at);
+        mirror.state.lock().offsets.update(&snapshot.offsets, copies, &snapshot.topics, &mut self.findings);
+        mirror.state.lock().offsets.read_at = Some(started_at);
         let applied = self.apply(&snapshot).await;
         if let Err(error) = &applied {
             self.findings.fail(format!("cannot reach the controller of this cluster: {error}"));
         }
         let progress = reports::progress(&mirror.context, &mirror.name).await;
-        let commits = mirror.state().offsets.commits(copies, &progress);
+        let commits = mirror.state.lock().offsets.commits(copies, &progress);
         self.committer.commit(commits, &mut self.findings).await;
         let topics =
             if is_promoting(copies) { source_topics(&source.metadata().await?) } else { snapshot.topics };
@@ -218,7 +218,7 @@ impl Rounds<'_> {
         let has_created = changes::apply_topics(&self.controller, plan, findings).await?;
         if !has_created {
             let skipped = topics::skipped(self.settings, &context.quorum.committed(), &snapshot.topics);
-            self.mirror.state().skipped_topics = skipped;
+            self.mirror.state.lock().skipped_topics = skipped;
         }
         Ok(has_created)
     }
@@ -236,15 +236,15 @@ impl Rounds<'_> {
         let current = mirror.copies();
         let seen =
             Observation { copies, progress, findings: &self.findings, source: topics, ends: &ends, asked_at };
-        mirror.state().promotion.record_ends(mirror.now(), copies, &ends);
-        let stops = mirror.state().promotion.stop(&seen, &current);
+        mirror.state.lock().promotion.record_ends(mirror.now(), copies, &ends);
+        let stops = mirror.state.lock().promotion.stop(&seen, &current);
         changes::store_states(&self.controller, stops).await
     }
 
     fn publish(&mut self, result: Result<bool, MirrorError>) {
         let (mut findings, has_ended) =
             (std::mem::take(&mut self.findings), has_ended(&self.mirror.copies()));
-        let mut state = self.mirror.state();
+        let mut state = self.mirror.state.lock();
         match result {
             Ok(true) if findings.error.is_none() => state.last_sync = Some(now()),
             Ok(_) => {}

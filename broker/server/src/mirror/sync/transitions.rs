@@ -24,23 +24,23 @@ pub(super) async fn run(mirror: &Mirror) {
         let copies = mirror.copies();
         if has_ended(&copies) {
             // The source is no longer needed, and the round that would clear its error may still wait for it.
-            mirror.state().findings.error = None;
+            mirror.state.lock().findings.error = None;
         }
         let expired = expire(mirror, &controller, &copies).await;
         let error = advance(mirror, &controller, &committer, &copies).await.and(expired).err();
         let is_changing =
             copies.values().any(|it| it.is(TopicState::Promoting) || it.is(TopicState::Stopped));
         let pause = if is_changing && error.is_none() { SHORT_PAUSE } else { LONG_PAUSE };
-        mirror.state().transition_error = error.map(|it| it.to_string());
+        mirror.state.lock().transition_error = error.map(|it| it.to_string());
         mirror.pause(pause, &copies).await;
     }
 }
 
 async fn expire(mirror: &Mirror, controller: &ControllerChannel, copies: &Copies) -> Result<(), MirrorError> {
-    let changes = mirror.state().promotion.expire(mirror.now(), copies);
+    let changes = mirror.state.lock().promotion.expire(mirror.now(), copies);
     if !changes.is_empty() {
         store_states(controller, changes).await?;
-        mirror.state().promotion.expired(mirror.now());
+        mirror.state.lock().promotion.expired(mirror.now());
         tracing::warn!(mirror = %mirror.name, "promotion timed out; the topics follow the source again");
     }
     Ok(())
@@ -58,15 +58,15 @@ async fn advance(
     }
     let progress = reports::progress(&mirror.context, &mirror.name).await;
     let stored = store_states(controller, new_failures(copies, &progress)).await;
-    let read_at = mirror.state().offsets.read_at;
-    let finished = mirror.state().promotion.finished(mirror.now(), copies, &progress, read_at);
+    let read_at = mirror.state.lock().offsets.read_at;
+    let finished = mirror.state.lock().promotion.finished(mirror.now(), copies, &progress, read_at);
     if finished.is_empty() {
         return stored;
     }
-    let commits = mirror.state().offsets.commits(&finished, &progress);
+    let commits = mirror.state.lock().offsets.commits(&finished, &progress);
     let mut findings = Findings::default();
     committer.commit(commits, &mut findings).await;
-    let changes = mirror.state().promotion.promote(mirror.now(), &finished, &progress, &findings);
+    let changes = mirror.state.lock().promotion.promote(mirror.now(), &finished, &progress, &findings);
     let topics = changes.len();
     store_states(controller, changes).await?;
     if topics > 0 {

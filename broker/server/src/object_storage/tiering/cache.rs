@@ -16,7 +16,7 @@ use milena_core::fetcher::Key;
 use milena_core::remote::Chunk;
 use milena_protocol::Offset;
 use milena_storage::pack::{self, BLOCK_BYTES, ChunkFooter};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::metrics::ObjectStorageMetrics;
@@ -63,10 +63,6 @@ impl Cache {
         }
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
-    }
-
     fn report_size(&self, table: &Table) {
         self.metrics.cache_bytes.store(table.bytes() as u64, Ordering::Relaxed);
     }
@@ -105,7 +101,7 @@ impl ChunkReader {
         indexes: Range<usize>,
         bytes_max: usize,
     ) -> Result<Blocks, Miss> {
-        let (mut table, now) = (self.cache.table(), Instant::now());
+        let (mut table, now) = (self.cache.table.lock(), Instant::now());
         // Do not count the first block against `bytes_max`, because the reader may skip most of it.
         let wanted =
             bytes_max.saturating_add(footer.blocks.get(indexes.start).map_or(0, |it| it.size_bytes as usize));
@@ -141,7 +137,7 @@ impl ChunkReader {
     ) -> Option<usize> {
         let footer = self.find_footer(true).ok()?;
         let (indexes, get_bytes) = (blocks_of(&footer, offsets), GET_BYTES_MAX.min(window_bytes / 2));
-        let mut table = self.cache.table();
+        let mut table = self.cache.table.lock();
         for index in indexes.clone() {
             // Stop unless a GET of the full size fits into the window. Otherwise, each fetch would cause one small GET.
             if distance + get_bytes > window_bytes {
@@ -165,7 +161,7 @@ impl ChunkReader {
         if self.chunk.size_bytes == 0 {
             return Err(damaged("the object is empty").into());
         }
-        let (mut table, id, now) = (self.cache.table(), self.id(None), Instant::now());
+        let (mut table, id, now) = (self.cache.table.lock(), self.id(None), Instant::now());
         let bytes = match table.peek(id, now) {
             Some(Content::Footer(footer)) => {
                 table.touch(id, now);
@@ -229,7 +225,7 @@ impl ChunkReader {
     }
 
     fn finish(&self, results: Vec<(Id, Result<Content, BucketError>)>) {
-        let mut table = self.cache.table();
+        let mut table = self.cache.table.lock();
         let new_error = table.finish(results, Instant::now());
         self.cache.report_size(&table);
         drop(table);

@@ -148,7 +148,7 @@ impl Inner {
     }
 
     fn take_updates(&self, dir: &LogDir) -> (Arc<HostedPartitions>, Updates) {
-        let _changes = self.lock_changes();
+        let _changes = self.changes.lock();
         let hosted = self.hosted.load_full();
         let updates = self.job(dir).with_updates(|updates| {
             let unassigned =

@@ -131,7 +131,7 @@ impl Inner {
     /// Retries renaming the deleted logs of `dir`. The caller must hold the directory's `changes` lock.
     pub(super) fn rename_deleted(&self, dir: &LogDir) {
         debug_assert!(dir.changes.is_locked(), "the caller holds the directory's `changes` lock");
-        let changes = self.lock_changes();
+        let changes = self.changes.lock();
         let (hosted, pending) = (self.hosted.load_full(), &self.pending_deletes.pending_renames);
         let mut logs: Vec<_> = pending.lock().extract_if(.., |log| log.log_dir == dir.path).collect();
         drop(changes);

@@ -97,7 +97,9 @@ impl Inner {
         index: PartitionIndex,
         assigned: &PartitionImage,
     ) -> Option<Arc<LogDir>> {
-        if self.offline().contains_key(&(topic.id, index)) || !self.may_create(&(topic.id, index), assigned) {
+        if self.offline.lock().contains_key(&(topic.id, index))
+            || !self.may_create(&(topic.id, index), assigned)
+        {
             return None;
         }
         if let Some(dir) = self.moves.take_preferred_dir(&key(topic, index)) {

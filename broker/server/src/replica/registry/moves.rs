@@ -109,7 +109,7 @@ impl Partitions {
         if self.cordoned().contains(&dir.id) {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
-        let changes = self.0.lock_changes();
+        let changes = self.0.changes.lock();
         match self.by_name(topic, index) {
             Ok(partition) => {
                 self.0.moves.preferred_dirs.lock().remove(&key);

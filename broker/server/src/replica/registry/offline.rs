@@ -17,14 +17,12 @@
 //! - Another replica may have the lost records, and the cause was not a power loss. A power loss can remove unsynced records from
 //!   any replica, so the controller's unclean shutdown handling then chooses the leader.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{NodeId, TopicId};
 use milena_storage::{PartitionKey, StorageError};
-use milena_sync::MutexGuard;
 
 use super::checkpoints::store_offsets;
 use super::hosting::{LogToOpen, Recovery};
@@ -72,10 +70,6 @@ impl OfflineReplica {
 }
 
 impl Inner {
-    pub(super) fn offline(&self) -> MutexGuard<'_, BTreeMap<Key, OfflineReplica>> {
-        self.offline.lock()
-    }
-
     /// Handles the result of opening or creating a log. Returns the partition if it can serve; otherwise records it as offline.
     pub(super) fn serve_or_take_offline(
         &self,
@@ -83,7 +77,7 @@ impl Inner {
         opened: anyhow::Result<Partition>,
     ) -> Option<Arc<Partition>> {
         let (id, key, mut recovery) = ((log.topic.id, log.index), log.key(), log.recovery);
-        let failures = self.offline().remove(&id).map_or(0, |before| before.failures);
+        let failures = self.offline.lock().remove(&id).map_or(0, |before| before.failures);
         let state = match opened {
             Ok(partition) if !log.has_lost_records(&partition) => {
                 partition.failures().inherit(failures);
@@ -122,7 +116,7 @@ impl Inner {
                 if recovery.is_some() { State::Unopened } else { State::NotCreated }
             }
         };
-        self.offline().insert(
+        self.offline.lock().insert(
             id,
             OfflineReplica::new(key, log.dir.clone(), state, recovery, failures.saturating_add(1)),
         );
@@ -130,7 +124,7 @@ impl Inner {
     }
 
     pub(super) fn has_offline_in(&self, dir: &Arc<LogDir>) -> bool {
-        self.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir))
+        self.offline.lock().values().any(|replica| Arc::ptr_eq(&replica.dir, dir))
     }
 
     /// Takes the selected partitions of `dir` out of service, and returns their number. The caller must hold the directory's
@@ -168,14 +162,14 @@ impl Inner {
         });
         let failures = partition.failures().recent().saturating_add(1);
         let replica = OfflineReplica::new(partition.name().clone(), dir, State::Closed, recovery, failures);
-        self.offline().insert(partition.id(), replica);
+        self.offline.lock().insert(partition.id(), replica);
     }
 
     /// Keeps a replica offline because its log may be in the directory `failed`.
     pub(super) fn await_directory(&self, topic_id: TopicId, key: PartitionKey, failed: &Arc<LogDir>) {
         failed.increment_log_count();
         let id = (topic_id, key.index);
-        self.offline().insert(
+        self.offline.lock().insert(
             id,
             OfflineReplica::new(key, failed.clone(), State::Unopened, Some(Recovery::default()), 0),
         );
@@ -186,7 +180,7 @@ impl Inner {
         let is_gone = |id: &Key, replica: &mut OfflineReplica| {
             !replica.is_opening && self.assignment(image, id).is_none()
         };
-        let gone: Vec<_> = self.offline().extract_if(.., is_gone).collect();
+        let gone: Vec<_> = self.offline.lock().extract_if(.., is_gone).collect();
         for ((topic_id, _), OfflineReplica { key, dir, .. }) in gone {
             dir.decrement_log_count();
             dir.checkpoints().remove(&key);
@@ -196,7 +190,7 @@ impl Inner {
 
     /// Reports each offline replica to the controller, unless `image` already shows its state.
     pub(super) fn report_offline(&self, image: &MetadataImage) {
-        for (id, replica) in self.offline().iter_mut() {
+        for (id, replica) in self.offline.lock().iter_mut() {
             let Some((_, assigned)) = self.assignment(image, id) else { continue };
             // Skip a replica in a failed directory, because heartbeats already report that directory. The replica still needs its
             // own report if the metadata assigns it to an online directory.
@@ -220,7 +214,7 @@ impl Inner {
 
     /// Whether `image` contains this broker's reports for all offline replicas that the controller must not elect.
     pub(super) fn shows_offline_replicas(&self, image: &MetadataImage) -> bool {
-        self.offline().iter().filter(|(_, replica)| replica.dir.is_online()).all(|(id, replica)| {
+        self.offline.lock().iter().filter(|(_, replica)| replica.dir.is_online()).all(|(id, replica)| {
             self.assignment(image, id).is_none_or(|(_, assigned)| self.shows_report(assigned, replica))
         })
     }

@@ -131,7 +131,7 @@ impl Inner {
         self.is_recovered.store(true, Ordering::Release);
         self.clear_power_losses();
         let clean = self.dirs.all().iter().all(|dir| dir.clean_shutdown.is_some());
-        progress.ended(started, clean, self.offline().len());
+        progress.ended(started, clean, self.offline.lock().len());
         Ok(())
     }
 
@@ -145,7 +145,7 @@ impl Inner {
             {
                 let found =
                     found.get(&key(topic, index)).map(|(dir, recovery)| (dir.clone(), Some(*recovery)));
-                if found.is_none() && !self.offline().contains_key(&(topic.id, index)) {
+                if found.is_none() && !self.offline.lock().contains_key(&(topic.id, index)) {
                     self.handle_missing_log(topic.id, &topic.name, index, assigned);
                 }
                 let placed = found.or_else(|| Some((self.place(topic, index, assigned)?, None)));

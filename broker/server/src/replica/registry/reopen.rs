@@ -21,7 +21,8 @@ impl Partitions {
         let was_full = dir.health.is_full();
         if was_full && dir.health.probe(&*self.0.disk) {
             self.0
-                .offline()
+                .offline
+                .lock()
                 .values_mut()
                 .filter(|it| Arc::ptr_eq(&it.dir, dir))
                 .for_each(|it| it.ticks_to_wait = 0);
@@ -43,7 +44,7 @@ impl Partitions {
     /// Runs one round of retries: opens the offline logs of `dir` whose backoff has expired. Blocks.
     pub(super) fn reopen_logs_in(&self, dir: &Arc<LogDir>) {
         let mut due = Vec::new();
-        for (id, replica) in self.0.offline().iter_mut().filter(|(_, it)| Arc::ptr_eq(&it.dir, dir)) {
+        for (id, replica) in self.0.offline.lock().iter_mut().filter(|(_, it)| Arc::ptr_eq(&it.dir, dir)) {
             replica.ticks_to_wait = replica.ticks_to_wait.saturating_sub(1);
             due.extend((replica.ticks_to_wait == 0).then_some(*id));
         }
@@ -55,11 +56,11 @@ impl Partitions {
 
 impl Inner {
     fn reopen(&self, dir: &Arc<LogDir>, id: &Key) -> Option<()> {
-        let changes = (dir.changes.lock(), self.lock_changes());
+        let changes = (dir.changes.lock(), self.changes.lock());
         let image = self.hosted.load().image.clone();
         let (topic, assigned) = self.assignment(&image, id)?;
         let recovery = {
-            let mut offline = self.offline();
+            let mut offline = self.offline.lock();
             let replica = offline.get_mut(id).filter(|it| {
                 Arc::ptr_eq(&it.dir, dir)
                     && !matches!(it.state, State::Incomplete(_))
@@ -79,15 +80,15 @@ impl Inner {
 
     /// Whether a retry is opening a log of this name.
     pub(super) fn is_opening(&self, key: &PartitionKey) -> bool {
-        self.offline().values().any(|replica| replica.is_opening && replica.key == *key)
+        self.offline.lock().values().any(|replica| replica.is_opening && replica.key == *key)
     }
 
     /// Brings each log of `dir` that lost committed records back online if the metadata allows it. One checkpoint write covers
     /// all of these logs. The caller must hold the directory's `changes` lock.
     pub(super) fn accept_incomplete(&self, dir: &Arc<LogDir>) {
-        let changes = self.lock_changes();
+        let changes = self.changes.lock();
         let (hosted, mut accepted) = (self.hosted.load_full(), Vec::new());
-        for (id, replica) in self.offline().iter_mut().filter(|(_, it)| Arc::ptr_eq(&it.dir, dir)) {
+        for (id, replica) in self.offline.lock().iter_mut().filter(|(_, it)| Arc::ptr_eq(&it.dir, dir)) {
             if let (State::Incomplete(partition), Some((_, assigned))) =
                 (&replica.state, self.assignment(&hosted.image, id))
                 && self.may_return(assigned, replica)
@@ -107,7 +108,7 @@ impl Inner {
             |it: &Arc<Partition>| it.forget_lost_batches().is_ok() && self.lower_checkpoints(it).is_ok();
         let (stored, failed): (Vec<_>, Vec<_>) = accepted.into_iter().partition(is_stored);
         self.return_to_service(dir, || {
-            let mut offline = self.offline();
+            let mut offline = self.offline.lock();
             for partition in failed {
                 offline.entry(partition.id()).and_modify(|it| it.is_opening = false);
             }
@@ -181,7 +182,7 @@ impl Inner {
             return;
         }
         let is_recovered = |dir: &&Arc<LogDir>| {
-            let _changes = self.lock_changes();
+            let _changes = self.changes.lock();
             !self.has_offline_in(dir)
         };
         for dir in self.dirs.online().filter(|dir| dir.has_power_loss()).filter(is_recovered) {

@@ -107,7 +107,7 @@ impl Inner {
             }
             Ok(()) => Ok(!dir.has_stale_copy.load(Ordering::Relaxed)
                 && here().all(|(is_closed, _)| *is_closed)
-                && !self.offline().values().any(|replica| Arc::ptr_eq(&replica.dir, dir))),
+                && !self.offline.lock().values().any(|replica| Arc::ptr_eq(&replica.dir, dir))),
         }
     }
 

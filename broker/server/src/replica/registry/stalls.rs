@@ -54,7 +54,7 @@ impl Partitions {
             for leads in [true, false] {
                 let (inner, dir, committed) = (self.0.clone(), dir.clone(), committed.clone());
                 let report = move || {
-                    let _changes = inner.lock_changes();
+                    let _changes = inner.changes.lock();
                     let is_selected = |it: &PartitionImage| (it.leader == inner.node_id) == leads;
                     inner.report_replicas_in(&dir, &inner.hosted.load_full(), &committed(), is_selected);
                 };

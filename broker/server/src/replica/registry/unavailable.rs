@@ -107,7 +107,7 @@ impl Inner {
         if let Some(dir) = self.creating_dir(id) {
             return dir.health.is_stalled().then_some(Reason::DirectoryStalled);
         }
-        let offline_reason = self.offline().get(id).map(Reason::for_offline);
+        let offline_reason = self.offline.lock().get(id).map(Reason::for_offline);
         match offline_reason {
             Some(reason) => Some(reason),
             None if self.is_missing(id) => Some(Reason::Missing),

@@ -16,7 +16,7 @@ use milena_core::clamp;
 use milena_core::fetcher::{Fetcher, FetcherSettings, Key, Logs, Position, StepError};
 use milena_protocol::messages::fetch::FetchRequest;
 use milena_protocol::{LeaderEpoch, NodeId, Offset};
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -99,18 +99,18 @@ impl FetcherTask {
 
     /// Returns true if the task has stopped or is about to stop. Partitions added after that are not fetched.
     pub(super) fn is_over(&self) -> bool {
-        self.state().is_over
+        self.state.lock().is_over
     }
 
     /// Returns true if the partition is already followed in `epoch`. A reopened log counts as a different partition.
     pub(super) fn follows(&self, key: Key, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.fetcher.follows(key, epoch) && state.is_target(key, partition)
     }
 
     pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
         debug_assert!(key == partition.key(), "results return under the key of their partition");
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.targets.partitions.get(&key).is_some_and(|before| !Arc::ptr_eq(before, &partition)) {
             // The log was closed and reopened. Discard the fetch position and the failure state of the closed log.
             state.fetcher.unfollow(key);
@@ -135,7 +135,7 @@ impl FetcherTask {
 
     /// Removes a partition. Returns true if it was the last one, in which case the task stops.
     pub(super) fn remove(&self, key: Key) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.fetcher.unfollow(key);
         state.targets.partitions.remove(&key);
         state.truncations.remove(&key);
@@ -173,7 +173,7 @@ impl FetcherTask {
                 self.fetch_over(&link, links, partitions, &mut pause).await
             };
             let Some(ended) = stop.run_until_cancelled(attempt).await else { return };
-            self.state().fetcher.on_lost();
+            self.state.lock().fetcher.on_lost();
             if let Err(error) = ended {
                 links.lost(self.leader, &error);
                 tracing::warn!(leader = self.leader.0, %error, "cannot fetch from a leader, trying again");
@@ -200,7 +200,7 @@ impl FetcherTask {
             self.reset(link).await?;
             self.queue_lookups(link).await?;
             self.truncate(partitions).await;
-            self.state().check_stalls(partitions);
+            self.state.lock().check_stalls(partitions);
             let Some(request) = self.next_request(links.broker_epoch()) else {
                 self.idle().await;
                 continue;
@@ -211,14 +211,14 @@ impl FetcherTask {
                 () = self.is_interrupted(opened + wait_max) => return Ok(()),
             };
             *pause = PAUSE_MIN;
-            let steps = self.state().fetcher.on_response(now(), response);
+            let steps = self.state.lock().fetcher.on_response(now(), response);
             self.do_steps(steps).await;
         }
         Ok(())
     }
 
     fn next_request(&self, broker_epoch: i64) -> Option<FetchRequest> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { fetcher, targets, .. } = &mut *state;
         fetcher.next_fetch(now(), broker_epoch, targets)
     }
@@ -226,7 +226,7 @@ impl FetcherTask {
     /// Waits until there may be a partition to fetch.
     async fn idle(&self) {
         let now = now();
-        let deadline = self.state().fetcher.next_deadline(now);
+        let deadline = self.state.lock().fetcher.next_deadline(now);
         let left = deadline.map_or(self.settings.backoff_ms, |at| at.ms_since(now));
         let left = Duration::from_millis(u64::try_from(left).unwrap_or(1));
         tokio::select! {
@@ -241,7 +241,7 @@ impl FetcherTask {
         tokio::time::sleep_until(earliest).await;
         loop {
             self.changed.notified().await;
-            if self.state().fetcher.may_cancel() {
+            if self.state.lock().fetcher.may_cancel() {
                 return;
             }
         }
@@ -249,12 +249,12 @@ impl FetcherTask {
 
     /// Requests the leader's log start and end offsets for partitions whose fetch offset is out of range.
     async fn reset(&self, link: &Link) -> Result<(), ClientError> {
-        let requested = self.state().fetcher.resetting(now());
+        let requested = self.state.lock().fetcher.resetting(now());
         if requested.is_empty() {
             return Ok(());
         }
         let ends = link.ends(requested).await?;
-        let step = |(key, epoch, ends)| self.state().fetcher.on_leader_offsets(now(), key, epoch, ends);
+        let step = |(key, epoch, ends)| self.state.lock().fetcher.on_leader_offsets(now(), key, epoch, ends);
         let steps = ends.into_iter().filter_map(step).collect();
         self.do_steps(steps).await;
         Ok(())
@@ -262,7 +262,7 @@ impl FetcherTask {
 
     /// Requests the leader's offsets for partitions whose fetch offset has moved to the bucket.
     async fn queue_lookups(&self, link: &Link) -> Result<(), ClientError> {
-        let requested = self.state().fetcher.moved(now());
+        let requested = self.state.lock().fetcher.moved(now());
         if !requested.is_empty() {
             let tiers = link.tiers(&requested).await?;
             debug_assert!(tiers.len() == requested.len(), "each requested partition gets a result");
@@ -271,10 +271,6 @@ impl FetcherTask {
             }
         }
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

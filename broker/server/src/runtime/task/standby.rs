@@ -11,7 +11,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use milena_sync::{Condvar, Mutex, MutexGuard};
+use milena_sync::{Condvar, Mutex};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// The tasks of a blocked thread wait for one to two ticks.
@@ -58,7 +58,7 @@ pub(crate) fn is_brief() -> bool {
 pub(crate) fn after_brief(wake: impl FnOnce() + Send + 'static) {
     DEFERRED.with_borrow(|deferred| {
         if let Some(deferred) = deferred
-            && let Some(wakes) = deferred.lock().as_mut()
+            && let Some(wakes) = deferred.0.lock().as_mut()
         {
             return wakes.push(Box::new(wake));
         }
@@ -70,12 +70,8 @@ pub(crate) fn after_brief(wake: impl FnOnce() + Send + 'static) {
 struct Deferred(Mutex<Option<Vec<Wake>>>);
 
 impl Deferred {
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<Wake>>> {
-        self.0.lock()
-    }
-
     fn wake_all(&self) {
-        let wakes = self.lock().take();
+        let wakes = self.0.lock().take();
         wakes.into_iter().flatten().for_each(|wake| wake());
     }
 }
@@ -145,7 +141,7 @@ impl Standby {
     }
 
     fn begin(&self) -> Option<Call<'_>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.calls == self.calls_max {
             return None;
         }
@@ -176,12 +172,12 @@ impl Standby {
 
     /// Waits for the end of a tick. Returns whether the gate must be open during the next one.
     fn tick(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_watchdog_idle =
             !std::mem::take(&mut state.is_active) && state.recent_calls.iter().all(Vec::is_empty);
         drop(self.activated.wait_while(state, |state| state.is_watchdog_idle));
         std::thread::sleep(TICK);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let late = std::mem::take(&mut state.recent_calls[1]);
         state.recent_calls.swap(0, 1);
         let opens = !late.is_empty() || state.takeovers >= TAKEOVERS_MAX;
@@ -200,15 +196,11 @@ impl Standby {
         }
         gate
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
 }
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        let mut state = self.standby.state();
+        let mut state = self.standby.state.lock();
         state.calls -= 1;
         for calls in &mut state.recent_calls {
             calls.retain(|call| !Arc::ptr_eq(call, &self.deferred));

@@ -13,7 +13,7 @@ use milena_backup::source::{LISTS_MAX, PARTITIONS_MAX, bucket_error, concurrentl
 use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
 use milena_protocol::Offset;
-use milena_sync::{Mutex, MutexGuard};
+use milena_sync::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -43,12 +43,8 @@ struct State {
 }
 
 impl Demands {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn fail(&self, key: Key, offsets: Range<Offset>) {
-        self.state().failed.insert(key, (offsets, Instant::now() + DAMAGE_DELAY));
+        self.state.lock().failed.insert(key, (offsets, Instant::now() + DAMAGE_DELAY));
     }
 }
 
@@ -62,7 +58,7 @@ impl RemoteStorage {
         let import = self.running_import()?;
         let mut rebuilt = import.demands.rebuilt.subscribe();
         let gap = self.gap_from(partition, offset)?;
-        let (key, mut state) = (partition.key(), import.demands.state());
+        let (key, mut state) = (partition.key(), import.demands.state.lock());
         let retry_at = state.failed.get(&key).filter(|(offsets, _)| offsets.contains(&gap)).map(|it| it.1);
         if retry_at.is_none_or(|at| at <= Instant::now()) && state.wanted.len() < PARTITIONS_MAX {
             state.wanted.insert(key, (Arc::downgrade(partition), gap));
@@ -134,7 +130,7 @@ impl ImportTask<'_> {
 
     /// Takes the requests of the waiting reads, except those that the previous rebuild has satisfied.
     fn take_wanted(&self, demands: &Demands) -> Vec<(Arc<Partition>, Offset)> {
-        let wanted = std::mem::take(&mut demands.state().wanted);
+        let wanted = std::mem::take(&mut demands.state.lock().wanted);
         let open =
             wanted.into_values().filter_map(|(partition, offset)| Some((partition.upgrade()?, offset)));
         open.filter(|(partition, offset)| self.remote.gap_from(partition, *offset) == Some(*offset)).collect()

@@ -83,7 +83,7 @@ async fn a_reader_progresses_with_a_cache_that_is_smaller_than_a_block() {
     let reader = upload(1, 0, |_| ()).await;
     for first in 0..3 {
         assert_eq!(read(&reader, first, usize::MAX).await.unwrap().0, 1);
-        assert!(reader.cache.table().bytes() < 2 * BLOCK_BYTES);
+        assert!(reader.cache.table.lock().bytes() < 2 * BLOCK_BYTES);
     }
 }
 
@@ -107,7 +107,8 @@ async fn read_ahead_stays_within_its_window() {
     let reader = upload(16 << 20, 0, |_| ()).await;
     read(&reader, 0, 0).await.unwrap();
     assert_eq!(reader.read_ahead(Offset(BASE + 1)..Offset(BASE + 3), 0, 2 * BLOCK_BYTES), None);
-    let is_requested = |index| reader.cache.table().peek(reader.id(Some(index)), Instant::now()).is_some();
+    let is_requested =
+        |index| reader.cache.table.lock().peek(reader.id(Some(index)), Instant::now()).is_some();
     assert_eq!([1, 2].map(is_requested), [true, false]);
 }
 

@@ -139,7 +139,7 @@ impl Partitions {
 
     /// Neither directory may have queued updates, because the job of the source skips a log that has moved.
     fn may_promote(&self, partition: &Partition, source: &LogDir, target: &LogDir) -> bool {
-        let _changes = self.0.lock_changes();
+        let _changes = self.0.changes.lock();
         partition.is_in(source)
             && is_moving_to(partition, target)
             && self.is_assigned_to(partition, target)

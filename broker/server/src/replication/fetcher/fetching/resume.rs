@@ -69,7 +69,7 @@ impl Lookups {
 impl FetcherTask {
     /// Handles the leader's offsets for a partition whose fetch offset has moved to the bucket.
     pub(super) fn on_leader_tier(&self, key: Key, epoch: LeaderEpoch, leader: Result<LeaderTier, ErrorCode>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(partition) = state.targets.partitions.get(&key).cloned() else { return };
         if !state.fetcher.pause_if_moved(key, epoch) {
             return;
@@ -88,14 +88,14 @@ impl FetcherTask {
         let mut running = FuturesUnordered::new();
         loop {
             while running.len() < LOOKUPS_MAX {
-                let Some(lookup) = self.state().lookups.start_next() else { break };
+                let Some(lookup) = self.state.lock().lookups.start_next() else { break };
                 let finding = find(lookup.partition.clone(), lookup.leader);
                 running.push(async move { (lookup, finding.await) });
             }
             tokio::select! {
                 biased;
                 Some((lookup, found)) = running.next() => {
-                    self.state().end_lookup(&lookup, found);
+                    self.state.lock().end_lookup(&lookup, found);
                     self.lookup_ended.notify_one();
                 }
                 () = self.lookup_queued.notified() => {}

@@ -21,7 +21,7 @@ impl FetcherTask {
         let (mut appends, mut turn) = (Vec::with_capacity(steps.len()), Turn::default());
         // Look the logs up before the task yields, because a step is not valid for a log that is reopened meanwhile.
         let partitions: Vec<_> = {
-            let state = self.state();
+            let state = self.state.lock();
             steps.iter().map(|step| state.targets.partitions.get(&step.key).cloned()).collect()
         };
         for (Step { key, leader_epoch, action }, partition) in steps.into_iter().zip(partitions) {
@@ -33,7 +33,7 @@ impl FetcherTask {
                 Action::Restart(offset) => TruncationTarget::All(offset),
                 Action::Append(fetched) => {
                     if partition.is_throttled_follower() {
-                        self.state().targets.throttle.record(fetched.records.len());
+                        self.state.lock().targets.throttle.record(fetched.records.len());
                     }
                     appends.push((
                         partition.append_from_leader(fetched, leader_epoch),
@@ -43,13 +43,13 @@ impl FetcherTask {
                     continue;
                 }
             };
-            self.state().queue_truncation(key, Truncation { partition, leader_epoch, target });
+            self.state.lock().queue_truncation(key, Truncation { partition, leader_epoch, target });
         }
         // The last append usually ends last, so the task is woken only once.
         while let Some((append, partition, leader_epoch)) = appends.pop() {
             turn.step().await;
             let position = append.await;
-            self.state().on_position(&partition, leader_epoch, position);
+            self.state.lock().on_position(&partition, leader_epoch, position);
         }
     }
 
@@ -87,7 +87,7 @@ impl FetcherTask {
         if dir.io.is_stalled() {
             return Vec::new();
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let in_dir = state.truncations.iter().filter(|(_, it)| it.partition.is_in(dir));
         let keys: Vec<_> = in_dir.map(|(key, _)| *key).collect();
         keys.iter().filter_map(|key| state.truncations.remove(key)).collect()

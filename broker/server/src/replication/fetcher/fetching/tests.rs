@@ -168,11 +168,11 @@ async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
     };
     let (closed, reopened) = (open().await, open().await);
     fetching.follow(KEY, closed.clone(), epoch);
-    fetching.state().on_position(&closed, epoch, Err(StepError::Failed));
+    fetching.state.lock().on_position(&closed, epoch, Err(StepError::Failed));
     assert!(fetching.next_request(1).is_none());
     assert!(!fetching.follows(KEY, &reopened, epoch));
     fetching.follow(KEY, reopened, epoch);
-    fetching.state().on_position(&closed, epoch, Err(StepError::Failed));
+    fetching.state.lock().on_position(&closed, epoch, Err(StepError::Failed));
     assert!(fetching.next_request(1).is_some());
 }
 
@@ -246,7 +246,8 @@ async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
         let topic =
             FetchableTopicResponse { topic_id: KEY.topic_id.0, partitions: vec![data], ..Default::default() };
         fetching
-            .state()
+            .state
+            .lock()
             .fetcher
             .on_response(now(), FetchResponse { responses: vec![topic], ..Default::default() });
         let leader = LeaderTier {
@@ -264,7 +265,7 @@ async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
             std::future::ready(result.clone()).boxed()
         });
         assert!(lookups.now_or_never().is_none());
-        let mut state = fetching.state();
+        let mut state = fetching.state.lock();
         let State { fetcher, targets, truncations, .. } = &mut *state;
         let is_paused = fetcher.next_fetch(now().plus_ms(SETTINGS.backoff_ms), 1, targets).is_none();
         assert_eq!((truncations.contains_key(&KEY), is_paused), (is_queued, is_queued));
