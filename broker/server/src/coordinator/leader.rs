@@ -8,7 +8,7 @@ use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 
 use super::log::CoordinatorLog;
-use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
+use crate::replica::partition::{Partition, Progress, ReadRequest};
 
 /// Maximum size of one read while loading the log.
 const LOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -71,15 +71,7 @@ impl CoordinatorLog for LeaderLog {
         if !self.leads(&self.partition.progress()) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let request = ReadRequest {
-            offset,
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: LOAD_BYTES_MAX,
-            at_least_one: true,
-            isolation: Isolation::Uncommitted,
-            leader_only: true,
-        };
+        let request = ReadRequest::new(offset, LOAD_BYTES_MAX);
         let read = self.partition.read(&request)?;
         read.records.into_bytes().map_err(|_| ErrorCode::KafkaStorageError)
     }

@@ -13,14 +13,14 @@ use milena_core::clamp;
 use milena_core::share::dead_letter::{self, BATCH_BYTES_MAX, DeadLetter, Destination, Target};
 use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use milena_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use milena_protocol::{ErrorCode, LeaderEpoch, Records};
+use milena_protocol::{ErrorCode, Records};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Shares;
 use super::leader::LeaderSharePartition;
 use crate::object_storage::tiering::{Loading, RemoteRead};
-use crate::replica::partition::{Isolation, ReadRequest};
+use crate::replica::partition::ReadRequest;
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::runtime::task::spawn_blocking;
@@ -202,15 +202,7 @@ impl<'a> Writer<'a> {
             letters.retain(|letter| !retained.contains(&letter.offset));
             return Ok(None);
         }
-        let request = ReadRequest {
-            offset,
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: if letters.len() > 1 { BATCH_BYTES_MAX } else { 1 },
-            at_least_one: true,
-            isolation: Isolation::Uncommitted,
-            leader_only: true,
-        };
+        let request = ReadRequest::new(offset, if letters.len() > 1 { BATCH_BYTES_MAX } else { 1 });
         let RemoteRead { read, loading } = self.shares.read(log, request).await?;
         if loading.is_some() {
             return Ok(loading);

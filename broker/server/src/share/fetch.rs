@@ -13,7 +13,7 @@ use milena_core::group::TopicPartition;
 use milena_core::share::{AcquireRequest, BatchSpan, SessionKey, ShareKey, ShareSettings};
 use milena_protocol::messages::share_fetch::AcquiredRecords;
 use milena_protocol::records::{BatchHeader, batches};
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId};
+use milena_protocol::{ErrorCode, Offset, ProducerId};
 use tokio::time::{Instant, timeout_at};
 
 use super::Shares;
@@ -226,17 +226,13 @@ impl Fetch {
 
     fn request(&self, offset: Offset, bytes_max: usize, at_least_one: bool) -> ReadRequest {
         ReadRequest {
-            offset,
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max,
             at_least_one,
             isolation: if self.settings.reads_committed {
                 Isolation::Committed
             } else {
                 Isolation::Uncommitted
             },
-            leader_only: true,
+            ..ReadRequest::new(offset, bytes_max)
         }
     }
 }

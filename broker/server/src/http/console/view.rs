@@ -11,7 +11,7 @@ use milena_core::acl::{Kind, Operation};
 use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
 use milena_core::share::{RecordCounts, ShareKey};
-use milena_protocol::{FileSlice, LeaderEpoch, Offset, PartitionIndex, Records};
+use milena_protocol::{FileSlice, Offset, PartitionIndex, Records};
 
 use crate::api::authorize::Access;
 use crate::broker::Broker;
@@ -69,13 +69,9 @@ impl View for BrokerView {
 
     fn batch(&self, topic: &str, partition: PartitionIndex, offset: Offset) -> Option<FileSlice> {
         let request = ReadRequest {
-            offset,
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: 1,
-            at_least_one: true,
             isolation: Isolation::Committed,
             leader_only: false,
+            ..ReadRequest::new(offset, 1)
         };
         let read = self.broker.partitions.by_name(topic, partition).ok()?.read(&request).ok()?;
         match read.records {

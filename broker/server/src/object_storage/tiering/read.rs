@@ -299,15 +299,7 @@ mod tests {
         let block = |bases: [i64; 2]| Bytes::from(bases.map(|base| batch(base, &[1, 1], 0)).concat());
         let blocks = [block([0, 2]), block([4, 10])];
         let bases = |offsets: Range<i64>, bytes_max, at_least_one| {
-            let request = ReadRequest {
-                offset: Offset(offsets.start),
-                current_leader_epoch: LeaderEpoch::NONE,
-                last_fetched_epoch: LeaderEpoch::NONE,
-                bytes_max,
-                at_least_one,
-                isolation: Isolation::Uncommitted,
-                leader_only: true,
-            };
+            let request = ReadRequest { at_least_one, ..ReadRequest::new(Offset(offsets.start), bytes_max) };
             select_batches(&blocks, &request, Offset(offsets.end)).unwrap().map(|(records, _)| {
                 batches(records.into_bytes().unwrap())
                     .map(|it| it.unwrap().header().base_offset.0)

@@ -28,6 +28,21 @@ pub(crate) struct ReadRequest {
     pub(crate) leader_only: bool,
 }
 
+impl ReadRequest {
+    /// Reads at least one batch below the high watermark of the leader, without a check of epochs.
+    pub(crate) const fn new(offset: Offset, bytes_max: usize) -> Self {
+        Self {
+            offset,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+            bytes_max,
+            at_least_one: true,
+            isolation: Isolation::Uncommitted,
+            leader_only: true,
+        }
+    }
+}
+
 /// The offset up to which a reader may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Isolation {

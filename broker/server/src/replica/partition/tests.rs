@@ -117,15 +117,7 @@ pub(crate) fn produce(
 }
 
 fn values(partition: &Partition) -> Vec<String> {
-    let request = ReadRequest {
-        offset: partition.log_start_offset(),
-        current_leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-        bytes_max: 1 << 20,
-        at_least_one: true,
-        isolation: Isolation::Uncommitted,
-        leader_only: true,
-    };
+    let request = ReadRequest::new(partition.log_start_offset(), 1 << 20);
     let bytes = partition.read(&request).unwrap().records.into_bytes().unwrap();
     let records = batches(bytes).flat_map(|batch| batch.unwrap().records().unwrap());
     records.map(|record| String::from_utf8(record.unwrap().value.unwrap().to_vec()).unwrap()).collect()
@@ -180,15 +172,7 @@ fn read_reports_more_records_in_the_next_segment() {
     let active = partition.log().active_base_offset();
     assert!(active > Offset(0));
     let read = |offset| {
-        let request = ReadRequest {
-            offset,
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: 1 << 20,
-            at_least_one: true,
-            isolation: Isolation::Uncommitted,
-            leader_only: true,
-        };
+        let request = ReadRequest::new(offset, 1 << 20);
         partition.read(&request).unwrap().ends_early
     };
     assert!(read(Offset(active.0 - 1)));
@@ -315,15 +299,7 @@ fn retention_follows_the_topics_configuration() {
     assert!(partition.clean().unwrap() > 0);
     assert!(partition.log_start_offset() > Offset(0));
     assert_eq!(partition.earliest().offset, partition.log_start_offset());
-    let request = ReadRequest {
-        offset: Offset(0),
-        current_leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-        bytes_max: 100,
-        at_least_one: true,
-        isolation: Isolation::Uncommitted,
-        leader_only: true,
-    };
+    let request = ReadRequest::new(Offset(0), 100);
     assert_eq!(partition.read(&request).map(|_| ()), Err(ErrorCode::OffsetOutOfRange));
 }
 
@@ -394,13 +370,8 @@ fn transactions_in_the_log_bound_what_committed_readers_see_after_crashes_and_st
     }
     let read_state = |partition: &Partition, committed_only: bool| {
         let request = ReadRequest {
-            offset: Offset(0),
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: 1 << 20,
-            at_least_one: true,
             isolation: if committed_only { Isolation::Committed } else { Isolation::Uncommitted },
-            leader_only: true,
+            ..ReadRequest::new(Offset(0), 1 << 20)
         };
         let read = partition.read(&request).unwrap();
         let end = batches(read.records.into_bytes().unwrap()).last().unwrap().unwrap();

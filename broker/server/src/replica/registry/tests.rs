@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use super::*;
 use crate::replica::log_dir::File;
 use crate::replica::partition::tests::UNCHECKED;
-use crate::replica::partition::{Isolation, ProduceOptions, ReadRequest, TableLimits};
+use crate::replica::partition::{ProduceOptions, ReadRequest, TableLimits};
 
 mod activity;
 mod crashes;
@@ -38,20 +38,27 @@ fn mk_image(topic_id: u128) -> MetadataImage {
 
 /// Builds an image with one partition of a topic, led by this broker in epoch 0.
 pub(crate) fn mk_image_of(topic: &'static str, topic_id: u128) -> MetadataImage {
+    mk_image_in(&[Uuid::from_u128(1)], topic, topic_id)
+}
+
+/// Like `mk_image_of`, with one partition in each of `directories`.
+fn mk_image_in(directories: &[Uuid], topic: &'static str, topic_id: u128) -> MetadataImage {
     let topic_id = Uuid::from_u128(topic_id << 64 | 1);
-    let partition = PartitionRecord {
-        topic_id,
-        partition_id: 0,
-        replicas: vec![1],
-        isr: vec![1],
-        leader: 1,
-        leader_epoch: 0,
-        directories: vec![Uuid::from_u128(1)],
-        ..PartitionRecord::default()
-    };
     let mut image = MetadataImage::default();
     image.replay(Offset(0), &TopicRecord { name: topic.into(), topic_id }.into()).unwrap();
-    image.replay(Offset(1), &partition.into()).unwrap();
+    for (partition_id, directory) in (0..).zip(directories) {
+        let partition = PartitionRecord {
+            topic_id,
+            partition_id,
+            replicas: vec![1],
+            isr: vec![1],
+            leader: 1,
+            leader_epoch: 0,
+            directories: vec![*directory],
+            ..PartitionRecord::default()
+        };
+        image.replay(Offset(i64::from(partition_id) + 1), &partition.into()).unwrap();
+    }
     image
 }
 
@@ -91,15 +98,7 @@ fn produce(partition: &Arc<Partition>, timestamp: Timestamp) -> Offset {
 }
 
 fn read(partition: &Partition) -> Bytes {
-    let request = ReadRequest {
-        offset: Offset(0),
-        current_leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-        bytes_max: 1 << 20,
-        at_least_one: true,
-        isolation: Isolation::Uncommitted,
-        leader_only: true,
-    };
+    let request = ReadRequest::new(Offset(0), 1 << 20);
     partition.read(&request).unwrap().records.into_bytes().unwrap()
 }
 

@@ -141,15 +141,7 @@ fn all_values(partition: &Partition) -> Vec<String> {
     let mut found = Vec::new();
     let mut offset = partition.log_start_offset();
     while offset < partition.high_watermark() {
-        let request = ReadRequest {
-            offset,
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: 1 << 20,
-            at_least_one: true,
-            isolation: Isolation::Uncommitted,
-            leader_only: true,
-        };
+        let request = ReadRequest::new(offset, 1 << 20);
         for batch in batches(partition.read(&request).unwrap().records.into_bytes().unwrap()) {
             let batch = batch.unwrap();
             offset = batch.header().next_offset();
@@ -185,15 +177,7 @@ async fn disk_error_rejects_all_requests_and_loses_nothing() {
         assert!((3..10).contains(&acknowledged.len()), "{call:?} {errno}");
         disk.inject_error(call, None);
         assert_eq!(append(&partition, 10, "x"), Err(ErrorCode::KafkaStorageError));
-        let request = ReadRequest {
-            offset: Offset(0),
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: 1,
-            at_least_one: true,
-            isolation: Isolation::Uncommitted,
-            leader_only: true,
-        };
+        let request = ReadRequest::new(Offset(0), 1);
         assert_eq!(partition.read(&request), Err(ErrorCode::KafkaStorageError));
         for survival in [Survival::All, Survival::None] {
             let restarted = mk_partition(&disk.crash(survival), |_| {});

@@ -3,15 +3,8 @@
 use super::*;
 use crate::disk_io::DirStatus;
 
-const FROM_START: ReadRequest = ReadRequest {
-    offset: Offset::ZERO,
-    current_leader_epoch: LeaderEpoch::NONE,
-    last_fetched_epoch: LeaderEpoch::NONE,
-    bytes_max: 1 << 20,
-    at_least_one: true,
-    isolation: Isolation::Committed,
-    leader_only: true,
-};
+const FROM_START: ReadRequest =
+    ReadRequest { isolation: Isolation::Committed, ..ReadRequest::new(Offset::ZERO, 1 << 20) };
 
 #[tokio::test]
 async fn only_reads_of_uncached_records_need_a_reader_thread() {

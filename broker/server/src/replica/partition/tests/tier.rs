@@ -38,15 +38,7 @@ fn offsets(partition: &Partition) -> [i64; 3] {
 }
 
 fn mk_request(offset: i64, isolation: Isolation) -> ReadRequest {
-    ReadRequest {
-        offset: Offset(offset),
-        current_leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-        bytes_max: 1 << 20,
-        at_least_one: true,
-        isolation,
-        leader_only: false,
-    }
+    ReadRequest { isolation, leader_only: false, ..ReadRequest::new(Offset(offset), 1 << 20) }
 }
 
 fn mk_resume(leader: &Partition) -> TruncationTarget {

@@ -27,13 +27,8 @@ fn mk_watcher(node: Option<i32>) -> Watcher {
 
 fn read_end(partition: &Partition, watcher: &Watcher) -> (ReadRequest, Read) {
     let request = ReadRequest {
-        offset: partition.log_end_offset(),
-        current_leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-        bytes_max: 1 << 20,
-        at_least_one: true,
         isolation: watcher.scope.isolation,
-        leader_only: true,
+        ..ReadRequest::new(partition.log_end_offset(), 1 << 20)
     };
     match watcher.scope.follower {
         Some(follower) => (request, partition.read_for_follower(&request, follower, Offset(0)).unwrap().0),

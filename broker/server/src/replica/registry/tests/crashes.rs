@@ -85,15 +85,7 @@ async fn run_workload(disk: &MemDisk, guarantees: &mut Guarantees) -> anyhow::Re
 pub(super) fn values(partition: &Partition) -> BTreeSet<String> {
     let (mut found, mut next) = (BTreeSet::new(), partition.log_start_offset());
     loop {
-        let request = ReadRequest {
-            offset: next,
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: 1 << 20,
-            at_least_one: true,
-            isolation: Isolation::Uncommitted,
-            leader_only: true,
-        };
+        let request = ReadRequest::new(next, 1 << 20);
         let bytes = partition.read(&request).unwrap().records.into_bytes().unwrap();
         let Some(last) = batches(bytes.clone()).last() else { return found };
         next = last.unwrap().header().next_offset();

@@ -11,23 +11,7 @@ pub(super) const DIR_PATHS: [&str; 2] = ["/memory/data", "/memory/b"];
 
 /// Builds an image with one topic whose partitions are assigned to `directories`.
 pub(super) fn mk_image(directories: &[Uuid]) -> MetadataImage {
-    let topic_id = Uuid::from_u128(1 << 64 | 1);
-    let mut image = MetadataImage::default();
-    image.replay(Offset(0), &TopicRecord { name: TOPIC.into(), topic_id }.into()).unwrap();
-    for (partition_id, directory) in (0..).zip(directories) {
-        let partition = PartitionRecord {
-            topic_id,
-            partition_id,
-            replicas: vec![1],
-            isr: vec![1],
-            leader: 1,
-            leader_epoch: 0,
-            directories: vec![*directory],
-            ..PartitionRecord::default()
-        };
-        image.replay(Offset(i64::from(partition_id) + 1), &partition.into()).unwrap();
-    }
-    image
+    mk_image_in(directories, TOPIC, 1)
 }
 
 pub(super) async fn open(disk: &MemDisk, image: &MetadataImage, settings: &[&str]) -> Partitions {

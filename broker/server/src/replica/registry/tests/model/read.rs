@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use milena_protocol::records::{ControlRecordType, RecordBatch, batches, control_record_type};
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
+use milena_protocol::{ErrorCode, Offset, ProducerId, Timestamp};
 
 use super::expected::{Expected, OLD, Outcome};
 use crate::replica::partition::{Isolation, Partition, ReadRequest};
@@ -32,13 +32,9 @@ pub(super) fn consume(partition: &Partition, isolation: Isolation) -> Result<Con
     let mut next = start;
     while next < end {
         let read = partition.read(&ReadRequest {
-            offset: Offset(next),
-            current_leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch::NONE,
-            bytes_max: READ_BYTES,
-            at_least_one: true,
             isolation,
             leader_only: false,
+            ..ReadRequest::new(Offset(next), READ_BYTES)
         })?;
         if read.is_remote {
             return Err(ErrorCode::OffsetMovedToTieredStorage);
