@@ -11,6 +11,8 @@ pub(crate) mod scale_down;
 pub(crate) mod scale_up;
 pub(crate) mod served;
 pub(crate) mod target;
+#[cfg(test)]
+pub(crate) mod tests;
 pub(crate) mod tls_migration;
 pub(crate) mod volume_loss;
 pub(crate) mod volume_migration;

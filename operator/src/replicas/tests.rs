@@ -1,6 +1,7 @@
 //! Table tests: the current replicas and the desired count determine the new assignment.
 
 use super::*;
+use crate::cluster::plan::tests::{in_sync, nodes};
 
 /// Returns one broker per letter, with that letter as its rack. An upper-case letter makes the broker fenced.
 fn brokers(racks: &str) -> BTreeMap<NodeId, BrokerView> {
@@ -11,20 +12,9 @@ fn brokers(racks: &str) -> BTreeMap<NodeId, BrokerView> {
     (0..).map(NodeId).zip(racks.chars().map(broker)).collect()
 }
 
-fn nodes(ids: &[i32]) -> Vec<NodeId> {
-    ids.iter().copied().map(NodeId).collect()
-}
-
 /// Returns a partition whose replicas are all in sync.
 fn partition(index: i32, replicas: &[i32]) -> PartitionView {
-    PartitionView {
-        topic: "t".to_owned(),
-        index,
-        replicas: nodes(replicas),
-        isr: nodes(replicas),
-        min_in_sync: 1,
-        ..PartitionView::default()
-    }
+    PartitionView { min_in_sync: 1, ..in_sync("t", index, replicas) }
 }
 
 fn resized(racks: &str, partitions: &[PartitionView], desired: usize) -> Option<Vec<NodeId>> {

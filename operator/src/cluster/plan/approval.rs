@@ -177,6 +177,7 @@ fn quorum_steps(cluster: &ValidatedCluster, view: &ClusterView, current: Current
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::plan::tests::ready_pod;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;
 
@@ -204,15 +205,7 @@ mod tests {
 
     #[test]
     fn unready_pods_restart_without_approval() {
-        let pod = |ready| PodView {
-            id: milena_protocol::NodeId(0),
-            role: Role::Broker,
-            name: "demo-broker-0".to_owned(),
-            outdated: true,
-            ready,
-            running: ready,
-            stopping: false,
-        };
+        let pod = |ready| PodView { outdated: true, ready, running: ready, ..ready_pod(0) };
         let stop = || Roll::Stop { pods: vec!["demo-broker-0".to_owned()] };
         assert_eq!(postpone_roll(stop(), &[pod(false)], Some("waits")), stop());
         assert_eq!(postpone_roll(stop(), &[pod(true)], None), stop());

@@ -111,11 +111,11 @@ pub(crate) fn desired_stage(
 mod tests {
     use std::sync::Arc;
 
-    use milena_protocol::NodeId;
     use serde_json::json;
 
     use super::Encryption::{Offered, Plain, Required, Spoken};
     use super::*;
+    use crate::cluster::plan::tests::ready_pod;
     use crate::names::Role;
 
     /// Returns a cluster with the given stages for its pod template and its pods.
@@ -142,15 +142,7 @@ mod tests {
     }
 
     fn ready(count: i32) -> Vec<PodView> {
-        let pod = |id| PodView {
-            id: NodeId(id),
-            role: Role::Broker,
-            name: id.to_string(),
-            outdated: false,
-            ready: true,
-            running: true,
-            stopping: false,
-        };
+        let pod = |id: i32| PodView { name: id.to_string(), ..ready_pod(id) };
         (0..count).map(pod).collect()
     }
 

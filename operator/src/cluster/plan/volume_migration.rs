@@ -152,7 +152,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::observe::kafka::{BrokerView, MetadataReplica, PartitionView};
+    use crate::cluster::observe::kafka::{BrokerView, MetadataReplica};
+    use crate::cluster::plan::tests::in_sync;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;
     use crate::crd::KafkaCluster;
@@ -172,19 +173,12 @@ mod tests {
     }
 
     fn view(replicas: &[i32]) -> ClusterView {
-        let ids: Vec<_> = replicas.iter().copied().map(NodeId).collect();
-        let partition = PartitionView {
-            topic: "a".to_owned(),
-            isr: ids.clone(),
-            replicas: ids,
-            ..PartitionView::default()
-        };
         let voter = MetadataReplica { caught_up: true, ..MetadataReplica::default() };
         ClusterView {
             leader: Some(NodeId(0)),
             voters: [0, 1, 2].map(|id| (NodeId(id), voter)).into(),
             brokers: [0, 1, 2].map(|id| (NodeId(id), BrokerView::default())).into(),
-            partitions: vec![partition],
+            partitions: vec![in_sync("a", 0, replicas)],
             ..ClusterView::default()
         }
     }

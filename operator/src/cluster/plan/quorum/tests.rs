@@ -1,39 +1,14 @@
 //! Table tests: the current and desired voters determine the next step.
 
-use std::collections::BTreeMap;
-
 use super::*;
-use crate::cluster::validate::layout::Layout;
-use crate::cluster::validate::validate;
-use crate::crd::KafkaCluster;
+use crate::cluster::plan::tests::{cluster, directory, ready_pod, view as view_with_brokers};
 
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
 const PRESENT: CurrentNodes =
     CurrentNodes { pods: 3, volumes: 3, controllers: 3, combined: true, leaving_from: None };
 
-fn cluster(spec: &str) -> ValidatedCluster {
-    let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
-    let mut cluster = KafkaCluster::new("demo", spec);
-    cluster.metadata.namespace = Some("ns".to_owned());
-    validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
-}
-
-fn replicas(ids: &[i32]) -> BTreeMap<NodeId, MetadataReplica> {
-    let replica = |id: &i32| (NodeId(*id), MetadataReplica { directory: directory(*id), caught_up: true });
-    ids.iter().map(replica).collect()
-}
-
-fn directory(id: i32) -> uuid::Uuid {
-    uuid::Uuid::from_u128(u128::from(id.unsigned_abs()) + 1)
-}
-
 fn view(voters: &[i32], observers: &[i32]) -> ClusterView {
-    ClusterView {
-        leader: Some(NodeId(voters[0])),
-        voters: replicas(voters),
-        observers: replicas(observers),
-        ..ClusterView::default()
-    }
+    view_with_brokers(voters, observers, 0)
 }
 
 fn change(spec: &str, view: &ClusterView) -> Option<Change> {
@@ -124,15 +99,7 @@ fn voters_move_from_brokers_to_dedicated_controllers_and_back() {
 
     let back = view(&[1000, 1001, 1002], &[0, 1, 2]);
     assert_eq!(added("brokers: 3", &back), 0);
-    let old = PodView {
-        id: NodeId(0),
-        role: crate::names::Role::Broker,
-        name: "demo-broker-0".to_owned(),
-        outdated: true,
-        ready: true,
-        running: true,
-        stopping: false,
-    };
+    let old = PodView { outdated: true, ..ready_pod(0) };
     let waiting = next(&cluster("brokers: 3"), &back, &[old], PRESENT).unwrap();
     assert_eq!(waiting.step, None, "the pod still runs without the controller role");
     assert_eq!(

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::{next_pods as next_pods_after, *};
 use crate::cluster::observe::kafka::{BrokerView, MetadataReplica, PartitionView};
+use crate::cluster::plan::tests::{in_sync, nodes};
 
 /// Parses pods written as `id:state`. States: `o` outdated, `n` newest, `r` ready, `u` running but not ready, `d` down, `s`
 /// stopping.
@@ -22,10 +23,6 @@ fn pods(text: &str) -> Vec<PodView> {
         }
     };
     text.split_whitespace().map(pod).collect()
-}
-
-fn nodes(ids: &[i32]) -> Vec<NodeId> {
-    ids.iter().copied().map(NodeId).collect()
 }
 
 /// Returns a healthy cluster with one broker per letter of `racks`. The first three brokers are voters, and `leader` is the
@@ -47,13 +44,7 @@ fn cluster(racks: &str, leader: i32) -> ClusterView {
 }
 
 fn partition(replicas: &[i32], isr: &[i32], min_in_sync: usize) -> PartitionView {
-    PartitionView {
-        topic: "t".to_owned(),
-        replicas: nodes(replicas),
-        isr: nodes(isr),
-        min_in_sync,
-        ..PartitionView::default()
-    }
+    PartitionView { isr: nodes(isr), min_in_sync, ..in_sync("t", 0, replicas) }
 }
 
 fn with(mut view: ClusterView, partitions: &[PartitionView]) -> ClusterView {

@@ -5,10 +5,10 @@ use serde_json::json;
 use super::*;
 use crate::cluster::observe::kafka::{BrokerView, MetadataReplica};
 use crate::cluster::observe::log_dirs::Disk;
+use crate::cluster::plan::tests::{in_sync, nodes, ready_pod};
 use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
-use crate::names::Role;
 
 const FIVE: CurrentNodes =
     CurrentNodes { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
@@ -19,17 +19,8 @@ fn cluster(brokers: i32) -> ValidatedCluster {
     validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
 }
 
-fn ids(ids: &[i32]) -> Vec<NodeId> {
-    ids.iter().copied().map(NodeId).collect()
-}
-
 fn partition(topic: &str, replicas: &[i32]) -> PartitionView {
-    PartitionView {
-        topic: topic.to_owned(),
-        replicas: ids(replicas),
-        isr: ids(replicas),
-        ..Default::default()
-    }
+    in_sync(topic, 0, replicas)
 }
 
 fn view(brokers: i32, partitions: &[PartitionView]) -> ClusterView {
@@ -37,18 +28,6 @@ fn view(brokers: i32, partitions: &[PartitionView]) -> ClusterView {
         brokers: (0..brokers).map(|id| (NodeId(id), BrokerView::default())).collect(),
         partitions: partitions.to_vec(),
         ..ClusterView::default()
-    }
-}
-
-fn pod(id: i32) -> PodView {
-    PodView {
-        id: NodeId(id),
-        role: Role::Broker,
-        name: format!("demo-broker-{id}"),
-        outdated: false,
-        ready: true,
-        running: true,
-        stopping: false,
     }
 }
 
@@ -61,7 +40,7 @@ fn replicas_move_to_the_remaining_brokers() {
         panic!("expected a Move step")
     };
     assert_eq!(message, "2 partitions still have to move off brokers 3, 4");
-    assert_eq!(moves[&partition("a", &[]).key()], ids(&[0, 1, 2]));
+    assert_eq!(moves[&partition("a", &[]).key()], nodes(&[0, 1, 2]));
     assert!(moves[&partition("b", &[]).key()][0].0 < 3);
     assert_eq!(moves.len(), 2);
 }
@@ -75,7 +54,7 @@ fn broker_is_unregistered_once_it_has_neither_replicas_nor_a_pod() {
     };
     assert_eq!(step(&empty, &[]), None, "the broker is not fenced yet");
     empty.brokers.insert(NodeId(3), BrokerView { rack: None, fenced: true });
-    assert_eq!(step(&empty, &[pod(3)]), None, "the broker still has a pod");
+    assert_eq!(step(&empty, &[ready_pod(3)]), None, "the broker still has a pod");
     assert_eq!(step(&empty, &[]), Some(Step::Unregister(NodeId(3))));
     empty.brokers.remove(&NodeId(3));
     assert_eq!(plan(&cluster(3), &empty, &[], FIVE), None);
@@ -100,7 +79,7 @@ fn internal_topics_get_fewer_replicas_with_fewer_brokers() {
     assert_eq!(step(&view), Some(Step::SetMinInSync(1)));
     view.min_in_sync = Some(1);
     let Some(Step::Move(moves)) = step(&view) else { panic!("expected a Move step") };
-    assert!(moves.values().all(|replicas| *replicas == ids(&[0])), "{moves:?}");
+    assert!(moves.values().all(|replicas| *replicas == nodes(&[0])), "{moves:?}");
     assert_eq!(moves.len(), 2);
 }
 
@@ -125,11 +104,11 @@ fn brokers_that_leave_take_no_new_partitions_until_they_are_empty() {
         view.disks = (0..4).map(|id| (NodeId(id), disk(is_cordoned && id == 3))).collect();
         view
     };
-    let step = |view: &ClusterView| match plan(&cluster(3), view, &[pod(3)], FIVE) {
+    let step = |view: &ClusterView| match plan(&cluster(3), view, &[ready_pod(3)], FIVE) {
         Some(ScaleDown::InProgress { step, .. }) => step,
         other => panic!("{other:?}"),
     };
-    let cordon = |on| Some(Step::Cordon { brokers: ids(&[3]), on });
+    let cordon = |on| Some(Step::Cordon { brokers: nodes(&[3]), on });
     assert_eq!(step(&full(false, 3)), cordon(true));
     assert!(matches!(step(&full(true, 3)), Some(Step::Move(_))));
     assert_eq!(step(&full(true, 0)), cordon(false));

@@ -1,53 +1,13 @@
 //! Table tests: the cluster view determines the next scaling step.
 
-use std::collections::BTreeMap;
-
 use milena_protocol::PartitionIndex;
 
 use super::{plan as plan_beside, *};
-use crate::cluster::observe::kafka::{BrokerView, MetadataReplica};
-use crate::cluster::validate::layout::Layout;
-use crate::cluster::validate::validate;
-use crate::crd::KafkaCluster;
-
-fn cluster(spec: &str) -> ValidatedCluster {
-    let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
-    let mut cluster = KafkaCluster::new("demo", spec);
-    cluster.metadata.namespace = Some("ns".to_owned());
-    validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
-}
+use crate::cluster::observe::kafka::MetadataReplica;
+use crate::cluster::plan::tests::{cluster, in_sync, ready_pod, view};
 
 fn plan(cluster: &ValidatedCluster, view: &ClusterView) -> ScalingPlan {
     plan_beside(cluster, view, &[], CurrentNodes::default())
-}
-
-fn replicas(ids: &[i32]) -> BTreeMap<NodeId, MetadataReplica> {
-    let replica = |id: &i32| {
-        let directory = uuid::Uuid::from_u128(u128::from(id.unsigned_abs()) + 1);
-        (NodeId(*id), MetadataReplica { directory, caught_up: true })
-    };
-    ids.iter().map(replica).collect()
-}
-
-fn view(voters: &[i32], observers: &[i32], brokers: i32) -> ClusterView {
-    ClusterView {
-        leader: Some(NodeId(voters[0])),
-        voters: replicas(voters),
-        observers: replicas(observers),
-        brokers: (0..brokers).map(|id| (NodeId(id), BrokerView::default())).collect(),
-        ..ClusterView::default()
-    }
-}
-
-fn partition(topic: &str, index: i32, replicas: &[i32]) -> PartitionView {
-    let replicas: Vec<_> = replicas.iter().copied().map(NodeId).collect();
-    PartitionView {
-        topic: topic.to_owned(),
-        index,
-        isr: replicas.clone(),
-        replicas,
-        ..PartitionView::default()
-    }
 }
 
 #[test]
@@ -72,20 +32,17 @@ fn voters_are_repaired_during_a_scale_down() {
     lost.voters.insert(NodeId(1), MetadataReplica { directory: uuid::Uuid::from_u128(99), caught_up: false });
     assert!(matches!(step(&lost), Some(Step::RemoveVoter { .. })));
     let mut blocked = view(&[0, 2], &[1, 3, 4], 5);
-    blocked.partitions = vec![partition("wide", 0, &[0, 1, 2, 3, 4])];
+    blocked.partitions = vec![in_sync("wide", 0, &[0, 1, 2, 3, 4])];
     assert!(matches!(step(&blocked), Some(Step::AddVoter(_))));
 }
 
 #[test]
 fn outdated_pod_becomes_the_third_voter() {
     let pods = [0, 1, 2].map(|id| PodView {
-        id: NodeId(id),
-        role: crate::names::Role::Broker,
         name: format!("p-{id}"),
         outdated: true,
         ready: id != 1,
-        running: true,
-        stopping: false,
+        ..ready_pod(id)
     });
     let scaling =
         plan_beside(&cluster("brokers: 3"), &view(&[0, 1], &[2], 3), &pods, CurrentNodes::default());
@@ -120,9 +77,9 @@ fn cluster_wide_min_insync_replicas_follows_the_spec() {
 fn internal_topics_grow_with_the_brokers_and_never_shrink() {
     let mut view = view(&[0, 1, 2], &[], 3);
     view.partitions = vec![
-        partition("__consumer_offsets", 0, &[0]),
-        partition("__transaction_state", 0, &[2, 0, 1]),
-        partition("orders", 0, &[1]),
+        in_sync("__consumer_offsets", 0, &[0]),
+        in_sync("__transaction_state", 0, &[2, 0, 1]),
+        in_sync("orders", 0, &[1]),
     ];
     let scaling = plan(&cluster("brokers: 3"), &view);
     let Some(Step::Move(moves)) = scaling.step else { panic!("expected a Move step") };
@@ -138,14 +95,14 @@ fn internal_topics_grow_with_the_brokers_and_never_shrink() {
     assert_eq!((scaling.step, scaling.progress.unwrap().0), (None, "GrowingInternalTopics"));
 
     let fewer = cluster("brokers: 3, config: {offsets.topic.replication.factor: 2}");
-    view.partitions[0] = partition("__consumer_offsets", 0, &[0, 1]);
+    view.partitions[0] = in_sync("__consumer_offsets", 0, &[0, 1]);
     assert_eq!(plan(&fewer, &view).step, None);
 }
 
 #[test]
 fn rebalance_is_offered_and_runs_only_if_enabled() {
     let mut view = view(&[0, 1, 2], &[3, 4], 5);
-    view.partitions = (0..10).map(|index| partition("orders", index, &[0, 1, 2])).collect();
+    view.partitions = (0..10).map(|index| in_sync("orders", index, &[0, 1, 2])).collect();
     let offered = plan(&cluster("brokers: 5"), &view);
     assert_eq!(offered.step, None);
     assert!(matches!(offered.balance, Balance::Offered(count) if count > 0), "{:?}", offered.balance);
@@ -159,7 +116,7 @@ fn rebalance_is_offered_and_runs_only_if_enabled() {
 #[test]
 fn concurrent_reassignments_are_limited() {
     let mut view = view(&[0], &[1], 2);
-    view.partitions = (0..500).map(|index| partition("orders", index, &[0])).collect();
+    view.partitions = (0..500).map(|index| in_sync("orders", index, &[0])).collect();
     let desired = cluster("brokers: 2, rebalance: true");
     let Some(Step::Move(moves)) = plan(&desired, &view).step else { panic!("expected a Move step") };
     assert_eq!(moves.len(), MOVING_MAX);
@@ -176,7 +133,7 @@ fn concurrent_reassignments_are_limited() {
 #[test]
 fn throttle_is_removed_when_the_reassignments_finish() {
     let mut view = view(&[0], &[1], 2);
-    view.partitions = vec![partition("still", 0, &[0]), partition("moving", 0, &[0])];
+    view.partitions = vec![in_sync("still", 0, &[0]), in_sync("moving", 0, &[0])];
     view.partitions[1].adding = vec![NodeId(1)];
     view.throttled = ["still", "moving"].map(str::to_owned).into();
     let limited = cluster("brokers: 2, moveRate: 50Mi");
@@ -189,7 +146,7 @@ fn throttle_is_removed_when_the_reassignments_finish() {
 fn two_dedicated_voters_do_not_let_a_scale_down_precede_the_roll() {
     let current = CurrentNodes { pods: 3, volumes: 3, controllers: 3, ..CurrentNodes::default() };
     let mut view = view(&[1000, 1001], &[0, 1, 2], 3);
-    view.partitions = vec![partition("__consumer_offsets", 0, &[0, 1, 2])];
+    view.partitions = vec![in_sync("__consumer_offsets", 0, &[0, 1, 2])];
     let scaling =
         plan_beside(&cluster("brokers: 1, controllers: {storage: {size: 1Gi}}"), &view, &[], current);
     assert!(scaling.step.is_some());
