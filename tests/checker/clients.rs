@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use milena_sync::Mutex;
 use milena_tests::{Host, paths};
 
 use crate::history::{Event, Position};
@@ -40,7 +41,7 @@ pub(crate) struct QuorumView(Arc<Mutex<Progress>>);
 impl QuorumView {
     /// Returns the latest epoch in which the node reported that it is the leader.
     pub(crate) fn leader_epoch(&self, node: i32) -> Option<i64> {
-        let summary = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let summary = self.0.lock();
         summary.leader_epochs.get(&node.into()).copied()
     }
 }

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use milena_sync::{Mutex, MutexGuard};
 use milena_tests::within;
 
 use crate::TIMEOUT;
@@ -48,7 +49,7 @@ impl<S: Summary> Program<S> {
     }
 
     pub(crate) fn summary(&self) -> MutexGuard<'_, S> {
-        self.summary.lock().unwrap_or_else(PoisonError::into_inner)
+        self.summary.lock()
     }
 
     /// Returns a shared handle to the live summary.
@@ -104,7 +105,7 @@ fn collect<S: Summary>(output: ChildStdout, history: File, summary: &Mutex<S>) -
         let Some(whole) = line.strip_suffix('\n') else { break };
         writeln!(history, "{whole}").unwrap();
         let event = S::parse(whole).unwrap_or_else(|| panic!("invalid event: {whole}"));
-        summary.lock().unwrap_or_else(PoisonError::into_inner).update(&event);
+        summary.lock().update(&event);
         events.push(event);
         line.clear();
     }

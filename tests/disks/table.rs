@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use milena_sync::Mutex;
 use milena_tests::Flavor;
 
 use crate::cases::Case;
@@ -66,7 +66,7 @@ impl Table {
         let outcome = catch_unwind(|| fixture::run(case, flavor)).ok();
         let summary = outcome.as_ref().map_or("panicked".to_owned(), ToString::to_string);
         eprintln!("{flavor:?} | {case} | {summary}");
-        let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outcomes = self.outcomes.lock();
         outcomes.entry((row, flavor)).or_default().push(outcome);
     }
 
@@ -79,13 +79,13 @@ impl Table {
     }
 
     fn tries(&self, row: usize, flavor: Flavor) -> usize {
-        let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcomes = self.outcomes.lock();
         outcomes.get(&(row, flavor)).map_or(0, Vec::len)
     }
 
     /// Returns the number of successful tries, and the lowest number of readable records in any try.
     fn successes(&self, row: usize, flavor: Flavor) -> (usize, String) {
-        let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcomes = self.outcomes.lock();
         let outcomes = outcomes.get(&(row, flavor)).map(Vec::as_slice).unwrap_or_default();
         let whole = outcomes.iter().flatten().filter(|outcome| outcome.is_ok()).count();
         let worst = outcomes.iter().flatten().min_by_key(|outcome| outcome.readable);

@@ -4,11 +4,12 @@
 //! failed, the namespace's state is printed first.
 
 use std::fs::File;
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use milena_sync::{Mutex, MutexGuard};
 
 use milena_tests::paths;
 
@@ -255,9 +256,9 @@ pub(crate) fn wait_for_earlier_tests(own: Option<&Namespace>) -> Result<()> {
     })
 }
 
-/// Waits for the previous test. A poisoned lock is ignored, because each test recreates everything that it needs.
+/// Waits for the previous test. Its panic is ignored, because each test recreates everything that it needs.
 pub(crate) fn lock_tests() -> MutexGuard<'static, ()> {
-    ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    ONE_AT_A_TIME.lock()
 }
 
 /// Takes the cluster lock that these tests share with the demo.

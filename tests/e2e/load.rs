@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use milena_sync::Mutex;
 
 use crate::fixture::LIMIT;
 use crate::kafka::{Kafka, records};
@@ -109,20 +109,20 @@ fn send(mut input: ChildStdin, done: &AtomicBool) -> Result<usize> {
 
 fn collect(output: impl Read, progress: &Mutex<ConsumerProgress>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
-        progress.lock().unwrap_or_else(PoisonError::into_inner).record(line);
+        progress.lock().record(line);
     }
 }
 
 fn until_flowing(progress: &Mutex<ConsumerProgress>) -> Result<()> {
     eventually(LIMIT, "records reach the consumer", || {
-        let progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = progress.lock();
         Ok((!progress.records.is_empty()).then_some(()))
     })
 }
 
 fn await_all_records(progress: &Mutex<ConsumerProgress>, sent: usize) -> Result<()> {
     eventually(LIMIT, "the consumer has all records", || {
-        let progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = progress.lock();
         let missed: Vec<_> =
             records(NAME, sent).into_iter().filter(|it| !progress.records.contains(it)).collect();
         ensure!(

@@ -7,7 +7,6 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,6 +14,7 @@ use kube::api::{Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::DynamicObject;
 use kube::{Api, Client, Config};
+use milena_sync::Mutex;
 use milena_tests::paths;
 use milena_tests::ports::free_port;
 use rcgen::{
@@ -116,7 +116,7 @@ impl ControlPlane {
     /// Returns the path of the kubeconfig for `user`, writing it on first use.
     pub(crate) fn kubeconfig(&self, user: &str, groups: &[&str]) -> Result<PathBuf> {
         let path = |kind: &str| self.dir.join(format!("{user}.{kind}"));
-        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut users = self.users.lock();
         if !users.insert(user.to_owned()) {
             return Ok(path("kubeconfig"));
         }

@@ -1,7 +1,8 @@
 //! Counts the events of a run by type. A run that misses some event types proves too little.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use milena_sync::Mutex;
 
 /// An event that can occur during a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,11 +77,11 @@ impl Events {
     }
 
     pub(crate) fn add(&self, event: Event, number: usize) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(event).or_default() += number;
+        *self.0.lock().entry(event).or_default() += number;
     }
 
     pub(crate) fn occurrences(&self, event: Event) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&event).copied().unwrap_or(0)
+        self.0.lock().get(&event).copied().unwrap_or(0)
     }
 
     /// Returns the required events that have not occurred yet.
@@ -90,7 +91,7 @@ impl Events {
     }
 
     pub(crate) fn print(&self) {
-        for (event, number) in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        for (event, number) in &*self.0.lock() {
             eprintln!("{number:>9}  {event:?}");
         }
     }

@@ -5,7 +5,8 @@
 //! dropped from the ledger and must not reappear.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use milena_sync::Mutex;
 
 /// A record as it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,13 +97,9 @@ impl Ledger {
         self.policy
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Registers a batch. Must be called before the batch is sent.
     pub(crate) fn send(&self, mut batch: Vec<SentRecord>, is_retried: bool) -> BatchId {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.sent += 1;
         let batch_id = state.sent;
         for (index, sent) in batch.iter_mut().enumerate() {
@@ -117,7 +114,7 @@ impl Ledger {
 
     /// Records that the broker acknowledged the batch with this base offset.
     pub(crate) fn acknowledge(&self, batch_id: BatchId, base: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match state.found.remove(&batch_id) {
             Some(found) => {
                 assert_eq!(found, base, "the acknowledged offset differs from the offset in the log")
@@ -128,31 +125,31 @@ impl Ledger {
 
     /// Records below `offset` are about to be deleted.
     pub(crate) fn deleting(&self, offset: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.deletable_to = state.deletable_to.max(offset);
     }
 
     /// Records that the broker confirmed the deletion below `offset`.
     pub(crate) fn deleted(&self, offset: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.deleted_to = state.deleted_to.max(offset);
     }
 
     /// Returns the number of records that are known to be in the log.
     pub(crate) fn len(&self) -> usize {
-        self.lock().stored.len()
+        self.state.lock().stored.len()
     }
 
     /// Returns the offset of the stored record at `percent` of the log's length.
     pub(crate) fn offset_at(&self, percent: usize) -> Option<i64> {
-        let state = self.lock();
+        let state = self.state.lock();
         state.stored.keys().nth(state.stored.len() * percent / 100).copied()
     }
 
     /// Compares the log with the ledger. No writer may be active. Returns an error for a record without a known sender, because
     /// the sender's report may still arrive. Panics on any other mismatch.
     pub(crate) fn compare(&self, contents: &LogContents) -> Result<(), String> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.identify(contents, self.policy.stamps)?;
         let lost = state.stored.range(contents.end..).next();
         assert_eq!(lost, None, "lost: the log ends at {}", contents.end);
@@ -164,7 +161,7 @@ impl Ledger {
 
     /// Drops the batches in doubt that will not be retried. Call it only when no earlier request can still arrive.
     pub(crate) fn settle_doubts(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let doubtful = state.doubtful.iter().filter(|(_, doubt)| !doubt.is_retried);
         let over: Vec<_> = doubtful.map(|(batch_id, _)| *batch_id).collect();
         for batch_id in over {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use milena_protocol::Uuid;
+use milena_sync::Mutex;
 use milena_tests::{Random, eventually};
 
 use crate::TIMEOUT;
@@ -177,14 +178,10 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    fn topics(&self) -> MutexGuard<'_, Vec<Topic>> {
-        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Updates the model from the broker after a start, because a change without a response may or may not have been applied.
     /// Creates missing topics.
     pub(crate) fn sync_with_broker(&self, client: &mut Client) {
-        let mut topics = self.topics();
+        let mut topics = self.topics.lock();
         for kind in KINDS {
             let position = topics.iter().position(|topic| topic.kind.name == kind.name);
             let known = position.map(|position| &topics[position]);
@@ -211,7 +208,7 @@ impl Model {
         random: &mut Random,
         filter: impl Fn(&Kind) -> bool,
     ) -> (PartitionRef, Arc<Ledger>) {
-        let topics = self.topics();
+        let topics = self.topics.lock();
         let fitting: Vec<_> = topics.iter().filter(|topic| filter(topic.kind)).collect();
         let topic = fitting[random.below(fitting.len())];
         let index = random.below(topic.ledgers.len());
@@ -220,7 +217,7 @@ impl Model {
 
     /// Returns all partitions.
     pub(crate) fn all(&self) -> Vec<(PartitionRef, Arc<Ledger>)> {
-        let topics = self.topics();
+        let topics = self.topics.lock();
         let partitions = topics.iter().flat_map(|topic| {
             topic
                 .ledgers
@@ -232,13 +229,13 @@ impl Model {
     }
 
     pub(crate) fn ledger(&self, topic: &str, index: usize) -> Arc<Ledger> {
-        let topics = self.topics();
+        let topics = self.topics.lock();
         topics.iter().find(|known| known.kind.name == topic).unwrap().ledgers[index].clone()
     }
 
     /// Returns the topic arguments for the external producers.
     pub(crate) fn external_targets(&self) -> Vec<String> {
-        let topics = self.topics();
+        let topics = self.topics.lock();
         let targets = topics.iter().filter(|topic| topic.kind.is_external()).map(|topic| {
             let keyed = if topic.kind.policy().compacts { ":keyed" } else { "" };
             format!("{}:{}{keyed}", topic.kind.name, topic.kind.partitions)
@@ -248,12 +245,12 @@ impl Model {
 
     /// Returns true if a client may delete records of the topic.
     pub(crate) fn allows_delete_records(&self, partition: PartitionRef) -> bool {
-        self.topics().iter().any(|topic| topic.id == partition.id && !topic.kind.is_compacted_only())
+        self.topics.lock().iter().any(|topic| topic.id == partition.id && !topic.kind.is_compacted_only())
     }
 
     /// Returns true if the partition's topic still exists.
     pub(crate) fn exists(&self, partition: PartitionRef) -> bool {
-        self.topics().iter().any(|topic| topic.id == partition.id)
+        self.topics.lock().iter().any(|topic| topic.id == partition.id)
     }
 
     /// Deletes a topic and creates it again.
@@ -264,7 +261,7 @@ impl Model {
         let Some(id) = client.create_topic(kind.name, kind.partitions, kind.configs)? else {
             return Ok(false);
         };
-        let mut topics = self.topics();
+        let mut topics = self.topics.lock();
         let topic = topics.iter_mut().find(|topic| topic.kind.name == kind.name).unwrap();
         *topic = Topic::new(kind, id, kind.partitions as usize);
         Ok(true)
@@ -278,7 +275,8 @@ impl Model {
             return Ok(false);
         }
         client.add_partitions(partition.topic, count as i32)?;
-        self.topics()
+        self.topics
+            .lock()
             .iter_mut()
             .filter(|topic| topic.id == partition.id)
             .for_each(|topic| topic.extend_to(count));
@@ -296,23 +294,19 @@ impl Model {
     pub(crate) fn commit(&self, random: &mut Random, client: &mut Client) -> io::Result<bool> {
         let (partition, _) = self.any(random, |kind| !kind.is_recreated);
         let key = (random.choose(&GROUPS), partition.topic, partition.index);
-        let next = self.commits().get(&key).map_or(1, |(_, requested)| requested + 1);
-        self.commits().entry(key).or_insert((-1, next)).1 = next;
+        let next = self.commits.lock().get(&key).map_or(1, |(_, requested)| requested + 1);
+        self.commits.lock().entry(key).or_insert((-1, next)).1 = next;
         let is_done = client.commit(key.0, partition, next)?;
         if is_done {
-            self.commits().entry(key).and_modify(|(acknowledged, _)| *acknowledged = next);
+            self.commits.lock().entry(key).and_modify(|(acknowledged, _)| *acknowledged = next);
         }
         Ok(is_done)
-    }
-
-    fn commits(&self) -> MutexGuard<'_, Commits> {
-        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Compares all served records and committed offsets with the model. Waits for senders' reports that are still outstanding.
     pub(crate) fn assert_served(&self, client: &mut Client) {
         for (partition_ref, ledger) in self.all() {
-            let contents = client.read(partition_ref, &mut ledger.decoded.lock().unwrap());
+            let contents = client.read(partition_ref, &mut ledger.decoded.lock());
             let mut unknown = String::new();
             let outcome = eventually_known(&mut unknown, || ledger.compare(&contents));
             assert!(outcome, "{partition_ref:?}: {unknown}");
@@ -321,7 +315,7 @@ impl Model {
         for group in GROUPS {
             let committed = client.committed(group);
             for ((_, topic, index), (acknowledged, requested)) in
-                self.commits().range((group, "", 0)..).take_while(|(key, _)| key.0 == group)
+                self.commits.lock().range((group, "", 0)..).take_while(|(key, _)| key.0 == group)
             {
                 let found = committed.iter().find(|(name, partition, _)| name == topic && partition == index);
                 let found = found.map_or(-1, |(_, _, offset)| *offset);

@@ -4,7 +4,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use milena_sync::Mutex;
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 
@@ -68,7 +69,7 @@ impl IdentityProvider {
     /// Switches to a new signing key. The previous keys are still published.
     pub fn change_key(&self) -> anyhow::Result<()> {
         let key = EncodingKey::from_ec_der(&KeyPair::generate()?.serialize_der());
-        self.shared.keys.lock().unwrap_or_else(PoisonError::into_inner).push(key);
+        self.shared.keys.lock().push(key);
         Ok(())
     }
 
@@ -93,14 +94,14 @@ impl Shared {
         if let (Some(claims), Some(changes)) = (claims.as_object_mut(), changes.as_object()) {
             claims.extend(changes.clone());
         }
-        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.lock();
         let header = Header { kid: Some(keys.len().to_string()), ..Header::new(Algorithm::ES256) };
         Ok(jsonwebtoken::encode(&header, &claims, &keys[keys.len() - 1])?)
     }
 
     fn key_set(&self) -> anyhow::Result<Value> {
         self.key_reads.fetch_add(1, Ordering::Relaxed);
-        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.lock();
         let published = keys.iter().zip(1..).map(|(key, number)| {
             let mut key = serde_json::to_value(Jwk::from_encoding_key(key, Algorithm::ES256)?)?;
             key["kid"] = number.to_string().into();

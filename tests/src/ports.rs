@@ -7,7 +7,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+
+use milena_sync::Mutex;
 
 /// All blocks are below Linux's ephemeral port range.
 const FIRST_PORT: u16 = 10_000;
@@ -18,7 +19,7 @@ static RESERVED: Mutex<Blocks> = Mutex::new(Blocks::new());
 
 /// Returns a port that no socket listens on. No other test on this machine gets it while this process runs.
 pub fn free_port() -> io::Result<u16> {
-    RESERVED.lock().unwrap_or_else(PoisonError::into_inner).free_port()
+    RESERVED.lock().free_port()
 }
 
 /// The port blocks that one process has reserved.

@@ -3,10 +3,12 @@
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
+
+use milena_sync::Mutex;
 
 use crate::wait::{eventually, within};
 
@@ -65,7 +67,7 @@ impl Process {
 
     /// Returns the lines that the program has printed so far.
     pub fn lines(&self) -> Vec<String> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lines.lock().clone()
     }
 
     /// Returns the exit status once the program has exited and all of its output is captured.
@@ -187,7 +189,7 @@ fn collect(output: impl Read + Send + 'static, lines: Arc<Mutex<Vec<String>>>) -
     thread::spawn(move || {
         for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
-            lines.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+            lines.lock().push(line);
         }
     })
 }

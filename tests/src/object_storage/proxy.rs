@@ -5,9 +5,11 @@
 
 use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+
+use milena_sync::Mutex;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -93,7 +95,7 @@ impl FaultProxy {
         let proxy = Self { port: listener.local_addr()?.port(), state: Arc::default() };
         let state = proxy.state.clone();
         thread::spawn(move || {
-            for client in listener.incoming().take_while(|_| !lock(&state).is_closed).flatten() {
+            for client in listener.incoming().take_while(|_| !state.lock().is_closed).flatten() {
                 let state = state.clone();
                 // The client sees an error as a closed connection.
                 thread::spawn(move || serve(&client, server_port, &state).ok());
@@ -109,30 +111,26 @@ impl FaultProxy {
 
     /// Delays each later request.
     pub fn set_latency(&self, latency: Duration) {
-        lock(&self.state).latency = latency;
+        self.state.lock().latency = latency;
     }
 
     /// Sets or removes the fault of later requests.
     pub fn set_fault(&self, fault: Option<Fault>) {
-        lock(&self.state).fault = fault;
+        self.state.lock().fault = fault;
     }
 
     /// Returns the requests since the previous call, including the failed ones.
     pub fn take_requests(&self) -> Vec<S3Request> {
-        std::mem::take(&mut lock(&self.state).requests)
+        std::mem::take(&mut self.state.lock().requests)
     }
 }
 
 impl Drop for FaultProxy {
     fn drop(&mut self) {
-        lock(&self.state).is_closed = true;
+        self.state.lock().is_closed = true;
         // Wakes the listener's thread.
         TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).ok();
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn serve(client: &TcpStream, server_port: u16, state: &Mutex<State>) -> io::Result<()> {
@@ -158,7 +156,7 @@ fn forward_requests(mut client: &TcpStream, mut server: &TcpStream, state: &Mute
         let is_write = matches!(request.operation, Operation::Put | Operation::Copy);
         let mut body = input.by_ref().take(request.body_bytes);
         let (latency, fault) = {
-            let mut state = lock(state);
+            let mut state = state.lock();
             state.requests.push(request);
             (state.latency, state.fault)
         };
