@@ -215,8 +215,7 @@ impl Layout {
                     .unwrap();
                 let listeners = controller_listeners(&cluster.node(2).controller_address());
                 cluster.configure(2, &[("listeners", &listeners)]).unwrap();
-                cluster.launch_all().unwrap();
-                cluster.await_all();
+                cluster.start_all().unwrap();
                 (Box::new(cluster), bootstrap)
             }
         }

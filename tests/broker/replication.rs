@@ -42,8 +42,7 @@ struct Fixture {
 impl Fixture {
     fn new(nodes: &[(Role, Flavor)]) -> Self {
         let mut cluster = TestCluster::prepare(nodes, SETTINGS).unwrap();
-        cluster.launch_all().unwrap();
-        cluster.await_all();
+        cluster.start_all().unwrap();
         let mut fixture = Self { cluster, acknowledged: BTreeSet::new(), sent: 0, padding: 0 };
         fixture.create_topic();
         fixture

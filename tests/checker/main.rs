@@ -176,8 +176,7 @@ fn start(brokers: usize) -> (TestCluster, Option<(LoopDisk, SmallDisk)>) {
         let first = LoopDisk::mount(&cluster.node(FROZEN_NODE).dir().join("data"), DISK_BYTES);
         (first, SmallDisk::mount(&data, DISK_BYTES))
     });
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     (cluster, disks)
 }
 

@@ -103,8 +103,7 @@ impl Pair {
     /// Starts the killed nodes and waits for all replicas, so that the next fault leaves a leader for every partition.
     fn heal(&mut self) {
         for cluster in [&mut self.source, &mut self.target] {
-            cluster.launch_all().unwrap();
-            cluster.await_all();
+            cluster.start_all().unwrap();
             let request = MetadataRequest { topics: None, ..Default::default() };
             for node in cluster.nodes() {
                 eventually("all replicas in sync", TIMEOUT, || {

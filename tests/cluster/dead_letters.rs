@@ -52,8 +52,7 @@ fn start(flavor: Flavor, count: usize) -> TestCluster {
     settings.push(("offsets.topic.replication.factor", replicas.as_str()));
     settings.push(("share.coordinator.state.topic.replication.factor", replicas.as_str()));
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     cluster
 }
 

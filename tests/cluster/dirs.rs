@@ -130,8 +130,7 @@ fn replicas_of_a_failed_directory_are_offline_until_it_is_repaired() {
     let dir = cluster.node(1).dir().join("b");
     let image = cluster.node(1).dir().join("image");
     let disk = FailingDisk::mount(&image, &dir);
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     create(&cluster.node(1).bootstrap(), 3);
     let bootstraps: Vec<_> = cluster.nodes().iter().map(Node::bootstrap).collect();
     (0..PARTITIONS).for_each(|index| assert_eq!(produce(&bootstraps, index), 0));

@@ -20,8 +20,7 @@ fn records_written_while_a_directory_fails_stay_readable() {
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
     let dir = cluster.node(1).dir().join("b");
     let disk = FailingDisk::mount(&cluster.node(1).dir().join("image"), &dir);
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     create(&cluster.node(1).bootstrap(), 3);
     await_isr(&cluster, &[], &[]);
     let names = (0..PARTITIONS).map(|index| format!("{TOPIC}-{index}"));

@@ -54,8 +54,7 @@ fn three_processes_form_a_cluster_whatever_their_order() {
 #[test]
 fn voters_may_be_kept_in_the_log_of_the_quorum() {
     let mut cluster = TestCluster::prepare_dynamic(&[Role::Combined; 3], &[]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     let active = cluster.controller(&[]);
     cluster.kill(active);
     let other = active % 3 + 1;
@@ -173,15 +172,13 @@ fn all_nodes_may_end_and_start_at_once() {
     for id in 1..=3 {
         cluster.kill(id);
     }
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     for id in 1..=3 {
         assert_eq!(leaders(&cluster, id, "kept").len(), 3);
     }
     // Shut all nodes down cleanly at once. The last ones have no broker to transfer leadership to, and no controller.
     cluster.stop_all();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     for id in 1..=3 {
         assert_eq!(leaders(&cluster, id, "kept").len(), 3);
     }
@@ -197,8 +194,7 @@ fn dedicated_controllers_and_brokers_are_processes_of_one_role() {
         (Role::Broker, Flavor::Milena),
     ];
     let mut cluster = TestCluster::prepare(&nodes, &[("offsets.topic.replication.factor", "2")]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     assert_eq!(create(cluster.node(4), "led", 4, 2), ErrorCode::None);
     let active = cluster.controller(&[]);
     assert!((1..=3).contains(&active));

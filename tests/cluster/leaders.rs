@@ -95,8 +95,7 @@ fn replica_with_a_complete_log_leads_when_the_isr_is_empty() {
     let nodes = [(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Milena)];
     let nodes = [nodes[0], nodes[1], nodes[1], nodes[1]];
     let mut cluster = TestCluster::prepare(&nodes, &[("offsets.topic.replication.factor", "1")]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     create(cluster.node(4), "t", &[&[2, 3]], "2");
     let state =
         |leader, isr: &[i32], eligible: &[i32]| [(leader, vec![2, 3], isr.to_vec(), eligible.to_vec())];

@@ -15,8 +15,7 @@ fn start(brokers: usize, settings: &[(&str, &str)]) -> TestCluster {
     let mut settings = settings.to_vec();
     settings.extend([("broker.session.timeout.ms", "600000"), ("replica.lag.time.max.ms", "600000")]);
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     cluster
 }
 
@@ -48,8 +47,7 @@ fn broker_fetches_a_metadata_batch_above_its_own_size_limits() {
     let nodes = [(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Milena)];
     let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
     cluster.configure(2, &[("internal.metadata.max.batch.size.in.bytes", "1048576")]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     let quota = |number: usize| RequestEntryData {
         entity: vec![RequestEntityData {
             entity_type: "client-id".into(),

@@ -13,8 +13,7 @@ fn brokers_live_with_a_controller_of_apache_kafka() {
     let nodes =
         [(Role::Controller, Flavor::Kafka), (Role::Broker, Flavor::Milena), (Role::Broker, Flavor::Milena)];
     let mut cluster = TestCluster::prepare(&nodes, SETTINGS).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     assert_eq!(create(cluster.node(2), "forwarded", 4, 2), ErrorCode::None);
     assert_eq!(cluster.node(2).metadata(&["forwarded"]).unwrap().topics[0].partitions.len(), 4);
     assert_eq!(create(cluster.node(3), "forwarded", 4, 2), ErrorCode::TopicAlreadyExists);
@@ -32,8 +31,7 @@ fn a_broker_of_apache_kafka_lives_with_our_controller() {
     let nodes =
         [(Role::Controller, Flavor::Milena), (Role::Broker, Flavor::Kafka), (Role::Broker, Flavor::Milena)];
     let mut cluster = TestCluster::prepare(&nodes, SETTINGS).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     assert_eq!(create(cluster.node(2), "forwarded", 4, 2), ErrorCode::None);
     assert_eq!(create(cluster.node(3), "forwarded", 4, 2), ErrorCode::TopicAlreadyExists);
     cluster.stop(2);

@@ -79,8 +79,7 @@ fn a_request_is_rejected_only_after_earlier_requests_complete() {
     let flavor = Flavor::from_env();
     let nodes = [Role::Controller, Role::Broker, Role::Broker, Role::Broker].map(|role| (role, flavor));
     let mut cluster = TestCluster::prepare(&nodes, &SETTINGS).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     create(&cluster, PROBE);
     create(&cluster, WAITING);
     create(&cluster, REJECTED);

@@ -63,8 +63,7 @@ impl TlsCluster {
             addresses.push(address);
         }
         renew(ca, keys.path(), "client");
-        cluster.launch_all().unwrap();
-        cluster.await_all();
+        cluster.start_all().unwrap();
         let tls = Tls::new(&client_tls_settings(keys.path())).unwrap();
         Self { cluster, addresses, keys, tls }
     }

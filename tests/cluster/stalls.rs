@@ -45,8 +45,7 @@ impl Fixture {
         let mount = |node: &Node| LoopDisk::mount(&node.dir().join("data"), 512 << 20);
         let disks = cluster.nodes().iter().map(mount).collect();
         let mut fixture = Self { disks, cluster, acknowledged: Vec::new() };
-        fixture.cluster.launch_all().unwrap();
-        fixture.cluster.await_all();
+        fixture.cluster.start_all().unwrap();
         let topics = [TOPIC, LEDGER].map(|name| request::topic(name, PARTITIONS, 3, &[]));
         let request = request::create_topics(topics, 60_000);
         let response = fixture.cluster.node(1).send(7, &request).unwrap();

@@ -24,8 +24,7 @@ fn prepare() -> TestCluster {
 }
 
 fn launch(cluster: &mut TestCluster) {
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
 }
 
 fn create_topic(cluster: &TestCluster, min_isr: &'static str) {

@@ -78,8 +78,7 @@ fn remove_directory(cluster: &TestCluster, id: i32, directory: &str, broker: i32
 #[test]
 fn one_voter_becomes_three_and_the_first_one_is_removed() {
     let mut cluster = TestCluster::prepare_growing(1, &[Role::Combined; 3], &[]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     let (voters, observers) = eventually("the quorum", TIMEOUT, || replicas(&cluster, 2));
     assert_eq!((voters, observers), (BTreeSet::from([1]), BTreeSet::from([2, 3])));
     add(&cluster, 2);
@@ -90,16 +89,14 @@ fn one_voter_becomes_three_and_the_first_one_is_removed() {
     assert_ne!(cluster.controller(&[]), 1);
     // The voter set comes from the log, regardless of how the directories were formatted.
     cluster.stop_all();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     await_voters(&cluster, 1, &[2, 3]);
 }
 
 #[test]
 fn a_voter_that_lost_its_directory_is_an_observer_until_it_is_added() {
     let mut cluster = TestCluster::prepare_growing(3, &[Role::Combined; 3], &[]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     await_voters(&cluster, 2, &[1, 2, 3]);
     cluster.kill(1);
     let (former, dir) = (directory_id(&cluster, 1), cluster.node(1).dir().to_owned());
@@ -137,8 +134,7 @@ fn raise_kraft_version(leading: Flavor) {
     let flavors = [Flavor::Milena, Flavor::Milena, Flavor::Kafka];
     let nodes = flavors.map(|flavor| (Role::Combined, flavor));
     let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     let bootstrap = cluster.bootstrap();
     let features = |arguments: &[&str]| {
         let to = ["--bootstrap-server", &bootstrap];
@@ -175,8 +171,7 @@ fn raise_kraft_version(leading: Flavor) {
     // down cleanly without a quorum.
     cluster.kill(3);
     cluster.stop_all();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     await_voters(&cluster, 1, &[1, 2, 3]);
     let gone = if cluster.controller(&[]) == 2 { 3 } else { 2 };
     remove(&cluster, gone, 1);

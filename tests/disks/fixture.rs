@@ -84,8 +84,7 @@ impl Fixture {
         let mut cluster = TestCluster::prepare(&nodes, &SETTINGS).unwrap();
         let path = cluster.node(DAMAGED).dir().join(dir.name());
         let volume = (loss == Loss::RolledBack).then(|| Volume::mount(&path));
-        cluster.launch_all().unwrap();
-        cluster.await_all();
+        cluster.start_all().unwrap();
         let fixture = Self { _volume: volume, cluster, acknowledged: Vec::new() };
         fixture.create(topics().into_iter().zip(TOPICS));
         fixture

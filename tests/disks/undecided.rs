@@ -56,8 +56,7 @@ fn partition_without_an_in_sync_replica_is_offline_until_an_unclean_election() {
     for node in [1, 2] {
         Damage::new(&fixture.cluster, node, case.0, case.1).inflict(&mut fixture.cluster);
     }
-    fixture.cluster.launch_all().unwrap();
-    fixture.cluster.await_all();
+    fixture.cluster.start_all().unwrap();
     eventually("a leader wherever a replica in sync is left", TIMEOUT, || {
         (leaderless(&fixture.cluster) == lost).then_some(())
     });

@@ -21,8 +21,7 @@ pub(crate) fn three() -> Result<TestCluster> {
 fn start(nodes: &[(Role, Flavor)]) -> Result<TestCluster> {
     let settings = [("min.insync.replicas", "2"), ("default.replication.factor", "3")];
     let mut cluster = TestCluster::prepare_from(0, nodes, &settings)?;
-    cluster.launch_all()?;
-    cluster.await_all();
+    cluster.start_all()?;
     Ok(cluster)
 }
 
@@ -138,8 +137,7 @@ async fn budget_follows_the_cluster_while_the_spec_is_rejected() -> Result<()> {
 async fn min_insync_replicas_follows_the_spec() -> Result<()> {
     const KEY: &str = "min.insync.replicas";
     let mut cluster = TestCluster::prepare_from(0, &[(Role::Combined, Flavor::Milena); 3], &[])?;
-    cluster.launch_all()?;
-    cluster.await_all();
+    cluster.start_all()?;
     let address = cluster.node(0).bootstrap();
     let kafka = Admin::new([address.clone()], Options::default());
     let fixture = Fixture::new("insync").await?;

@@ -81,8 +81,7 @@ impl TestCluster {
     /// Starts `count` combined Milena nodes, and waits until each is ready and lists all brokers.
     pub fn start(count: usize, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let mut cluster = Self::prepare(&vec![(Role::Combined, Flavor::Milena); count], settings)?;
-        cluster.launch_all()?;
-        cluster.await_all();
+        cluster.start_all()?;
         Ok(cluster)
     }
 
@@ -242,6 +241,13 @@ impl TestCluster {
     /// Starts every node that is not running, without waiting.
     pub fn launch_all(&mut self) -> io::Result<()> {
         self.nodes.iter_mut().filter(|node| node.process.is_none()).try_for_each(|node| node.launch(&[]))
+    }
+
+    /// Starts every node that is not running, and waits until every broker lists all brokers.
+    pub fn start_all(&mut self) -> io::Result<()> {
+        self.launch_all()?;
+        self.await_all();
+        Ok(())
     }
 
     /// Starts a node without waiting.

@@ -59,8 +59,7 @@ impl Driver {
     pub(super) fn start(release: Release, quorum: Quorum) -> Self {
         let mut cluster = TestCluster::prepare_kafka(release, quorum, SETTINGS).unwrap();
         let scram_addresses = NODES.map(|id| add_scram_listener(&mut cluster, id));
-        cluster.launch_all().unwrap();
-        cluster.await_all();
+        cluster.start_all().unwrap();
         let protocol = if release == Release::V3_9 { "classic" } else { "consumer" };
         let loads = [Load::java(&cluster, protocol), Load::librdkafka(&cluster, "classic")];
         let mut driver = Self { loads, cluster, scram_addresses };

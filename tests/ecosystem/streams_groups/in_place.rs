@@ -22,8 +22,7 @@ const INSTANCE_SETTINGS: &[&str] = &["group.protocol=streams", "producer.transac
 fn application_keeps_running_through_a_move_from_apache_kafka_and_back() {
     let settings = [BROKER_SETTINGS, COORDINATOR_SETTINGS, KAFKA_SETTINGS].concat();
     let mut cluster = TestCluster::prepare_kafka(RELEASE, Quorum::Dynamic, &settings).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     configure_group(&cluster, "streams.num.standby.replicas", "1");
     let mut fixture = Fixture::new(cluster);
     add_instances(&mut fixture, [1, 2]);

@@ -7,8 +7,7 @@ use super::{Shell, TIMEOUT};
 #[test]
 fn removed_voter_is_unregistered() {
     let mut cluster = TestCluster::prepare_growing(3, &[Role::Combined; 3], &[]).unwrap();
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     let removed = cluster.controller(&[]) % 3 + 1;
     let (shell, standby) = (Shell::new(), cluster.node(removed % 3 + 1));
     let server = format!("--bootstrap-server {}", standby.bootstrap());

@@ -245,8 +245,7 @@ fn wait_fails_for_a_killed_node_until_it_has_restarted() {
     let roles =
         [Role::Combined, Role::Combined, Role::Controller, Role::Broker].map(|role| (role, Flavor::Milena));
     let (shell, mut cluster) = (Shell::new(), TestCluster::prepare(&roles, &[]).unwrap());
-    cluster.launch_all().unwrap();
-    cluster.await_all();
+    cluster.start_all().unwrap();
     create(&cluster, "t", 1, &[1, 2, 4]);
     let bootstrap = cluster.bootstrap();
     for id in [2, 3, 4] {
