@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest, MetadataResponse};
 use milena_tests::ports::free_port;
-use milena_tests::{Process, eventually, frame, java, paths, within};
+use milena_tests::{KillOnDrop, Process, eventually, frame, java, paths, within};
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
@@ -61,7 +61,7 @@ fn await_metadata(address: &str) -> MetadataResponse {
 
 /// A broker whose stdout and stderr are controlled by the test.
 struct RedirectedBroker {
-    child: Child,
+    child: KillOnDrop,
     address: String,
     _dir: TempDir,
 }
@@ -74,7 +74,7 @@ impl RedirectedBroker {
         let mut command = broker(dir.path(), &properties);
         command.env("MILENA_HTTP_LISTEN", http).stdin(Stdio::null());
         let child = command.stderr(output).stdout(printed).spawn().unwrap();
-        Self { child, address, _dir: dir }
+        Self { child: KillOnDrop(child), address, _dir: dir }
     }
 
     /// Opens `count` connections that violate the protocol. The broker logs one line for each.
@@ -89,16 +89,9 @@ impl RedirectedBroker {
     }
 
     fn stop(mut self) -> ExitStatus {
-        let killed = Command::new("kill").arg(self.child.id().to_string()).status();
+        let killed = Command::new("kill").arg(self.child.0.id().to_string()).status();
         assert!(killed.unwrap().success());
-        eventually("exit after SIGTERM", TIMEOUT, || self.child.try_wait().unwrap())
-    }
-}
-
-impl Drop for RedirectedBroker {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
+        eventually("exit after SIGTERM", TIMEOUT, || self.child.0.try_wait().unwrap())
     }
 }
 

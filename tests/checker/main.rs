@@ -13,14 +13,15 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
-use std::str::FromStr;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clients::{Clients, EndOffsets, PROGRAMS, Workload};
 use faults::{Chaos, FROZEN_NODE, REPLICAS};
 use history::Event;
-use milena_tests::{Flavor, LoopDisk, Network, Node, Random, Role, SmallDisk, TestCluster, request, within};
+use milena_tests::{
+    Flavor, LoopDisk, Network, Node, Random, Role, SmallDisk, TestCluster, request, setting, within,
+};
 use statistics::Statistics;
 use transactions::Transactors;
 
@@ -67,10 +68,10 @@ impl Drop for Plan {
 #[test]
 fn acknowledged_records_outlive_every_fault() {
     let plan = Plan {
-        seed: setting("SEED", 1),
-        seconds: setting("SECONDS", 20),
-        brokers: setting("BROKERS", 3),
-        rate: setting("RATE", 200),
+        seed: setting("MILENA_CHECKER_SEED", 1),
+        seconds: setting("MILENA_CHECKER_SECONDS", 20),
+        brokers: setting("MILENA_CHECKER_BROKERS", 3),
+        rate: setting("MILENA_CHECKER_RATE", 200),
     };
     let (cluster, disks) = start(plan.brokers);
     let topics = topics();
@@ -85,8 +86,8 @@ fn acknowledged_records_outlive_every_fault() {
     let controllers: Vec<_> = cluster.nodes().iter().map(Node::controller_address).collect();
     let watch = Clients::watch(workload, &controllers.join(","));
     let mut transactors = Transactors::start(workload);
-    let mut chaos =
-        Chaos::new(cluster, disks, topics, watch.quorum_view(), &setting("FAULTS", String::new()));
+    let faults = setting("MILENA_CHECKER_FAULTS", String::new());
+    let mut chaos = Chaos::new(cluster, disks, topics, watch.quorum_view(), &faults);
     let started = Instant::now();
     let mut stalled = Vec::new();
     let mut is_live = true;
@@ -162,7 +163,7 @@ fn start(brokers: usize) -> (TestCluster, Option<(LoopDisk, SmallDisk)>) {
     let flavor = Flavor::from_env();
     let network = Network::start(brokers + PROGRAMS);
     let nodes = vec![(Role::Combined, flavor); brokers];
-    let session = setting("SESSION_MS", "9000".to_owned());
+    let session = setting("MILENA_CHECKER_SESSION_MS", "9000".to_owned());
     let settings = [
         ("broker.session.timeout.ms", session.as_str()),
         ("broker.heartbeat.interval.ms", "500"),
@@ -189,9 +190,4 @@ fn create(cluster: &TestCluster, topics: &[&str]) {
     let request = request::create_topics(topics, 60_000);
     let response = cluster.node(1).send(7, &request).unwrap();
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
-}
-
-fn setting<T: FromStr>(name: &str, otherwise: T) -> T {
-    let value = std::env::var(format!("MILENA_CHECKER_{name}")).ok();
-    value.and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }

@@ -32,7 +32,7 @@ type Partition = (&'static str, i32);
 
 #[test]
 fn copy_is_a_prefix_of_its_source_and_complete_after_promotion() {
-    let seed: u64 = setting("SEED", 1);
+    let seed: u64 = setting("MILENA_CHECKER_SEED", 1);
     eprintln!("mirror with seed {seed}");
     let mut random = Random::new(seed, 0);
     let mut pair = Pair::start();

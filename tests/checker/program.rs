@@ -3,12 +3,12 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use milena_sync::{Mutex, MutexGuard};
-use milena_tests::within;
+use milena_tests::{KillOnDrop, within};
 
 use crate::TIMEOUT;
 
@@ -26,7 +26,7 @@ pub(crate) trait Summary: Default + Send + 'static {
 #[derive(Debug)]
 pub(crate) struct Program<S: Summary> {
     name: String,
-    child: Child,
+    child: KillOnDrop,
     reader: Option<JoinHandle<Vec<S::Event>>>,
     summary: Arc<Mutex<S>>,
 }
@@ -41,7 +41,7 @@ impl<S: Summary> Program<S> {
         let summary = Arc::new(Mutex::new(S::default()));
         let shared = summary.clone();
         let reader = thread::spawn(move || collect(output, history, &shared));
-        Self { name: name.to_owned(), child, reader: Some(reader), summary }
+        Self { name: name.to_owned(), child: KillOnDrop(child), reader: Some(reader), summary }
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -59,40 +59,34 @@ impl<S: Summary> Program<S> {
 
     /// Returns the exit status if the program has exited.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().unwrap()
+        self.child.0.try_wait().unwrap()
     }
 
     pub(crate) fn signal(&self, signal: &str) {
-        let status = Command::new("kill").arg(format!("-{signal}")).arg(self.child.id().to_string()).status();
+        let status =
+            Command::new("kill").arg(format!("-{signal}")).arg(self.child.0.id().to_string()).status();
         assert!(status.is_ok_and(|status| status.success()), "kill -{signal} {}", self.name);
     }
 
     /// Kills the program and returns its events.
     pub(crate) fn kill(mut self) -> Vec<S::Event> {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.0.kill().unwrap();
+        self.child.0.wait().unwrap();
         self.events()
     }
 
     /// Waits for the program to exit and returns its events. A program that does not exit in time is killed, and its output so
     /// far is still checked.
     pub(crate) fn history(mut self) -> Vec<S::Event> {
-        match within(TIMEOUT * 2, || self.child.try_wait().unwrap()) {
+        match within(TIMEOUT * 2, || self.child.0.try_wait().unwrap()) {
             Some(status) => assert!(status.success(), "{} ended with {status}", self.name),
-            None => self.child.kill().unwrap(),
+            None => self.child.0.kill().unwrap(),
         }
         self.events()
     }
 
     fn events(&mut self) -> Vec<S::Event> {
         self.reader.take().into_iter().flat_map(|reader| reader.join().unwrap()).collect()
-    }
-}
-
-impl<S: Summary> Drop for Program<S> {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
     }
 }
 

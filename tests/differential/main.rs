@@ -6,12 +6,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use std::str::FromStr;
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use lockstep::Lockstep;
-use milena_tests::Random;
+use milena_tests::{Random, setting};
 
 mod cluster;
 mod configs;
@@ -99,7 +98,8 @@ const STEPS_BY_WEIGHT: &[(usize, Step)] = &[
 
 #[test]
 fn responses_match_apache_kafka() {
-    let (seed, steps) = (setting("SEED", SEED), setting("STEPS", STEPS));
+    let (seed, steps) =
+        (setting("MILENA_DIFFERENTIAL_SEED", SEED), setting("MILENA_DIFFERENTIAL_STEPS", STEPS));
     let mut lockstep = Lockstep::start(seed).unwrap();
     let started = Instant::now();
     streams::prepare(&mut lockstep, &mut Random::new(seed, 0));
@@ -126,9 +126,4 @@ fn one_of(random: &mut Random) -> Step {
         }
     }
     unreachable!("the point lies below the sum of the weights")
-}
-
-fn setting<T: FromStr>(name: &str, otherwise: T) -> T {
-    let value = std::env::var(format!("MILENA_DIFFERENTIAL_{name}")).ok();
-    value.and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }

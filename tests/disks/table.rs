@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
-use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use milena_sync::Mutex;
-use milena_tests::Flavor;
+use milena_tests::{Flavor, setting};
 
 use crate::cases::Case;
 use crate::fixture;
@@ -29,18 +28,18 @@ pub(crate) struct Table {
 impl Table {
     /// Runs the cases that the environment variables select.
     pub(crate) fn fill() -> Self {
-        let filter: String = setting("CASES", String::new());
+        let filter: String = setting("MILENA_DISKS_CASES", String::new());
         let cases = Case::all().into_iter().filter(|case| case.to_string().contains(&filter));
         let cases: Vec<_> = cases.collect();
         assert!(!cases.is_empty(), "no case matches {filter:?}");
-        let flavors = setting("FLAVORS", "milena".to_owned());
+        let flavors = setting("MILENA_DISKS_FLAVORS", "milena".to_owned());
         let flavors = flavors.split(',').map(|name| match name {
             "kafka" => Flavor::Kafka,
             "milena" => Flavor::Milena,
             other => panic!("{other} is neither kafka nor milena"),
         });
         let table = Self { flavors: flavors.collect(), cases, outcomes: Mutex::default() };
-        let tries: usize = setting("TRIES", 1);
+        let tries: usize = setting("MILENA_DISKS_TRIES", 1);
         let mut jobs = Vec::new();
         for _ in 0..tries {
             for row in 0..table.cases.len() {
@@ -50,7 +49,7 @@ impl Table {
         assert!(!jobs.is_empty(), "MILENA_DISKS_TRIES must be at least 1");
         let next = AtomicUsize::new(0);
         thread::scope(|scope| {
-            for _ in 0..setting("AT_ONCE", AT_ONCE) {
+            for _ in 0..setting("MILENA_DISKS_AT_ONCE", AT_ONCE) {
                 scope.spawn(|| {
                     while let Some((row, flavor)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
                         table.run(*row, *flavor);
@@ -111,9 +110,4 @@ impl Table {
             println!("| {case} | {} |", columns(&|flavor| self.cell(row, *flavor)));
         }
     }
-}
-
-fn setting<T: FromStr>(name: &str, otherwise: T) -> T {
-    let value = std::env::var(format!("MILENA_DISKS_{name}")).ok();
-    value.and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, ChildStdin};
+use std::process::ChildStdin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use milena_sync::Mutex;
+use milena_tests::KillOnDrop;
 
 use crate::fixture::LIMIT;
 use crate::kafka::{Kafka, records};
@@ -20,16 +21,6 @@ const NAME: &str = "load";
 /// Records per batch. With one batch every `SEND_INTERVAL`, the rate is 500 records per second.
 const BATCH_SIZE: usize = 25;
 const SEND_INTERVAL: Duration = Duration::from_millis(50);
-
-/// A client process in the pod, which is killed on drop.
-struct Client(Child);
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
 
 /// The records that the consumer has received.
 struct ConsumerProgress {
@@ -58,8 +49,9 @@ pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Res
     let (done, progress) = (AtomicBool::new(false), Mutex::new(ConsumerProgress::new()));
     // `-E`: do not exit when all connections are briefly down.
     let read = ["-E", "-G", "throughout", topic, "-q", "-u", "-X", "auto.offset.reset=earliest"];
-    let mut consumer = Client(kafka.spawn(&read)?);
-    let mut producer = Client(kafka.spawn(&["-E", "-P", "-t", topic, "-X", "enable.idempotence=true"])?);
+    let mut consumer = KillOnDrop(kafka.spawn(&read)?);
+    let mut producer =
+        KillOnDrop(kafka.spawn(&["-E", "-P", "-t", topic, "-X", "enable.idempotence=true"])?);
     let input = producer.0.stdin.take().context("the producer's input")?;
     let output = consumer.0.stdout.take().context("the consumer's output")?;
     let mut stderr = producer.0.stderr.take().context("the producer's stderr")?;

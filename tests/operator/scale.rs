@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kube::api::{ListParams, Patch, PatchParams};
-use milena_tests::{Process, TestBroker};
+use milena_tests::{Process, TestBroker, setting};
 use serde_json::json;
 
 use crate::cluster::small;
@@ -16,10 +16,6 @@ use crate::fixture::Fixture;
 /// Maximum number of concurrent requests from the test.
 const CONCURRENT_REQUESTS_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(600);
-
-fn setting(name: &str, default: usize) -> usize {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
-}
 
 /// Runs `work` for each name, and returns the rate per second.
 async fn rate<W: Future<Output = Result<()>>>(names: &[String], work: impl Fn(String) -> W) -> Result<f64> {
@@ -61,7 +57,7 @@ async fn await_all(fixture: &Fixture, kind: &str, count: usize) -> Result<()> {
 
 /// Waits until the operator has sent no request for a while, apart from Lease renewals.
 async fn await_idle(fixture: &Fixture) -> Result<()> {
-    let idle = Duration::from_secs(setting("MILENA_SCALE_IDLE", 3) as u64);
+    let idle = Duration::from_secs(setting("MILENA_SCALE_IDLE", 3));
     let request_count =
         || Ok::<_, anyhow::Error>(fixture.requests()?.iter().filter(|it| it.resource != "leases").count());
     let deadline = Instant::now() + TIMEOUT;
@@ -90,7 +86,7 @@ async fn many_resources_cost_no_request_once_they_are_ready() -> Result<()> {
     fixture.await_object("StatefulSet", "demo-broker").await;
     eprintln!("resident memory without topics: {:.1} MiB", resident_mib(&operator)?);
 
-    let count = setting("MILENA_SCALE_TOPICS", 60);
+    let count: usize = setting("MILENA_SCALE_TOPICS", 60);
     let names: Vec<_> = (0..count).map(|index| format!("topic-{index:05}")).collect();
     let started_at = Instant::now();
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
@@ -112,7 +108,7 @@ async fn many_resources_cost_no_request_once_they_are_ready() -> Result<()> {
     await_idle(&fixture).await?;
     eprintln!("resident memory with {count} topics: {:.1} MiB", resident_mib(&operator)?);
 
-    let count = setting("MILENA_SCALE_CLUSTERS", 5);
+    let count: usize = setting("MILENA_SCALE_CLUSTERS", 5);
     let names: Vec<_> = (0..count).map(|index| format!("cluster-{index:03}")).collect();
     let started_at = Instant::now();
     let created = rate(&names, |name| {

@@ -3,11 +3,11 @@
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use milena_tests::{eventually, paths};
+use milena_tests::{KillOnDrop, eventually, paths};
 
 use crate::TIMEOUT;
 use crate::events::{Event, Events};
@@ -22,7 +22,7 @@ const FIRST_WRITER: u32 = 1000;
 /// The producer process, and the thread that records its output in the ledgers.
 #[derive(Debug)]
 pub(crate) struct ExternalProducers {
-    child: Child,
+    child: KillOnDrop,
     reader: Option<JoinHandle<()>>,
 }
 
@@ -40,20 +40,20 @@ impl ExternalProducers {
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let output = child.stdout.take().unwrap();
         let reader = thread::spawn(move || read(output, incarnation, &model, &events));
-        Self { child, reader: Some(reader) }
+        Self { child: KillOnDrop(child), reader: Some(reader) }
     }
 
     /// Panics if the process has exited or has printed invalid output.
     pub(crate) fn assert_alive(&mut self) {
         if self.reader.as_ref().is_some_and(JoinHandle::is_finished) {
             self.reader.take().into_iter().for_each(|reader| reader.join().unwrap());
-            panic!("the external producers have exited: {:?}", self.child.wait());
+            panic!("the external producers have exited: {:?}", self.child.0.wait());
         }
     }
 
     /// Sends a signal to the process. `STOP` pauses it and `CONT` resumes it.
     pub(crate) fn signal(&self, name: &str) {
-        let status = Command::new("kill").arg(format!("-{name}")).arg(self.child.id().to_string()).status();
+        let status = Command::new("kill").arg(format!("-{name}")).arg(self.child.0.id().to_string()).status();
         assert!(status.is_ok_and(|status| status.success()), "kill -{name}");
     }
 
@@ -63,17 +63,10 @@ impl ExternalProducers {
         self.signal("TERM");
         self.signal("CONT");
         let status = eventually("the exit of the external producers", TIMEOUT, || {
-            self.child.try_wait().ok().flatten()
+            self.child.0.try_wait().ok().flatten()
         });
         assert!(status.success(), "{status}");
         self.reader.take().into_iter().for_each(|reader| reader.join().unwrap());
-    }
-}
-
-impl Drop for ExternalProducers {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
     }
 }
 

@@ -11,9 +11,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is the right way to fail a test")]
 
-use std::str::FromStr;
 use std::time::{Duration, Instant};
 
+use milena_tests::setting;
 use stages::SoakRun;
 
 mod administrator;
@@ -39,7 +39,7 @@ const SECONDS: u64 = 10;
 
 #[test]
 fn acknowledged_records_outlive_everything() {
-    let (seed, seconds) = (setting("SEED", SEED), setting("SECONDS", SECONDS));
+    let (seed, seconds) = (setting("MILENA_SOAK_SEED", SEED), setting("MILENA_SOAK_SECONDS", SECONDS));
     eprintln!("seed {seed}, {seconds} seconds");
     let (started, duration) = (Instant::now(), Duration::from_secs(seconds));
     let mut soak = SoakRun::begin(seed, duration >= LONG);
@@ -50,9 +50,4 @@ fn acknowledged_records_outlive_everything() {
     }
     soak.end().verify_with_kafka();
     eprintln!("seed {seed} ended after {:?}", started.elapsed());
-}
-
-fn setting<T: FromStr>(name: &str, default: T) -> T {
-    let value = std::env::var(format!("MILENA_SOAK_{name}")).ok();
-    value.and_then(|value| value.parse().ok()).unwrap_or(default)
 }

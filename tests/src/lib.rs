@@ -23,6 +23,7 @@ pub mod ports;
 pub mod process;
 pub mod random;
 pub mod request;
+pub mod setting;
 pub mod transactional;
 pub mod wait;
 
@@ -34,6 +35,7 @@ pub use exchange::Exchange;
 pub use identity::IdentityProvider;
 pub use network::{Host, Network};
 pub use object_storage::ObjectStorage;
-pub use process::Process;
+pub use process::{KillOnDrop, Process};
 pub use random::Random;
+pub use setting::setting;
 pub use wait::{eventually, within};

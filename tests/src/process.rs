@@ -149,6 +149,17 @@ impl Drop for Process {
     }
 }
 
+/// A child process whose input and output the test controls. It is killed when the test ends.
+#[derive(Debug)]
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
 /// A script that changes the machine, and undoes the change when its standard input closes.
 ///
 /// That happens when this value is dropped, and also when this process is killed. The script has its own process group, so that

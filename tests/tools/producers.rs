@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use milena_tests::{TestBroker, eventually, paths};
+use milena_tests::{KillOnDrop, TestBroker, eventually, paths};
 use tempfile::NamedTempFile;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ enum Sink {
 
 /// A running tool with a topic of its own.
 struct Tool {
-    child: Child,
+    child: KillOnDrop,
     bootstrap: String,
     topic: String,
     log: NamedTempFile,
@@ -65,20 +65,26 @@ impl Tool {
         };
         let mut command = milena(bootstrap, &format!("{tool} {topic} {options}"));
         command.stdin(Stdio::piped()).stdout(output.try_clone().unwrap()).stderr(output);
-        Self { child: command.spawn().unwrap(), bootstrap: bootstrap.to_owned(), topic, log, _unread: unread }
+        Self {
+            child: KillOnDrop(command.spawn().unwrap()),
+            bootstrap: bootstrap.to_owned(),
+            topic,
+            log,
+            _unread: unread,
+        }
     }
 
     fn write(&mut self, input: &str) {
-        self.child.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
+        self.child.0.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
     }
 
     fn signal(&self, name: &str) {
-        let status = Command::new("kill").args([format!("-{name}"), self.child.id().to_string()]).status();
+        let status = Command::new("kill").args([format!("-{name}"), self.child.0.id().to_string()]).status();
         assert!(status.unwrap().success());
     }
 
     fn exit_code(&mut self) -> Option<i32> {
-        eventually("the exit of the tool", TIMEOUT, || self.child.try_wait().unwrap()).code()
+        eventually("the exit of the tool", TIMEOUT, || self.child.0.try_wait().unwrap()).code()
     }
 
     /// Waits until the tool has printed `text`.
@@ -102,13 +108,6 @@ impl Tool {
         );
         let output = milena(&self.bootstrap, &line).output().unwrap();
         assert!(!output.stdout.is_empty(), "no stored record: {output:?}");
-    }
-}
-
-impl Drop for Tool {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
     }
 }
 
@@ -159,7 +158,7 @@ fn signal_that_also_ends_the_input_stores_no_partial_line() {
         // The tool sees the signal and the end of its input at the same time.
         tool.signal("STOP");
         tool.signal(signal);
-        tool.child.stdin = None;
+        tool.child.0.stdin = None;
         tool.signal("CONT");
         assert_eq!(tool.exit_code(), Some(code), "{sink:?}");
         assert_eq!(tool.stored(), "whole\n", "{sink:?} {signal}");
@@ -196,7 +195,7 @@ fn failing_output_does_not_stop_a_producer() {
         for name in [PRODUCE, CONSOLE] {
             let mut tool = Tool::start(&broker.bootstrap(), name, "", sink);
             tool.write("0\n1");
-            tool.child.stdin = None;
+            tool.child.0.stdin = None;
             assert_eq!((tool.exit_code(), tool.stored()), (Some(0), numbers(2)), "{name} {sink:?}");
         }
     }
@@ -230,7 +229,7 @@ fn lines_before_a_bad_line_are_stored() {
     }
     let mut tool = Tool::start(&broker.bootstrap(), CONSOLE, "", Sink::File);
     tool.write(&format!("{rejected}1\n"));
-    tool.child.stdin = None;
+    tool.child.0.stdin = None;
     assert_eq!((tool.exit_code(), tool.stored()), (Some(0), numbers(2)), "the tool continues, as in Kafka");
     tool.assert_prints("line 2: record not delivered");
 }
@@ -285,7 +284,7 @@ fn input_is_closed_before_the_wait_for_a_broker() {
     tool.write("two\n");
     tool.signal("INT");
     // A consumer would commit each record that the pipe accepts.
-    let mut input = tool.child.stdin.take().unwrap();
+    let mut input = tool.child.0.stdin.take().unwrap();
     eventually("a closed pipe", TIMEOUT, || input.write_all(b"x").err());
     broker.process().signal("CONT");
     assert_eq!(tool.exit_code(), Some(130));

@@ -1,10 +1,11 @@
 //! Signals, and output that is closed, full or slow. No tool commits a record that it has not printed.
 
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::process::{Child, ChildStdout, Command};
+use std::process::{ChildStdout, Command};
 use std::thread;
 use std::time::Duration;
 
+use milena_tests::KillOnDrop;
 use milena_tests::wait::{eventually, within};
 
 use super::{Fixture, TIMEOUT};
@@ -32,7 +33,7 @@ fn fixture() -> Fixture {
 
 /// A running tool whose output the test reads only on request.
 struct Tool {
-    child: Child,
+    child: KillOnDrop,
     stdout: Option<BufReader<ChildStdout>>,
 }
 
@@ -41,8 +42,8 @@ impl Tool {
     fn start(fixture: &Fixture, line: &str, group: &str) -> Self {
         fixture.set_offset(group, 0, 0);
         let mut command = fixture.command(&format!("{line} --group {group}"));
-        let mut tool = Self { child: command.spawn().unwrap(), stdout: None };
-        let stdout = tool.stdout.insert(BufReader::new(tool.child.stdout.take().unwrap()));
+        let mut tool = Self { child: KillOnDrop(command.spawn().unwrap()), stdout: None };
+        let stdout = tool.stdout.insert(BufReader::new(tool.child.0.stdout.take().unwrap()));
         while stdout.fill_buf().unwrap().starts_with(WARNING.as_bytes()) {
             stdout.skip_until(b'\n').unwrap();
         }
@@ -50,25 +51,18 @@ impl Tool {
     }
 
     fn signal(&self, name: &str) {
-        let line = format!("kill -{name} {}", self.child.id());
+        let line = format!("kill -{name} {}", self.child.0.id());
         assert!(Command::new("sh").arg("-c").arg(line).status().unwrap().success());
     }
 
     fn exit_code(&mut self) -> Option<i32> {
-        eventually("the tool exits", TIMEOUT, || self.child.try_wait().unwrap()).code()
+        eventually("the tool exits", TIMEOUT, || self.child.0.try_wait().unwrap()).code()
     }
 
     fn printed(&mut self) -> String {
         let mut text = String::new();
         self.stdout.take().unwrap().read_to_string(&mut text).unwrap();
         text.split_inclusive('\n').filter(|line| !line.starts_with(WARNING)).collect()
-    }
-}
-
-impl Drop for Tool {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
     }
 }
 
@@ -151,12 +145,12 @@ fn signal_ends_a_blocked_tool_whose_broker_does_not_respond() {
     let mut tools = TOOLS.map(|(group, line)| Tool::start(&fixture, line, group));
     fixture.broker.process().signal("STOP");
     // The share consumer starts to renew its locks in this time.
-    assert!(within(Duration::from_secs(1), || tools[1].child.try_wait().unwrap()).is_none());
+    assert!(within(Duration::from_secs(1), || tools[1].child.0.try_wait().unwrap()).is_none());
     for tool in &tools {
         tool.signal("INT");
     }
     for mut tool in tools {
-        let status = eventually("the tool exits", TIMEOUT / 2, || tool.child.try_wait().unwrap());
+        let status = eventually("the tool exits", TIMEOUT / 2, || tool.child.0.try_wait().unwrap());
         assert_eq!(status.code(), Some(1));
     }
     fixture.broker.process().signal("CONT");
