@@ -144,15 +144,7 @@ where
 
 /// Returns an ACL that gives alice this permission.
 fn allow_acl((kind, operation, name): Permission) -> AclCreation {
-    AclCreation {
-        resource_type: kind,
-        resource_name: name.into(),
-        resource_pattern_type: 3,
-        principal: "User:alice".into(),
-        host: "*".into(),
-        operation,
-        permission_type: 3,
-    }
+    request::allow("User:alice", operation, (kind, name))
 }
 
 /// Returns a filter for all ACLs on resources with this name, or on all resources for `None`.

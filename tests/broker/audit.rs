@@ -98,13 +98,9 @@ impl Fixture {
 async fn prepare(admin: &Connection) {
     admin.send(&request::create_topics([request::topic("orders", 1, 1, &[])], 10_000)).await.unwrap();
     let acl = |operation, permission_type| AclCreation {
-        resource_type: 2,
-        resource_name: "ord".into(),
         resource_pattern_type: 4,
-        principal: "User:alice".into(),
-        host: "*".into(),
-        operation,
         permission_type,
+        ..request::allow("User:alice", operation, (2, "ord"))
     };
     // Alice is allowed to write but not to delete.
     admin.send(&CreateAclsRequest { creations: vec![acl(4, 3), acl(6, 2)] }).await.unwrap();
@@ -130,8 +126,7 @@ async fn audit_log_names_each_login_denial_change_and_use() {
 
     let alice = Connection::dial(&fixture.sasl_address, Fixture::options(PASSWORD)).await.unwrap();
     fixture.expect("client_id=shop event=login listener=LOGIN principal=User:alice");
-    let topics = vec![delete_topics::DeleteTopicState { name: Some("orders".into()), ..Default::default() }];
-    alice.send(&DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() }).await.unwrap();
+    alice.send(&request::delete_topic("orders", 10_000)).await.unwrap();
     fixture.expect(
         "client_id=shop event=denied listener=LOGIN operation=Delete principal=User:alice request=DeleteTopics \
          resources=[Topic:orders] rule=Deny User:alice from * to Delete on Topic Prefixed:ord",
@@ -172,10 +167,7 @@ async fn audit_log_names_the_topics_that_the_broker_creates_for_a_client() {
     let fixture = Fixture::start();
     let admin = Connection::dial(&fixture.plaintext_address, Options::default()).await.unwrap();
     let change = "event=change listener=PLAINTEXT principal=User:ANONYMOUS request=CreateTopics";
-    let topics =
-        Some(vec![metadata::MetadataRequestTopic { name: Some("orders".into()), ..Default::default() }]);
-    let lookup = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
-    admin.send(&lookup).await.unwrap();
+    admin.send(&request::metadata("orders", true)).await.unwrap();
     fixture.expect(&format!("client_id=milena errors=[] {change} resources=[Topic:orders]"));
 
     patiently(TIMEOUT, || join_streams_group(&admin)).await.unwrap();

@@ -5,7 +5,6 @@ use std::net::TcpStream;
 
 use milena_protocol::Bytes;
 use milena_protocol::Records;
-use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{
     CreateAclsRequest, MetadataRequest, ProduceRequest, SaslAuthenticateRequest, SaslAuthenticateResponse,
@@ -157,15 +156,7 @@ fn acks_zero_writes_only_to_authorized_topics() {
     let topics = ["allowed", "refused"];
     let request = request::create_topics(topics.map(|name| request::topic(name, 1, 1, &[])), 30_000);
     frame::exchange(&mut admin, 7, &request).unwrap();
-    let acl = AclCreation {
-        resource_type: 2,
-        resource_name: "allowed".into(),
-        resource_pattern_type: 3,
-        principal: "User:alice".into(),
-        host: "*".into(),
-        operation: 4,
-        permission_type: 3,
-    };
+    let acl = request::allow("User:alice", 4, (2, "allowed"));
     frame::exchange(&mut admin, 3, &CreateAclsRequest { creations: vec![acl] }).unwrap();
     let topic_data = topics.map(|name| {
         let records = Some(Records::Bytes(mk_batch(0, 1, Compression::None).into_bytes()));

@@ -4,9 +4,8 @@
 use std::net::TcpStream;
 
 use milena_protocol::messages::alter_configs::{self, AlterConfigsRequest};
-use milena_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::list_config_resources::ListConfigResourcesRequest;
-use milena_protocol::{ErrorCode, Request, Timestamp};
+use milena_protocol::{ErrorCode, Timestamp};
 use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
@@ -41,17 +40,13 @@ impl Client {
         client
     }
 
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        self.0.call(version, request)
-    }
-
     fn set(&mut self, resource_type: i8, resource_name: &str, key: &str, value: &str) {
         assert_eq!(self.try_set(resource_type, resource_name, key, value), ErrorCode::None);
     }
 
     fn try_set(&mut self, resource_type: i8, resource_name: &str, key: &str, value: &str) -> ErrorCode {
         let request = request::set_config(resource_type, resource_name, key, value);
-        self.call(1, &request).responses[0].error_code.into()
+        self.0.call(1, &request).responses[0].error_code.into()
     }
 
     /// Produces one record with a value of `bytes` bytes.
@@ -79,7 +74,7 @@ impl Client {
             };
         let request =
             AlterConfigsRequest { resources: resources.iter().map(resource).collect(), validate_only };
-        let responses = self.call(version, &request).responses.into_iter();
+        let responses = self.0.call(version, &request).responses.into_iter();
         let mut errors: Vec<_> = responses
             .map(|r| (r.resource_type, r.resource_name.to_string(), ErrorCode::from(r.error_code)))
             .collect();
@@ -89,13 +84,8 @@ impl Client {
 
     /// Returns the configs that are set on the topic itself.
     fn topic_values(&mut self) -> Vec<(String, String)> {
-        let resource = DescribeConfigsResource {
-            resource_type: TOPICS,
-            resource_name: TOPIC.into(),
-            configuration_keys: None,
-        };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        let described = self.call(4, &request).results.remove(0).configs;
+        let request = request::describe_config(TOPICS, TOPIC, None);
+        let described = self.0.call(4, &request).results.remove(0).configs;
         let set = described.into_iter().filter(|config| config.config_source == DYNAMIC_TOPIC);
         let mut set: Vec<_> =
             set.map(|config| (config.name.to_string(), config.value.unwrap().to_string())).collect();
@@ -119,17 +109,9 @@ impl Client {
         resource_name: &str,
         key: &str,
     ) -> Option<(ConfigEntry, Vec<ConfigEntry>)> {
-        let resource = DescribeConfigsResource {
-            resource_type,
-            resource_name: resource_name.into(),
-            configuration_keys: Some(vec![key.into()]),
-        };
-        let request = DescribeConfigsRequest {
-            resources: vec![resource],
-            include_synonyms: true,
-            ..Default::default()
-        };
-        let found = self.call(4, &request).results.remove(0).configs.pop()?;
+        let mut request = request::describe_config(resource_type, resource_name, Some(key));
+        request.include_synonyms = true;
+        let found = self.0.call(4, &request).results.remove(0).configs.pop()?;
         let entry = |name: &str, value: Option<&str>, source| {
             (name.to_owned(), value.unwrap_or_default().to_owned(), source)
         };
@@ -141,7 +123,7 @@ impl Client {
     /// Returns the type and name of each resource of these types, sorted.
     fn list(&mut self, version: i16, resource_types: &[i8]) -> Result<Vec<(i8, String)>, ErrorCode> {
         let request = ListConfigResourcesRequest { resource_types: resource_types.to_vec() };
-        let response = self.call(version, &request);
+        let response = self.0.call(version, &request);
         let listed = response.config_resources.into_iter();
         let mut listed: Vec<_> =
             listed.map(|found| (found.resource_type, found.resource_name.to_string())).collect();

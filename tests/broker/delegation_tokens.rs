@@ -3,14 +3,13 @@
 use milena_client::security::jaas::Module;
 use milena_client::security::{Login, Mechanism};
 use milena_client::{ClientError, Connection, Options, Security};
-use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::create_delegation_token::CreatableRenewers;
 use milena_protocol::messages::describe_delegation_token::{
     DescribeDelegationTokenOwner, DescribedDelegationToken,
 };
 use milena_protocol::messages::*;
 use milena_protocol::{Bytes, ErrorCode};
-use milena_tests::{Flavor, TestBroker, eventually, listener};
+use milena_tests::{Flavor, TestBroker, eventually, listener, request};
 
 use crate::TIMEOUT;
 
@@ -170,15 +169,7 @@ async fn tokens_need_authentication_and_tokens_for_others_need_an_acl() {
     let rejected = create(&bob, Some("alice")).await;
     assert_eq!(rejected.error_code, ErrorCode::DelegationTokenAuthorizationFailed.code());
     assert_eq!((&*rejected.principal_name, &*rejected.token_requester_principal_name), ("alice", "bob"));
-    let acl = AclCreation {
-        resource_type: USER,
-        resource_name: "User:alice".into(),
-        resource_pattern_type: 3,
-        principal: "User:bob".into(),
-        host: "*".into(),
-        operation: CREATE_TOKENS,
-        permission_type: 3,
-    };
+    let acl = request::allow("User:bob", CREATE_TOKENS, (USER, "User:alice"));
     admin.send(&CreateAclsRequest { creations: vec![acl] }).await.unwrap();
     let token = wait_for(
         "a token for alice",

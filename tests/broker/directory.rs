@@ -9,15 +9,14 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use bytes::Bytes;
-use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
-use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest,
-    OffsetCommitRequest, OffsetFetchRequest,
+    FetchRequest, InitProducerIdRequest, ListOffsetsRequest, OffsetFetchRequest,
 };
 use milena_protocol::records::{BatchBuilder, Compression, NewRecord, batches};
-use milena_protocol::{ProducerEpoch, ProducerId, Request, Timestamp};
-use milena_tests::{Exchange as _, Flavor, TestBroker, dump, eventually, frame, java, paths, request};
+use milena_protocol::{ProducerEpoch, ProducerId, Timestamp};
+use milena_tests::{
+    Exchange as _, Flavor, TestBroker, dump, eventually, frame, java, paths, request, transactional,
+};
 use serde_json::{Value, json};
 
 use crate::TIMEOUT;
@@ -72,13 +71,9 @@ impl Client {
         Self(frame::connect(&broker.bootstrap()).unwrap())
     }
 
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        self.0.call(version, request)
-    }
-
     fn create_topics(&mut self) {
         let topics = TOPICS.iter().map(|(name, configs)| request::topic(name, 1, 1, configs));
-        let response = self.call(7, &request::create_topics(topics, 30_000));
+        let response = self.0.call(7, &request::create_topics(topics, 30_000));
         assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     }
 
@@ -104,10 +99,10 @@ impl Client {
         };
         let find = request::find_coordinator(1, transactional_id.unwrap_or_default());
         eventually("a producer id", TIMEOUT, || {
-            if transactional_id.is_some() && self.call(2, &find).error_code != 0 {
+            if transactional_id.is_some() && self.0.call(2, &find).error_code != 0 {
                 return None;
             }
-            let response = self.call(4, &request);
+            let response = self.0.call(4, &request);
             let granted = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
             (response.error_code == 0).then_some(granted)
         })
@@ -116,15 +111,9 @@ impl Client {
     /// Begins a transaction on a topic and appends two batches. Returns the producer id and epoch.
     fn begin(&mut self, transaction: &str, topic: &str) -> (ProducerId, ProducerEpoch) {
         let (id, epoch) = self.producer(Some(transaction));
-        let request = AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: transaction.into(),
-            v3_and_below_producer_id: id.0,
-            v3_and_below_producer_epoch: epoch.0,
-            v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: topic.into(), partitions: vec![0] }],
-            ..AddPartitionsToTxnRequest::default()
-        };
+        let request = transactional::add(transaction, (id, epoch), (topic, 0));
         eventually("the partition in the transaction", TIMEOUT, || {
-            let added = self.call(3, &request);
+            let added = self.0.call(3, &request);
             (added.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code == 0)
                 .then_some(())
         });
@@ -136,45 +125,25 @@ impl Client {
     }
 
     fn transaction(&mut self, committed: bool) {
-        let (id, epoch) = self.begin(TRANSACTION, "money");
-        let request = EndTxnRequest {
-            transactional_id: TRANSACTION.into(),
-            producer_id: id.0,
-            producer_epoch: epoch.0,
-            committed,
-        };
+        let request = transactional::end(TRANSACTION, self.begin(TRANSACTION, "money"), committed);
         eventually("the end of the transaction", TIMEOUT, || {
-            (self.call(3, &request).error_code == 0).then_some(())
+            (self.0.call(3, &request).error_code == 0).then_some(())
         });
     }
 
     fn delete_records(&mut self, topic: &str, offset: i64) {
-        let response = self.call(2, &request::delete_records((topic, 0), offset));
+        let response = self.0.call(2, &request::delete_records((topic, 0), offset));
         assert_eq!(response.topics[0].partitions[0].error_code, 0, "{response:?}");
     }
 
     fn commit(&mut self, topic: &str, committed_offset: i64) {
-        let partition = OffsetCommitRequestPartition {
-            committed_offset,
-            committed_metadata: Some("place".into()),
-            ..OffsetCommitRequestPartition::default()
-        };
-        let topic = OffsetCommitRequestTopic {
-            name: topic.into(),
-            partitions: vec![partition],
-            ..OffsetCommitRequestTopic::default()
-        };
-        let request = OffsetCommitRequest {
-            group_id: GROUP.into(),
-            topics: vec![topic],
-            ..OffsetCommitRequest::default()
-        };
+        let request = request::commit(GROUP, (topic, 0), committed_offset, "place");
         let find = request::find_coordinator(0, GROUP);
         eventually("the coordinator", TIMEOUT, || {
-            if self.call(2, &find).error_code != 0 {
+            if self.0.call(2, &find).error_code != 0 {
                 return None;
             }
-            (self.call(8, &request).topics[0].partitions[0].error_code == 0).then_some(())
+            (self.0.call(8, &request).topics[0].partitions[0].error_code == 0).then_some(())
         });
     }
 
@@ -185,7 +154,7 @@ impl Client {
     fn offset_at(&mut self, isolation_level: i8, topic: &str, timestamp: i64) -> (i64, i64) {
         let request = ListOffsetsRequest { isolation_level, ..request::list_offsets((topic, 0), timestamp) };
         eventually("a leader", TIMEOUT, || {
-            let response = self.call(7, &request);
+            let response = self.0.call(7, &request);
             let found = &response.topics[0].partitions[0];
             (found.error_code == 0).then_some((found.offset, found.timestamp))
         })
@@ -227,7 +196,7 @@ impl Client {
         let keys = topics().flat_map(|topic| stamps.map(|stamp| (topic, stamp))).filter(is_found);
         let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
         let committed = eventually("the coordinator", TIMEOUT, || {
-            let response = self.call(7, &request);
+            let response = self.0.call(7, &request);
             (response.error_code == 0).then_some(response.topics)
         });
         View {

@@ -8,19 +8,15 @@ use bytestring::ByteString;
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
 use milena_protocol::messages::fetch::PartitionData;
 use milena_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
 use milena_protocol::messages::streams_group_heartbeat::{Subtopology, Topology};
-use milena_protocol::messages::txn_offset_commit::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
 use milena_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, EndTxnRequest, InitProducerIdRequest, ListGroupsRequest,
-    ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse,
-    ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest, TxnOffsetCommitRequest,
+    ConsumerGroupHeartbeatRequest, ListGroupsRequest, ListOffsetsRequest, OffsetCommitRequest,
+    OffsetFetchRequest, OffsetFetchResponse, StreamsGroupHeartbeatRequest,
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Request, Timestamp};
+use milena_tests::transactional::Producer;
 use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, now_ms, request, transactional};
 
 use crate::TIMEOUT;
@@ -69,10 +65,6 @@ impl Client {
         Self(frame::connect(&broker.bootstrap()).unwrap())
     }
 
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        self.0.call(version, request)
-    }
-
     /// Repeats the request until `code_of` finds no error. Coordinators and leaders become ready after the broker starts.
     fn call_until_ok<R: Request>(
         &mut self,
@@ -85,7 +77,7 @@ impl Client {
     {
         let mut last_error = None;
         eventually("a response without an error", TIMEOUT, || {
-            let response = self.call(version, request);
+            let response = self.0.call(version, request);
             let code = ErrorCode::from(code_of(&response));
             if code != ErrorCode::None && last_error.replace(code) != Some(code) {
                 eprintln!("{response:?}");
@@ -110,7 +102,7 @@ impl Client {
     fn finalized(&mut self) -> Vec<(String, i16)> {
         let request =
             ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
-        let levels = self.call(4, &request).finalized_features;
+        let levels = self.0.call(4, &request).finalized_features;
         let mut levels: Vec<_> =
             levels.iter().map(|level| (level.name.to_string(), level.max_version_level)).collect();
         levels.sort();
@@ -132,13 +124,7 @@ impl Client {
     }
 
     fn share(&mut self, group: &str, member_epoch: i32) -> i32 {
-        let request = ShareGroupHeartbeatRequest {
-            group_id: group.into(),
-            member_id: MEMBER.into(),
-            member_epoch,
-            subscribed_topic_names: (member_epoch == 0).then(|| vec![TOPIC.into()]),
-            ..ShareGroupHeartbeatRequest::default()
-        };
+        let request = request::share_heartbeat(group, MEMBER, member_epoch, TOPIC);
         self.call_until_ok(1, &request, |response| response.error_code).member_epoch
     }
 
@@ -175,43 +161,27 @@ impl Client {
             protocols: vec![protocol],
             ..JoinGroupRequest::default()
         };
-        ErrorCode::from(self.call(9, &request).error_code)
+        ErrorCode::from(self.0.call(9, &request).error_code)
     }
 
     /// Commits an offset as the member with `epoch`, or without a member id for `None`.
     fn commit(&mut self, group: &str, epoch: Option<i32>, committed_offset: i64) {
-        let partition = OffsetCommitRequestPartition {
-            committed_offset,
-            committed_metadata: Some(ByteString::new()),
-            ..OffsetCommitRequestPartition::default()
-        };
-        let topic = OffsetCommitRequestTopic {
-            name: TOPIC.into(),
-            partitions: vec![partition],
-            ..OffsetCommitRequestTopic::default()
-        };
         let request = OffsetCommitRequest {
-            group_id: group.into(),
             generation_id_or_member_epoch: epoch.unwrap_or(-1),
             member_id: if epoch.is_some() { MEMBER.into() } else { ByteString::new() },
-            topics: vec![topic],
-            ..OffsetCommitRequest::default()
+            ..request::commit(group, (TOPIC, 0), committed_offset, "")
         };
         self.call_until_ok(9, &request, |response| response.topics[0].partitions[0].error_code);
     }
 
-    fn producer(&mut self) -> (ProducerId, ProducerEpoch) {
-        let request = InitProducerIdRequest {
-            transactional_id: Some(TRANSACTION.into()),
-            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
-            ..InitProducerIdRequest::default()
-        };
+    fn producer(&mut self) -> Producer {
+        let request = transactional::init(TRANSACTION, TRANSACTION_TIMEOUT_MS);
         let granted = self.call_until_ok(4, &request, |response| response.error_code);
         (ProducerId(granted.producer_id), ProducerEpoch(granted.producer_epoch))
     }
 
     /// Appends a record, within a transaction of version 2 if there is a producer.
-    fn produce(&mut self, producer: Option<(ProducerId, ProducerEpoch)>) -> i64 {
+    fn produce(&mut self, producer: Option<Producer>) -> i64 {
         let mut batch = match producer {
             Some((id, epoch)) => BatchBuilder::default().producer(id, epoch, 0).transactional(),
             None => BatchBuilder::default(),
@@ -225,32 +195,14 @@ impl Client {
         response.responses[0].partition_responses[0].base_offset
     }
 
-    fn commit_in_transaction(&mut self, producer: (ProducerId, ProducerEpoch), committed_offset: i64) {
-        let partition = TxnOffsetCommitRequestPartition {
-            committed_offset,
-            committed_metadata: Some(ByteString::new()),
-            ..TxnOffsetCommitRequestPartition::default()
-        };
-        let topic = TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition] };
-        let request = TxnOffsetCommitRequest {
-            transactional_id: TRANSACTION.into(),
-            group_id: "copied".into(),
-            producer_id: producer.0.0,
-            producer_epoch: producer.1.0,
-            topics: vec![topic],
-            ..TxnOffsetCommitRequest::default()
-        };
+    fn commit_in_transaction(&mut self, producer: Producer, committed_offset: i64) {
+        let request = transactional::commit(TRANSACTION, producer, "copied", TOPIC, committed_offset);
         self.call_until_ok(5, &request, |response| response.topics[0].partitions[0].error_code);
     }
 
     /// Ends the transaction and returns the producer id and epoch for the next one.
-    fn end(&mut self, producer: (ProducerId, ProducerEpoch), committed: bool) -> (ProducerId, ProducerEpoch) {
-        let request = EndTxnRequest {
-            transactional_id: TRANSACTION.into(),
-            producer_id: producer.0.0,
-            producer_epoch: producer.1.0,
-            committed,
-        };
+    fn end(&mut self, producer: Producer, committed: bool) -> Producer {
+        let request = transactional::end(TRANSACTION, producer, committed);
         let ended = self.call_until_ok(5, &request, |response| response.error_code);
         eventually("the marker of the transaction", TIMEOUT, || {
             let read = self.read_committed();
@@ -292,10 +244,7 @@ impl Client {
     }
 
     /// Commits the open transaction with a group offset and begins the next transaction.
-    fn commit_and_begin(
-        &mut self,
-        producer: (ProducerId, ProducerEpoch),
-    ) -> ((ProducerId, ProducerEpoch), i64) {
+    fn commit_and_begin(&mut self, producer: Producer) -> (Producer, i64) {
         self.commit_in_transaction(producer, 9);
         let producer = self.end(producer, true);
         eventually("the offset of the transaction", TIMEOUT, || (self.offset("copied") == 9).then_some(()));

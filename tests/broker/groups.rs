@@ -20,9 +20,6 @@ use milena_protocol::messages::offset_commit::{
 use milena_protocol::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use milena_protocol::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
-};
 use milena_protocol::messages::sync_group::{
     SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
 };
@@ -170,20 +167,7 @@ impl Member {
 
     /// Returns the committed offset and metadata of the first partition.
     fn committed(&mut self, version: i16, topic_id: Uuid) -> (i64, Option<String>) {
-        let topics = OffsetFetchRequestTopics { name: TOPIC.into(), topic_id, partition_indexes: vec![0] };
-        let topic = OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] };
-        let group = OffsetFetchRequestGroup {
-            group_id: GROUP.into(),
-            topics: Some(vec![topics]),
-            ..OffsetFetchRequestGroup::default()
-        };
-        let request = OffsetFetchRequest {
-            group_id: GROUP.into(),
-            topics: Some(vec![topic]),
-            groups: vec![group],
-            require_stable: false,
-        };
-        let mut response = self.call(version, &request);
+        let mut response = self.call(version, &request::fetch_offset(GROUP, TOPIC, topic_id));
         let text = |metadata: Option<ByteString>| metadata.map(|text| text.to_string());
         if version >= 8 {
             let found = response.groups.remove(0).topics.remove(0).partitions.remove(0);

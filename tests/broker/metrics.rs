@@ -5,12 +5,11 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use milena_protocol::messages::produce::ProduceRequest;
-use milena_protocol::messages::{ApiVersionsRequest, MetadataRequest, ProduceResponse};
+use milena_protocol::messages::{ApiVersionsRequest, ProduceResponse};
 use milena_tests::{Flavor, TestBroker, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
@@ -147,8 +146,7 @@ fn extreme_committed_offsets_do_not_overflow_lags_and_sums() {
     let settings = [("offsets.topic.replication.factor", "1"), ("num.partitions", "3")];
     let cluster = TestCluster::start(1, &settings).unwrap();
     let node = cluster.node(1);
-    let topics = Some(vec![MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() }]);
-    node.send(12, &MetadataRequest { topics, ..Default::default() }).unwrap();
+    node.send(12, &request::metadata(TOPIC, true)).unwrap();
     let partitions = (0..).zip([i64::MAX, i64::MAX, i64::MIN]).map(|(partition_index, committed_offset)| {
         OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }
     });
@@ -187,14 +185,7 @@ fn commit(stream: &mut std::net::TcpStream) {
     eventually("the coordinator", TIMEOUT, || {
         let find = request::find_coordinator(0, "g");
         let found = frame::exchange(stream, 3, &find).unwrap();
-        let partition = OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() };
-        let topic = OffsetCommitRequestTopic {
-            name: TOPIC.into(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
-        let response = frame::exchange(stream, 8, &request).unwrap();
+        let response = frame::exchange(stream, 8, &request::commit("g", (TOPIC, 0), 1, "")).unwrap();
         (found.error_code == 0 && response.topics[0].partitions[0].error_code == 0).then_some(())
     });
 }

@@ -1,7 +1,6 @@
 //! The naming rule for new topics applies to every way of creating a topic. Kafka's internal topics are exempt.
 
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use milena_tests::broker::Flavor;
 use milena_tests::{TestBroker, eventually, frame, request};
 
@@ -25,13 +24,7 @@ fn names_of_new_topics_follow_the_rule() {
     let message = "Topic 'gps' does not follow the rule for names: <name>.v<version>";
     assert_eq!(created[1].error_message.as_deref(), Some(message));
 
-    let named = MetadataRequestTopic { name: Some("trucks".into()), ..MetadataRequestTopic::default() };
-    let request = MetadataRequest {
-        topics: Some(vec![named]),
-        allow_auto_topic_creation: true,
-        ..MetadataRequest::default()
-    };
-    let looked_up = frame::exchange(&mut stream, 12, &request).unwrap().topics;
+    let looked_up = frame::exchange(&mut stream, 12, &request::metadata("trucks", true)).unwrap().topics;
     assert_eq!(ErrorCode::from(looked_up[0].error_code), ErrorCode::PolicyViolation);
 
     eventually("a coordinator, whose topic is exempt", TIMEOUT, || {

@@ -5,16 +5,11 @@ use std::ops::RangeInclusive;
 use std::{fs, io::Read as _};
 
 use milena_protocol::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use milena_protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
-};
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponseTopic};
+use milena_protocol::messages::describe_configs::DescribeConfigsResult;
+use milena_protocol::messages::metadata::{MetadataRequest, MetadataResponseTopic};
 use milena_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 use milena_protocol::{ErrorCode, Uuid};
-use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame};
+use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -54,33 +49,18 @@ fn advertised(client: &mut TcpStream) -> Vec<(i16, RangeInclusive<i16>)> {
 }
 
 fn metadata(client: &mut TcpStream, version: i16, name: &str, may_create: bool) -> MetadataResponseTopic {
-    let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-    let request = MetadataRequest {
-        topics: Some(vec![topic]),
-        allow_auto_topic_creation: may_create,
-        ..MetadataRequest::default()
-    };
-    client.call(version, &request).topics.remove(0)
+    client.call(version, &request::metadata(name, may_create)).topics.remove(0)
 }
 
 fn describe(client: &mut TcpStream, resource_type: i8, name: &str) -> DescribeConfigsResult {
-    let resource =
-        DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys: None };
-    let request = DescribeConfigsRequest {
-        resources: vec![resource],
-        include_synonyms: true,
-        include_documentation: true,
-    };
+    let mut request = request::describe_config(resource_type, name, None);
+    (request.include_synonyms, request.include_documentation) = (true, true);
     client.call(4, &request).results.remove(0)
 }
 
 /// Applies an incremental config operation to `key` on the topic.
 fn alter(client: &mut TcpStream, key: &str, operation: i8, value: Option<&str>) -> ErrorCode {
-    let config =
-        AlterableConfig { name: key.into(), config_operation: operation, value: value.map(Into::into) };
-    let resource =
-        AlterConfigsResource { resource_type: 2, resource_name: TOPIC.into(), configs: vec![config] };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request = request::alter_configs((2, TOPIC), operation, &[(key, value)]);
     ErrorCode::from(client.call(1, &request).responses[0].error_code)
 }
 

@@ -12,9 +12,8 @@ use milena_client::{Admin, Options};
 use milena_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTransaction,
 };
-use milena_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
+use milena_protocol::messages::create_acls::CreateAclsRequest;
 use milena_protocol::messages::create_topics::CreateTopicsRequest;
-use milena_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use milena_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::produce::{ProduceRequest, ProduceResponse};
@@ -289,15 +288,7 @@ fn denied_request_of_a_node_counts_against_the_request_quota() {
     let broker = start(Flavor::from_env(), &[authorizer, ("allow.everyone.if.no.acl.found", "true")]);
     set_quota(&broker, "client-id", "busy", REQUEST_PERCENTAGE, Some(0.01));
     // Any ACL on the cluster denies the operations that it does not name.
-    let creation = AclCreation {
-        resource_type: 4,
-        resource_name: "kafka-cluster".into(),
-        resource_pattern_type: 3,
-        principal: "User:other".into(),
-        host: "*".into(),
-        operation: 2,
-        permission_type: 3,
-    };
+    let creation = request::allow("User:other", 2, (4, "kafka-cluster"));
     let created = Client::new(&broker, "admin").call(3, &CreateAclsRequest { creations: vec![creation] });
     assert_eq!(created.results[0].error_code, 0, "{created:?}");
     let transactions = vec![AddPartitionsToTxnTransaction::default()];
@@ -327,17 +318,10 @@ fn mutations_above_the_quota_are_rejected_and_older_clients_wait() {
     // The topic was created, so creating it again fails.
     let mut other = Client::new(&broker, "other");
     assert_eq!(other.call(7, &topic("old", 3)).topics[0].error_code, ErrorCode::TopicAlreadyExists.code());
-    let delete = |names: &[&str]| DeleteTopicsRequest {
-        topics: names
-            .iter()
-            .map(|name| DeleteTopicState { name: Some((*name).into()), ..Default::default() })
-            .collect(),
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let deleted = Client::new(&broker, "maker").call(6, &delete(&["old"]));
+    let delete = request::delete_topic("old", 30_000);
+    let deleted = Client::new(&broker, "maker").call(6, &delete);
     assert_eq!(deleted.responses[0].error_code, ErrorCode::ThrottlingQuotaExceeded.code(), "{deleted:?}");
-    assert_eq!(other.call(6, &delete(&["old"])).responses[0].error_code, 0);
+    assert_eq!(other.call(6, &delete).responses[0].error_code, 0);
 }
 
 #[test]

@@ -4,7 +4,6 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use bytes::Bytes;
-use milena_protocol::messages::delete_topics::DeleteTopicsRequest;
 use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, PartitionData};
 use milena_protocol::messages::init_producer_id::InitProducerIdRequest;
 use milena_protocol::messages::list_offsets::ListOffsetsPartitionResponse;
@@ -275,12 +274,7 @@ fn recreated_topic_is_empty_and_has_a_new_id() {
     let mut client = Client::new(&broker);
     client.produce(&mk_batch(0, 5, Compression::None));
     let before = client.topic_id;
-    let request = DeleteTopicsRequest {
-        topic_names: vec![TOPIC.into()],
-        timeout_ms: 30_000,
-        ..DeleteTopicsRequest::default()
-    };
-    let deleted = client.stream.call(5, &request);
+    let deleted = client.stream.call(5, &request::delete_topic(TOPIC, 30_000));
     assert_eq!(deleted.responses[0].error_code, 0);
     assert_eq!(code(&client.fetch(13, |_| {})), ErrorCode::UnknownTopicId);
     client.create_topic();

@@ -8,15 +8,9 @@ use std::path::PathBuf;
 
 use milena_protocol::messages::fetch::FetchRequest;
 use milena_protocol::messages::metadata::MetadataResponsePartition;
-use milena_protocol::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use milena_protocol::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
 use milena_protocol::messages::produce::ProduceRequest;
 use milena_protocol::records::batches;
-use milena_protocol::{ErrorCode, Records, Timestamp};
+use milena_protocol::{ErrorCode, Records, Timestamp, Uuid};
 use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame, java, request};
 
 use crate::TIMEOUT;
@@ -259,36 +253,13 @@ fn committed_offsets_survive_their_coordinator_that_is_killed() {
     let mut fixture = Fixture::new(&[OURS; 3]);
     fixture.await_isr(3);
     let offset = |fixture: &Fixture, excluded: i32| {
-        let group = OffsetFetchRequestGroup {
-            group_id: "drivers".into(),
-            topics: Some(vec![OffsetFetchRequestTopics {
-                name: TOPIC.into(),
-                partition_indexes: vec![0],
-                ..Default::default()
-            }]),
-            ..Default::default()
-        };
-        let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+        let request = request::fetch_offset("drivers", TOPIC, Uuid::nil());
         let response = fixture.cluster.node(fixture.coordinator(excluded)?).send(8, &request).ok()?;
         let group = response.groups.first().filter(|group| group.error_code == 0)?;
         Some(group.topics[0].partitions[0].committed_offset)
     };
     for round in 1..=3 {
-        let topic = OffsetCommitRequestTopic {
-            name: TOPIC.into(),
-            partitions: vec![OffsetCommitRequestPartition {
-                committed_offset: round,
-                committed_leader_epoch: -1,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let request = OffsetCommitRequest {
-            group_id: "drivers".into(),
-            generation_id_or_member_epoch: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let request = request::commit("drivers", (TOPIC, 0), round, "");
         eventually("a commit", TIMEOUT, || {
             let response = fixture.cluster.node(fixture.coordinator(-1)?).send(8, &request).ok()?;
             (response.topics[0].partitions[0].error_code == 0).then_some(())

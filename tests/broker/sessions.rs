@@ -233,15 +233,8 @@ fn idle_partition_is_rejected_after_its_topic_is_denied() {
     let id = client.fetch(BY_ID, (0, 0), &[(0, 0)]).session_id;
     assert_eq!(summarize(&client.fetch(BY_ID, (id, 1), &[])), []);
     let (topic, read, deny) = (2, 3, 2);
-    let creations = vec![AclCreation {
-        resource_type: topic,
-        resource_name: TOPIC.into(),
-        principal: "User:ANONYMOUS".into(),
-        host: "*".into(),
-        operation: read,
-        permission_type: deny,
-        ..AclCreation::default()
-    }];
+    let acl = request::allow("User:ANONYMOUS", read, (topic, TOPIC));
+    let creations = vec![AclCreation { permission_type: deny, ..acl }];
     let created = client.stream.call(3, &CreateAclsRequest { creations });
     assert_eq!(created.results[0].error_code, 0);
     let (started, mut epoch) = (Instant::now(), 2);

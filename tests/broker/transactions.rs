@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use milena_protocol::messages::fetch::PartitionData;
 use milena_protocol::messages::{ApiVersionsRequest, DescribeTransactionsRequest};
-use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Request, Timestamp};
+use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{Exchange as _, Flavor, TestBroker, eventually, frame, request};
 
@@ -32,15 +32,11 @@ impl Client {
 
     fn await_coordinator(&mut self) {
         let find = request::find_coordinator(1, ID);
-        eventually("a coordinator", TIMEOUT, || (self.call(3, &find).error_code == 0).then_some(()));
-    }
-
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        self.0.call(version, request)
+        eventually("a coordinator", TIMEOUT, || (self.0.call(3, &find).error_code == 0).then_some(()));
     }
 
     fn init(&mut self, id: &'static str, transaction_timeout_ms: i32) -> Result<Producer, ErrorCode> {
-        let response = self.call(4, &transactional::init(id, transaction_timeout_ms));
+        let response = self.0.call(4, &transactional::init(id, transaction_timeout_ms));
         let producer = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
         if response.error_code == 0 { Ok(producer) } else { Err(response.error_code.into()) }
     }
@@ -58,13 +54,13 @@ impl Client {
     }
 
     fn end(&mut self, version: i16, producer: Producer, committed: bool) -> Result<Producer, ErrorCode> {
-        let response = self.call(version, &transactional::end(ID, producer, committed));
+        let response = self.0.call(version, &transactional::end(ID, producer, committed));
         let next = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
         if response.error_code == 0 { Ok(next) } else { Err(response.error_code.into()) }
     }
 
     fn read(&mut self) -> PartitionData {
-        self.call(12, &transactional::read_committed(TOPIC)).responses.remove(0).partitions.remove(0)
+        self.0.call(12, &transactional::read_committed(TOPIC)).responses.remove(0).partitions.remove(0)
     }
 
     /// Waits until no transaction is open. Returns the first offsets of the aborted transactions.
@@ -78,7 +74,7 @@ impl Client {
 
     fn state(&mut self, id: &'static str) -> (ErrorCode, String) {
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-        let state = self.call(0, &request).transaction_states.remove(0);
+        let state = self.0.call(0, &request).transaction_states.remove(0);
         (state.error_code.into(), state.transaction_state.to_string())
     }
 }
@@ -207,7 +203,7 @@ fn partitions_with_late_transactions_are_counted() {
     client.produce(NEW, producer, 0).unwrap();
     assert_eq!(counted(), "0");
     let long_ago = transactional::produce_at(Timestamp(1), ID, TOPIC, producer, 1);
-    assert_eq!(client.call(NEW, &long_ago).responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(client.0.call(NEW, &long_ago).responses[0].partition_responses[0].error_code, 0);
     assert_eq!(counted(), "1");
     client.end(5, producer, true).unwrap();
     client.aborted();

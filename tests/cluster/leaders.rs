@@ -3,7 +3,6 @@
 use std::fs;
 
 use milena_protocol::messages::describe_topic_partitions::{DescribeTopicPartitionsRequest, TopicRequest};
-use milena_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use milena_tests::{Flavor, Node, Role, TestCluster, eventually, java, request};
 
 use crate::TIMEOUT;
@@ -76,8 +75,7 @@ fn metadata_with_the_new_leader_still_lists_the_failed_broker() {
     create(cluster.node(1), "t", &[&[2, 1, 3]], "1");
     await_states(cluster.node(1), "t", &[(2, vec![2, 1, 3], vec![1, 2, 3], vec![])]);
     cluster.kill(2);
-    let named = MetadataRequestTopic { name: Some("t".into()), ..Default::default() };
-    let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
+    let request = request::metadata("t", true);
     let metadata = eventually("another leader", TIMEOUT, || {
         let response = cluster.node(1).send(12, &request).ok()?;
         (response.topics[0].partitions[0].leader_id != 2).then_some(response)

@@ -2,18 +2,14 @@
 
 use std::time::Instant;
 
+use milena_client::admin::AccessRule;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
-use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
 use milena_protocol::messages::delete_acls::DeleteAclsFilter;
-use milena_protocol::messages::delete_topics::DeleteTopicState;
-use milena_protocol::messages::describe_configs::DescribeConfigsResource;
-use milena_protocol::messages::metadata::MetadataRequestTopic;
 use milena_protocol::messages::{
     AlterPartitionReassignmentsRequest, CreateAclsRequest, CreatePartitionsRequest, DeleteAclsRequest,
-    DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest,
-    InitProducerIdRequest, ListPartitionReassignmentsRequest, MetadataRequest,
+    DescribeClusterRequest, InitProducerIdRequest, ListPartitionReassignmentsRequest,
 };
 use milena_tests::cluster::Node;
 use milena_tests::{TestCluster, eventually, frame, request};
@@ -39,10 +35,7 @@ fn set(node: &Node, resource_type: i8, name: &str, key: &str, value: &str) -> Er
 }
 
 fn value(node: &Node, resource_type: i8, name: &str, key: &str) -> Option<String> {
-    let configuration_keys = Some(vec![key.into()]);
-    let resource = DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let response = node.send(4, &request).unwrap();
+    let response = node.send(4, &request::describe_config(resource_type, name, Some(key))).unwrap();
     response.results[0].configs[0].value.as_ref().map(ToString::to_string)
 }
 
@@ -69,8 +62,7 @@ fn every_broker_takes_changes_and_shows_them_at_once() {
         let other = (node.id() % 3 + 1).to_string();
         assert_eq!(set(node, BROKER, &other, "log.cleaner.threads", "2"), ErrorCode::InvalidRequest);
 
-        let gone = DeleteTopicState { name: Some(topic.as_str().into()), ..Default::default() };
-        let request = DeleteTopicsRequest { topics: vec![gone], timeout_ms: 30_000, ..Default::default() };
+        let request = request::delete_topic(&topic, 30_000);
         assert_eq!(node.send(6, &request).unwrap().responses[0].error_code, 0);
         let metadata = node.metadata(&[&topic]).unwrap();
         assert_eq!(ErrorCode::from(metadata.topics[0].error_code), ErrorCode::UnknownTopicOrPartition);
@@ -85,15 +77,7 @@ fn every_broker_accepts_acl_changes_and_shows_them_at_once() {
         ("super.users", "User:ANONYMOUS"),
     ];
     let cluster = TestCluster::start(3, &settings).unwrap();
-    let acl = AclCreation {
-        resource_type: TOPIC,
-        resource_name: "orders".into(),
-        resource_pattern_type: 3,
-        principal: "User:alice".into(),
-        host: "*".into(),
-        operation: 4,
-        permission_type: 3,
-    };
+    let acl = request::allow("User:alice", 4, (TOPIC, "orders"));
     let every = DeleteAclsFilter {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -103,15 +87,7 @@ fn every_broker_accepts_acl_changes_and_shows_them_at_once() {
         operation: ANY,
         permission_type: ANY,
     };
-    let all = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-    };
+    let all = AccessRule::describe_all_request();
     for node in cluster.nodes() {
         let created = node.send(3, &CreateAclsRequest { creations: vec![acl.clone()] }).unwrap();
         assert_eq!(ErrorCode::from(created.results[0].error_code), ErrorCode::None, "broker {}", node.id());
@@ -128,13 +104,7 @@ fn every_broker_creates_topics_by_itself_and_hands_out_producer_ids() {
     let mut ids = Vec::new();
     for node in cluster.nodes() {
         let topic = format!("looked-up-at-{}", node.id());
-        let named = MetadataRequestTopic { name: Some(topic.as_str().into()), ..Default::default() };
-        let request = MetadataRequest {
-            topics: Some(vec![named]),
-            allow_auto_topic_creation: true,
-            ..Default::default()
-        };
-        let metadata = node.send(12, &request).unwrap();
+        let metadata = node.send(12, &request::metadata(&topic, true)).unwrap();
         assert_eq!((metadata.topics[0].error_code, metadata.topics[0].partitions.len()), (0, 1));
 
         let producer = eventually("a producer id", TIMEOUT, || {
@@ -223,8 +193,7 @@ fn metadata_is_current_once_no_reassignment_is_listed() {
         while !frame::exchange(&mut stream, 0, &moving).unwrap().topics.is_empty() {
             assert!(Instant::now() < deadline, "the reassignment of round {round} does not finish");
         }
-        let named = MetadataRequestTopic { name: Some("moved".into()), ..Default::default() };
-        let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
+        let request = request::metadata("moved", true);
         for partition in &frame::exchange(&mut stream, 12, &request).unwrap().topics[0].partitions {
             assert_eq!(partition.replica_nodes, [target], "round {round}: {partition:?}");
         }

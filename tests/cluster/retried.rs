@@ -1,7 +1,5 @@
 //! Requests that are repeated until the cluster accepts them.
 
-use milena_protocol::messages::AddPartitionsToTxnRequest;
-use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Request};
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{TestCluster, request, within};
@@ -33,13 +31,7 @@ pub(crate) fn init_producer(cluster: &TestCluster, name: &'static str) -> Produc
 /// Begins the transaction `name` with one record in the empty topic `name`.
 pub(crate) fn open_transaction(cluster: &TestCluster, name: &'static str) -> Producer {
     let producer = init_producer(cluster, name);
-    let add = AddPartitionsToTxnRequest {
-        v3_and_below_transactional_id: name.into(),
-        v3_and_below_producer_id: producer.0.0,
-        v3_and_below_producer_epoch: producer.1.0,
-        v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: name.into(), partitions: vec![0] }],
-        ..Default::default()
-    };
+    let add = transactional::add(name, producer, (name, 0));
     send(cluster, 3, &add, |response| {
         response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     });

@@ -2,9 +2,8 @@
 //!
 //! Every topic has three partitions, so each node leads one partition and one coordinator of each kind.
 
+use milena_protocol::messages::OffsetFetchRequest;
 use milena_protocol::messages::metadata::MetadataResponsePartition;
-use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use milena_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 use milena_protocol::{ErrorCode, Request};
 use milena_tests::transactional::{self, Producer};
 use milena_tests::{Flavor, LoopDisk, Node, Role, TestCluster, eventually, request};
@@ -82,17 +81,7 @@ impl Fixture {
 
     fn commit_offsets(&self, committed_offset: i64) {
         for id in IDS {
-            let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
-            let request = OffsetCommitRequest {
-                group_id: id.into(),
-                generation_id_or_member_epoch: -1,
-                topics: vec![OffsetCommitRequestTopic {
-                    name: TOPIC.into(),
-                    partitions,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
+            let request = request::commit(id, (TOPIC, 0), committed_offset, "");
             self.call_coordinator((GROUP, id), 8, &request, |it| it.topics[0].partitions[0].error_code);
         }
     }

@@ -2,9 +2,9 @@
 //! acquired, and tasks.
 
 use milena_client::{AcknowledgeType, ShareConsumer};
-use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
 use milena_protocol::records::Compression;
 use milena_protocol::{PartitionIndex, Uuid};
+use milena_tests::request;
 use serde_json::json;
 
 use crate::fixture::{Fixture, WRITES, column, record};
@@ -16,14 +16,7 @@ async fn partition_moving_to_another_member_is_shown() {
     fixture.topic("orders", 2, 1).await;
     fixture.commit("readers", "orders", 0).await;
     let join = |member: &str| {
-        let request = ConsumerGroupHeartbeatRequest {
-            group_id: "readers".into(),
-            member_id: member.into(),
-            rebalance_timeout_ms: 60_000,
-            subscribed_topic_names: Some(vec!["orders".into()]),
-            topic_partitions: Some(Vec::new()),
-            ..Default::default()
-        };
+        let request = request::join_consumer_group("readers", member, "orders");
         fixture.cluster.node(1).send(1, &request).unwrap().error_code == 0
     };
     assert!(join("a"));

@@ -7,16 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use milena_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use milena_protocol::messages::{
     ApiVersionsRequest, FindCoordinatorRequest, HeartbeatRequest, InitProducerIdRequest, MetadataRequest,
 };
 use milena_protocol::{ByteString, ErrorCode, Request, Uuid, frames};
-use milena_tests::{Flavor, Random, eventually, frame};
+use milena_tests::{Flavor, Random, eventually, frame, request};
 
 use crate::differences::Exchange;
 use crate::pending::PendingRequest;
@@ -293,15 +288,7 @@ fn advertised(side: &mut Side) -> BTreeMap<i16, RangeInclusive<i16>> {
 }
 
 fn create_sentinel(side: &mut Side) {
-    let config = CreatableTopicConfig { name: MARKER_KEY.into(), value: Some("1".into()) };
-    let topic = CreatableTopic {
-        name: SENTINEL.into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        assignments: Vec::new(),
-        configs: vec![config],
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+    let request = request::create_topics([request::topic(SENTINEL, 1, 1, &[(MARKER_KEY, "1")])], 30_000);
     let Reply::Response(response) = side.exchange(7, &request) else { panic!("no sentinel") };
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
@@ -336,22 +323,10 @@ fn warm_up(side: &mut Side) {
 const MARKER_KEY: &str = "retention.bytes";
 
 fn write_marker(side: &mut Side, number: u64) {
-    let config = AlterableConfig {
-        name: MARKER_KEY.into(),
-        config_operation: 0,
-        value: Some(number.to_string().into()),
-    };
-    let resource =
-        AlterConfigsResource { resource_type: 2, resource_name: SENTINEL.into(), configs: vec![config] };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = request::set_config(2, SENTINEL, MARKER_KEY, &number.to_string());
     let Reply::Response(response) = side.exchange(1, &request) else { panic!("no response to the marker") };
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
-    let resource = DescribeConfigsResource {
-        resource_type: 2,
-        resource_name: SENTINEL.into(),
-        configuration_keys: Some(vec![MARKER_KEY.into()]),
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request = request::describe_config(2, SENTINEL, Some(MARKER_KEY));
     eventually("the marker", TIMEOUT, || {
         let Reply::Response(response) = side.exchange(4, &request) else { return None };
         let value = response.results[0].configs.first().and_then(|config| config.value.clone());

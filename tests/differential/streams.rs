@@ -13,17 +13,12 @@
 //! | the state filter of ListGroups also accepts `NotReady` | the filter is `not_ready` |
 //! | ties are not decided by hash order | `scaling` compares only stable groups |
 
-use milena_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use milena_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest as Heartbeat, StreamsGroupHeartbeatResponse as Response,
 };
 use milena_protocol::messages::kafka_4_4::{DeleteGroupsRequest, StreamsGroupDescribeRequest};
 use milena_protocol::messages::{ListGroupsRequest, StreamsGroupTopologyDescriptionUpdateRequest};
-use milena_tests::Random;
+use milena_tests::{Random, request};
 
 use crate::configs;
 use crate::lockstep::{DebugRequest, Effect, Lockstep};
@@ -124,42 +119,19 @@ impl Client<'_> {
     }
 
     fn configure(&mut self) {
-        let topic = CreatableTopic {
-            name: SOURCE.into(),
-            num_partitions: PARTITIONS,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+        let create = request::create_topics([request::topic(SOURCE, PARTITIONS, 1, &[])], 30_000);
         // Later versions return the configs, in any order.
         self.lockstep.compare_at(4, Effect::Writes, self.random, |_, _| create.clone(), |_, _| {});
-        let entries = GROUP_CONFIGS.map(|(name, value)| AlterableConfig {
-            name: name.into(),
-            config_operation: 0,
-            value: Some(value.into()),
-        });
-        let resource = AlterConfigsResource {
-            resource_type: configs::GROUP,
-            resource_name: GROUP.into(),
-            configs: entries.into(),
-        };
-        let alter = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        self.compare(Effect::ChangesMetadata, &alter);
+        let values = GROUP_CONFIGS.map(|(name, value)| (name, Some(value)));
+        self.compare(Effect::ChangesMetadata, &request::alter_configs((configs::GROUP, GROUP), 0, &values));
     }
 
     fn create_internal_topics(&mut self) {
         self.heartbeat(requests::join());
         self.lockstep.await_topics(&[REPARTITION, CHANGELOG]);
         self.heartbeat(requests::heartbeat(self.epoch));
-        let resource = DescribeConfigsResource {
-            resource_type: configs::TOPIC,
-            resource_name: CHANGELOG.into(),
-            configuration_keys: Some(vec!["cleanup.policy".into()]),
-        };
-        self.compare(
-            Effect::Writes,
-            &DescribeConfigsRequest { resources: vec![resource], ..Default::default() },
-        );
+        let describe = request::describe_config(configs::TOPIC, CHANGELOG, Some("cleanup.policy"));
+        self.compare(Effect::Writes, &describe);
     }
 
     /// Joins, and then causes a second write.

@@ -7,8 +7,8 @@ use milena_core::controller::{
 };
 use milena_core::machine::{CallId, Machine};
 use milena_core::metadata::{MetadataLoader, ResourceType};
-use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
+use milena_tests::request;
 
 use crate::verdicts::{self, Comparison, Difference, KeyVerdicts};
 
@@ -89,14 +89,8 @@ impl Validator {
             let current = Properties::default().long(key);
             broker::check_resize(key, current, next).map_err(|error| error.0)?;
         }
-        let config = AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) };
-        let resource = AlterConfigsResource {
-            resource_type: kind as i8,
-            resource_name: resource.into(),
-            configs: vec![config],
-        };
         let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
-            resources: vec![resource],
+            resources: request::set_config(kind as i8, resource, name, value).resources,
             validate_only: true,
         });
         match self.0.handle(Timestamp(0), CallId(1), request).replies.remove(0).1 {

@@ -5,13 +5,9 @@ use std::net::TcpStream;
 
 use bytes::Bytes;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
-use milena_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
-use milena_protocol::messages::metadata::MetadataRequestTopic;
-use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use milena_protocol::messages::{
-    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, InitProducerIdRequest,
-    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
+    CreatePartitionsRequest, DeleteRecordsRequest, InitProducerIdRequest, OffsetFetchRequest, ProduceRequest,
 };
 use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{ErrorCode, ProducerId, Records, Request, Uuid};
@@ -93,12 +89,7 @@ impl Client {
     }
 
     pub(crate) fn delete_topic(&mut self, name: &str) -> io::Result<()> {
-        let request = DeleteTopicsRequest {
-            topic_names: vec![name.into()],
-            timeout_ms: TIMEOUT_MS,
-            ..Default::default()
-        };
-        let response = self.send(5, &request)?;
+        let response = self.send(5, &request::delete_topic(name, TIMEOUT_MS))?;
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         Ok(())
     }
@@ -121,22 +112,15 @@ impl Client {
 
     /// Returns the id and the partition count of a topic, if it exists.
     pub(crate) fn describe(&mut self, name: &str) -> io::Result<Option<(Uuid, usize)>> {
-        let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-        let request = MetadataRequest {
-            topics: Some(vec![topic]),
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
-        let topic = self.send(12, &request)?.topics.remove(0);
+        let topic = self.send(12, &request::metadata(name, false))?.topics.remove(0);
         Ok((topic.error_code == 0).then_some((topic.topic_id, topic.partitions.len())))
     }
 
     /// Deletes records and returns the new log start offset. Returns `None` if the offset is out of range or the topic was
     /// deleted.
     pub(crate) fn delete_records(&mut self, partition: PartitionRef, offset: i64) -> io::Result<Option<i64>> {
-        let partitions = vec![DeleteRecordsPartition { partition_index: partition.index, offset }];
-        let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];
-        let response = self.send(2, &DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS })?;
+        let request = request::delete_records((partition.topic, partition.index), offset);
+        let response = self.send(2, &DeleteRecordsRequest { timeout_ms: TIMEOUT_MS, ..request })?;
         let result = &response.topics[0].partitions[0];
         Ok((result.error_code == 0).then_some(result.low_watermark))
     }
@@ -156,19 +140,8 @@ impl Client {
         if !self.has_coordinator(group)? {
             return Ok(false);
         }
-        let partition = OffsetCommitRequestPartition {
-            partition_index: partition_ref.index,
-            committed_offset: offset,
-            committed_metadata: Some(format!("{offset:03000}").into()),
-            ..Default::default()
-        };
-        let topic = OffsetCommitRequestTopic {
-            name: partition_ref.topic.into(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request =
-            OffsetCommitRequest { group_id: group.into(), topics: vec![topic], ..Default::default() };
+        let partition = (partition_ref.topic, partition_ref.index);
+        let request = request::commit(group, partition, offset, &format!("{offset:03000}"));
         Ok(self.send(8, &request)?.topics[0].partitions[0].error_code == 0)
     }
 

@@ -7,9 +7,8 @@ use milena_client::{
     Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, Options, Position, Producer,
     ProducerOptions, ProducerRecord, Reset, Subscription,
 };
-use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
 use milena_protocol::{Offset, PartitionIndex};
-use milena_tests::{Flavor, TestBroker, frame};
+use milena_tests::{Flavor, TestBroker, frame, request};
 use tokio::task::JoinHandle;
 
 use crate::calls;
@@ -134,23 +133,10 @@ fn epochs_and_targets_are_described_alike() {
     let (mut kafka, mut milena) = (Kafka::start(&broker), Ours::new(&broker, &broker.data()));
     milena.run(&calls::parse_line("kafka-topics --bootstrap-server {b} --create --topic shared"));
     kafka.run(&calls::parse_line("kafka-share-groups --bootstrap-server {b} --reset-offsets --group workers --topic shared --to-earliest --execute"));
-    let (mut stream, names) = (frame::connect(&broker.bootstrap()).unwrap(), || Some(vec![TOPIC.into()]));
+    let mut stream = frame::connect(&broker.bootstrap()).unwrap();
     for member in ["a", "b"] {
-        let consumer = ConsumerGroupHeartbeatRequest {
-            group_id: "readers".into(),
-            member_id: member.into(),
-            rebalance_timeout_ms: 60_000,
-            subscribed_topic_names: names(),
-            topic_partitions: Some(Vec::new()),
-            ..Default::default()
-        };
-        let (group_id, member_id) = ("workers".into(), member.into());
-        let share = ShareGroupHeartbeatRequest {
-            group_id,
-            member_id,
-            subscribed_topic_names: names(),
-            ..Default::default()
-        };
+        let consumer = request::join_consumer_group("readers", member, TOPIC);
+        let share = request::share_heartbeat("workers", member, 0, TOPIC);
         assert_eq!(frame::exchange(&mut stream, 1, &consumer).unwrap().error_code, 0);
         assert_eq!(frame::exchange(&mut stream, 1, &share).unwrap().error_code, 0);
     }

@@ -1,5 +1,6 @@
 //! The table: requests of every API, each with the permissions that it needs.
 
+use milena_client::admin::AccessRule;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId};
 
@@ -20,11 +21,7 @@ where
 pub(super) fn calls(topic_id: Uuid) -> Vec<Call> {
     let topic = |operation: i8| move |name: &'static str| vec![(TOPIC, operation, name)];
     let mut calls = Vec::new();
-    calls.extend(on_topics(topic(DESCRIBE), |name| MetadataRequest {
-        topics: Some(vec![metadata::MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    }));
+    calls.extend(on_topics(topic(DESCRIBE), |name| request::metadata(name, false)));
     calls.extend(on_topics(topic(DESCRIBE), |name| request::list_offsets((name, 0), -1)));
     calls.extend(on_topics(topic(DESCRIBE), |name| DescribeTopicPartitionsRequest {
         topics: vec![describe_topic_partitions::TopicRequest { name: name.into() }],
@@ -42,11 +39,8 @@ pub(super) fn calls(topic_id: Uuid) -> Vec<Call> {
         topics: vec![describe_producers::TopicRequest { name: name.into(), partition_indexes: vec![0] }],
     }));
     calls.extend(on_topics(topic(DELETE), |name| DeleteRecordsRequest {
-        topics: vec![delete_records::DeleteRecordsTopic {
-            name: name.into(),
-            partitions: vec![delete_records::DeleteRecordsPartition::default()],
-        }],
         timeout_ms: 1000,
+        ..request::delete_records((name, 0), 0)
     }));
     calls.extend(topic_admin_calls());
     calls.extend(group_calls());
@@ -82,26 +76,15 @@ fn topic_admin_calls() -> Vec<Call> {
         timeout_ms: 1000,
         validate_only: true,
     }));
-    calls.extend(on_topics(topic(DESCRIBE_CONFIGS), |name| DescribeConfigsRequest {
-        resources: vec![describe_configs::DescribeConfigsResource {
-            resource_type: TOPIC,
-            resource_name: name.into(),
-            configuration_keys: Some(vec!["cleanup.policy".into()]),
-        }],
-        ..Default::default()
+    calls.extend(on_topics(topic(DESCRIBE_CONFIGS), |name| {
+        request::describe_config(TOPIC, name, Some("cleanup.policy"))
     }));
     calls.extend(on_topics(topic(ALTER_CONFIGS), |name| IncrementalAlterConfigsRequest {
-        resources: vec![incremental_alter_configs::AlterConfigsResource {
-            resource_type: TOPIC,
-            resource_name: name.into(),
-            configs: Vec::new(),
-        }],
         validate_only: true,
+        ..request::alter_configs((TOPIC, name), 0, &[])
     }));
     for name in ["doomed", "missing"] {
-        let topics = vec![delete_topics::DeleteTopicState { name: Some(name.into()), topic_id: Uuid::nil() }];
-        let request = DeleteTopicsRequest { topics, timeout_ms: 1000, ..Default::default() };
-        calls.push(call(&topic(DELETE)(name), request));
+        calls.push(call(&topic(DELETE)(name), request::delete_topic(name, 1000)));
     }
     calls
 }
@@ -155,14 +138,7 @@ fn group_calls() -> Vec<Call> {
 fn transaction_calls() -> Vec<Call> {
     let id = (TRANSACTIONAL_ID, WRITE, "writer");
     vec![
-        call(
-            &[id],
-            InitProducerIdRequest {
-                transactional_id: Some("writer".into()),
-                transaction_timeout_ms: 1000,
-                ..Default::default()
-            },
-        ),
+        call(&[id], transactional::init("writer", 1000)),
         // Permission to write to some topic is enough.
         call(
             &[(TOPIC, WRITE, "any")],
@@ -189,15 +165,6 @@ fn transaction_calls() -> Vec<Call> {
 }
 
 fn cluster_calls() -> Vec<Call> {
-    let filter = DescribeAclsRequest {
-        resource_type_filter: 1,
-        resource_name_filter: None,
-        pattern_type_filter: 1,
-        principal_filter: None,
-        host_filter: None,
-        operation: 1,
-        permission_type: 1,
-    };
     let quorum = DescribeQuorumRequest {
         topics: vec![describe_quorum::RequestTopicData {
             topic_name: "__cluster_metadata".into(),
@@ -216,7 +183,7 @@ fn cluster_calls() -> Vec<Call> {
     let deletions =
         vec![alter_user_scram_credentials::ScramCredentialDeletion { name: "absent".into(), mechanism: 1 }];
     vec![
-        call(&cluster(DESCRIBE), filter),
+        call(&cluster(DESCRIBE), AccessRule::describe_all_request()),
         call(&cluster(DESCRIBE), DescribeUserScramCredentialsRequest::default()),
         call(&cluster(DESCRIBE), quorum),
         call(&cluster(DESCRIBE), DescribeLogDirsRequest { topics: Some(Vec::new()) }),
@@ -295,55 +262,18 @@ fn offset_calls(there: Uuid) -> Vec<Call> {
         [("there", Uuid::nil(), 7), ("missing", Uuid::nil(), 9), ("there", there, i16::MAX)]
     {
         let both = |operation| [(GROUP, operation, "readers"), (TOPIC, operation, name)];
-        let topic = offset_commit::OffsetCommitRequestTopic {
-            name: name.into(),
-            topic_id,
-            partitions: vec![Default::default()],
-        };
-        let commit =
-            OffsetCommitRequest { group_id: "readers".into(), topics: vec![topic], ..Default::default() };
+        let mut commit = request::commit("readers", (name, 0), 0, "");
+        commit.topics[0].topic_id = topic_id;
         calls.push(call(&both(READ), commit).up_to(max_version));
-        let topics = Some(vec![offset_fetch::OffsetFetchRequestTopics {
-            name: name.into(),
-            topic_id,
-            partition_indexes: vec![0],
-        }]);
-        let fetch = OffsetFetchRequest {
-            group_id: "readers".into(),
-            topics: Some(vec![offset_fetch::OffsetFetchRequestTopic {
-                name: name.into(),
-                partition_indexes: vec![0],
-            }]),
-            groups: vec![offset_fetch::OffsetFetchRequestGroup {
-                group_id: "readers".into(),
-                topics,
-                ..Default::default()
-            }],
-            require_stable: false,
-        };
+        let fetch = request::fetch_offset("readers", name, topic_id);
         calls.push(call(&both(DESCRIBE), fetch).up_to(max_version));
     }
+    let producer = (ProducerId(0), ProducerEpoch(0));
     for name in ["there", "missing"] {
-        let topics = vec![txn_offset_commit::TxnOffsetCommitRequestTopic {
-            name: name.into(),
-            partitions: vec![Default::default()],
-        }];
-        let commit = TxnOffsetCommitRequest {
-            transactional_id: "writer".into(),
-            group_id: "readers".into(),
-            topics,
-            ..Default::default()
-        };
+        let commit = transactional::commit("writer", producer, "readers", name, 0);
         calls.push(call(&[id, (GROUP, READ, "readers"), (TOPIC, READ, name)], commit).up_to(5));
-        let add = AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: "writer".into(),
-            v3_and_below_topics: vec![add_partitions_to_txn::AddPartitionsToTxnTopic {
-                name: name.into(),
-                partitions: vec![0],
-            }],
-            transactions: vec![Default::default()],
-            ..Default::default()
-        };
+        let mut add = transactional::add("writer", producer, (name, 0));
+        add.transactions = vec![Default::default()];
         calls.push(call(&[id, (TOPIC, WRITE, name)], add.clone()).up_to(3));
         calls.push(call(&cluster(CLUSTER_ACTION), add));
     }

@@ -5,22 +5,11 @@ use super::*;
 
 pub(super) fn member_calls(there: Uuid) -> Vec<Call> {
     let joins = |group| move |topic| vec![(GROUP, READ, group), (TOPIC, DESCRIBE, topic)];
-    let mut calls = on_topics(joins("assigned"), |topic| ConsumerGroupHeartbeatRequest {
-        group_id: "assigned".into(),
-        member_id: topic.into(),
-        rebalance_timeout_ms: 60_000,
-        subscribed_topic_names: Some(vec![topic.into()]),
-        topic_partitions: Some(Vec::new()),
-        ..Default::default()
-    });
+    let mut calls =
+        on_topics(joins("assigned"), |topic| request::join_consumer_group("assigned", topic, topic));
     let described = ConsumerGroupDescribeRequest { group_ids: vec!["assigned".into()], ..Default::default() };
     calls.push(call(&[(GROUP, DESCRIBE, "assigned"), (TOPIC, DESCRIBE, "there")], described));
-    calls.extend(on_topics(joins("shared"), |topic| ShareGroupHeartbeatRequest {
-        group_id: "shared".into(),
-        member_id: topic.into(),
-        subscribed_topic_names: Some(vec![topic.into()]),
-        ..Default::default()
-    }));
+    calls.extend(on_topics(joins("shared"), |topic| request::share_heartbeat("shared", topic, 0, topic)));
     let (group_id, member_id) = (Some("shared".into()), Some("there".into()));
     let topics = vec![share_fetch::FetchTopic { topic_id: there, partitions: vec![Default::default()] }];
     let fetch = ShareFetchRequest { group_id, member_id, topics, ..Default::default() };

@@ -92,36 +92,20 @@ impl Fixture {
         (group, member, epoch): (&str, &str, i32),
         partition_index: i32,
     ) {
-        let partitions = vec![offset_commit::OffsetCommitRequestPartition {
-            partition_index,
-            committed_offset: 7,
-            ..Default::default()
-        }];
         let request = OffsetCommitRequest {
-            group_id: group.into(),
             member_id: member.into(),
             generation_id_or_member_epoch: epoch,
-            topics: vec![offset_commit::OffsetCommitRequestTopic {
-                name: "four".into(),
-                partitions,
-                ..Default::default()
-            }],
-            ..Default::default()
+            ..request::commit(group, ("four", partition_index), 7, "")
         };
         self.record(((version, epoch, partition_index), self.call_at(version, &request)));
     }
 
     #[track_caller]
     pub(super) fn offsets(&self, group: &str, member: Option<&str>, member_epoch: i32) {
-        let topic = offset_fetch::OffsetFetchRequestTopics {
-            name: "four".into(),
-            partition_indexes: vec![0],
-            ..Default::default()
-        };
-        let (group_id, member_id, topics) = (group.into(), member.map(Into::into), Some(vec![topic]));
-        let groups =
-            vec![offset_fetch::OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics }];
-        self.record(self.call_at(9, &OffsetFetchRequest { groups, ..Default::default() }));
+        let mut request = request::fetch_offset(group, "four", Uuid::nil());
+        request.groups[0].member_id = member.map(Into::into);
+        request.groups[0].member_epoch = member_epoch;
+        self.record(self.call_at(9, &request));
     }
 
     /// Sends heartbeats until the member has reached an epoch.

@@ -98,14 +98,7 @@ impl Member<'_> {
 }
 
 fn beat(group: &str, member: &str, member_epoch: i32) -> ShareGroupHeartbeatRequest {
-    let subscribed_topic_names = (member_epoch == 0).then(|| vec!["jobs".into()]);
-    ShareGroupHeartbeatRequest {
-        group_id: group.into(),
-        member_id: member.into(),
-        member_epoch,
-        subscribed_topic_names,
-        rack_id: None,
-    }
+    request::share_heartbeat(group, member, member_epoch, "jobs")
 }
 
 impl Fixture {
@@ -257,18 +250,8 @@ fn poison(fixture: &Fixture) {
 fn isolation(fixture: &Fixture) {
     let configs =
         [("share.isolation.level", "read_committed"), ("share.auto.offset.reset", "by_duration:P36500D")];
-    let configs = configs.map(|(name, value)| incremental_alter_configs::AlterableConfig {
-        name: name.into(),
-        config_operation: 0,
-        value: Some(value.into()),
-    });
-    let resource = incremental_alter_configs::AlterConfigsResource {
-        resource_type: 32,
-        resource_name: "committed".into(),
-        configs: configs.into(),
-    };
-    fixture
-        .call_and_record(&IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false });
+    let configs = configs.map(|(name, value)| (name, Some(value)));
+    fixture.call_and_record(&request::alter_configs((32, "committed"), 0, &configs));
     fixture.call(&request::find_coordinator(1, "writer"));
     for end in [Some(false), Some(true), None] {
         let init = transactional::init("writer", 600_000);

@@ -106,17 +106,10 @@ fn internal_topic_is_created_without_auto_creation_and_again_after_its_deletion(
     };
     assert_eq!(fixture.call(&report).error_code, 0);
 
-    let resource = describe_configs::DescribeConfigsResource {
-        resource_type: 2,
-        resource_name: CHANGELOG.into(),
-        configuration_keys: Some(vec!["cleanup.policy".into()]),
-    };
-    let described = fixture.call(&DescribeConfigsRequest { resources: vec![resource], ..Default::default() });
+    let described = fixture.call(&request::describe_config(2, CHANGELOG, Some("cleanup.policy")));
     assert_eq!(described.results[0].configs[0].value.as_deref(), Some("compact"));
 
-    let topics =
-        vec![delete_topics::DeleteTopicState { name: Some(CHANGELOG.into()), topic_id: Uuid::nil() }];
-    let deleted = fixture.call(&DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() });
+    let deleted = fixture.call(&request::delete_topic(CHANGELOG, 30_000));
     assert_eq!(deleted.responses[0].error_code, 0);
     for is_missing in [true, false] {
         eventually("a new status", TIMEOUT, || {

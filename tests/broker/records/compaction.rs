@@ -3,12 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use milena_protocol::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use milena_protocol::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
 use milena_tests::{dump, java, now_ms};
 
 use super::*;
@@ -209,16 +203,7 @@ fn metadata(offset: i64) -> String {
 }
 
 fn commit(client: &mut Client, offset: i64) {
-    let partition = OffsetCommitRequestPartition {
-        partition_index: 0,
-        committed_offset: offset,
-        committed_metadata: Some(metadata(offset).into()),
-        ..Default::default()
-    };
-    let topic =
-        OffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition], ..Default::default() };
-    let request =
-        OffsetCommitRequest { group_id: "drivers".into(), topics: vec![topic], ..Default::default() };
+    let request = request::commit("drivers", (TOPIC, 0), offset, &metadata(offset));
     eventually("an accepted commit", TIMEOUT, || {
         let response = client.stream.call(8, &request);
         (response.topics[0].partitions[0].error_code == 0).then_some(())
@@ -227,14 +212,7 @@ fn commit(client: &mut Client, offset: i64) {
 
 /// Returns the offset and metadata that the group has committed.
 fn committed(client: &mut Client) -> (i64, Option<String>) {
-    let topic =
-        OffsetFetchRequestTopics { name: TOPIC.into(), partition_indexes: vec![0], ..Default::default() };
-    let group = OffsetFetchRequestGroup {
-        group_id: "drivers".into(),
-        topics: Some(vec![topic]),
-        ..Default::default()
-    };
-    let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+    let request = request::fetch_offset("drivers", TOPIC, Uuid::nil());
     eventually("a response from the coordinator", TIMEOUT, || {
         let response = client.stream.call(8, &request);
         let group = &response.groups[0];

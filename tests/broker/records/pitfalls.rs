@@ -53,8 +53,7 @@ fn id_of_a_deleted_topic_stays_unknown() {
     let broker = TestBroker::start().unwrap();
     let mut client = Client::with_ready_leader(&broker);
     let old = client.topic_id;
-    let request =
-        DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 30_000, ..Default::default() };
+    let request = request::delete_topic(TOPIC, 30_000);
     assert_eq!(client.stream.call(5, &request).responses[0].error_code, 0);
     client.create_topic();
     client.await_leader();
@@ -84,9 +83,7 @@ fn leader_epoch_grows_with_each_term_and_is_checked_first() {
         client.stream = frame::connect(&broker.bootstrap()).unwrap();
         client.await_leader();
         let epoch = client.list(4, -1).leader_epoch;
-        let topic = MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() };
-        let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-        let metadata = client.stream.call(12, &request);
+        let metadata = client.stream.call(12, &request::metadata(TOPIC, true));
         assert_eq!(metadata.topics[0].partitions[0].leader_epoch, epoch);
         assert_eq!(client.fetch_in(epoch), ErrorCode::None);
         assert_eq!(client.fetch_in(epoch - 1), ErrorCode::FencedLeaderEpoch);

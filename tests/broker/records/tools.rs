@@ -124,9 +124,7 @@ fn topic_created_again_starts_at_its_own_first_record() {
     let mut client = Client::with_ready_leader(&broker);
     client.produce(&mk_batch(0, 10, Compression::None));
     assert_eq!(client.delete_records(2, TOPIC, 5), (ErrorCode::None, 5));
-    let topic_names = vec![TOPIC.into()];
-    let request = DeleteTopicsRequest { topic_names, timeout_ms: 30_000, ..Default::default() };
-    let deleted = client.stream.call(5, &request);
+    let deleted = client.stream.call(5, &request::delete_topic(TOPIC, 30_000));
     assert_eq!(deleted.responses[0].error_code, 0);
     client.create_topic();
     eventually("a leader", TIMEOUT, || (client.list(4, -1).error_code == 0).then_some(()));

@@ -4,7 +4,7 @@ use milena_protocol::Uuid;
 use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, MetadataRequest, OffsetFetchRequest};
+use milena_protocol::messages::{MetadataRequest, OffsetFetchRequest};
 
 use super::*;
 
@@ -14,17 +14,10 @@ const MEMBER: &str = "reader";
 impl Client {
     /// Joins a consumer group and returns the member epoch.
     fn join(&mut self) -> i32 {
-        let join = ConsumerGroupHeartbeatRequest {
-            group_id: GROUP.into(),
-            member_id: MEMBER.into(),
-            rebalance_timeout_ms: TIMEOUT_MS,
-            subscribed_topic_names: Some(vec![TOPIC.into()]),
-            topic_partitions: Some(Vec::new()),
-            ..Default::default()
-        };
+        let join = request::join_consumer_group(GROUP, MEMBER, TOPIC);
         eventually("the membership", TIMEOUT, || {
-            self.call(3, &request::find_coordinator(0, GROUP));
-            let response = self.call(1, &join);
+            self.0.call(3, &request::find_coordinator(0, GROUP));
+            let response = self.0.call(1, &join);
             (response.error_code == 0).then_some(response.member_epoch)
         })
     }
@@ -34,7 +27,7 @@ fn check_commits(flavor: Flavor) {
     let broker = TestBroker::start_with(flavor, &[("offsets.topic.num.partitions", "1")]).unwrap();
     let mut client = Client::new(&broker);
     let (producer, epoch) = (client.producer(ID), client.join());
-    let topics = client.call(12, &MetadataRequest { topics: None, ..Default::default() }).topics;
+    let topics = client.0.call(12, &MetadataRequest { topics: None, ..Default::default() }).topics;
     let id = topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id;
     let cases = [
         (6, GROUP, epoch, id, ErrorCode::None),
@@ -57,13 +50,13 @@ fn check_commits(flavor: Flavor) {
             group_instance_id: None,
             topics: vec![TxnOffsetCommitRequestTopic { name: TOPIC.into(), topic_id, partitions }],
         };
-        let topic = client.call(version, &request).topics.remove(0);
+        let topic = client.0.call(version, &request).topics.remove(0);
         let code = ErrorCode::from(topic.partitions[0].error_code);
         assert_eq!((topic.topic_id, code), (topic_id, expected), "version {version}: {request:?}");
     }
     client.end(5, producer, true).unwrap();
     let fetch = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
-    let stored = eventually("the committed offset", TIMEOUT, || client.call(7, &fetch).topics.pop());
+    let stored = eventually("the committed offset", TIMEOUT, || client.0.call(7, &fetch).topics.pop());
     assert_eq!((&*stored.name, stored.partitions[0].committed_offset), (TOPIC, 1));
 }
 

@@ -8,11 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
-use milena_protocol::messages::txn_offset_commit::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
-use milena_protocol::messages::{AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, TxnOffsetCommitRequest};
+use milena_protocol::messages::AddOffsetsToTxnRequest;
 use milena_protocol::records::{BatchBuilder, Record};
 use milena_protocol::{ErrorCode, Request};
 use milena_tests::transactional::{self, Producer};
@@ -146,17 +142,8 @@ impl Session {
 
     fn add_partitions(&mut self) -> anyhow::Result<()> {
         let (id, producer_id, producer_epoch) = (self.protocol.id(), self.producer.0.0, self.producer.1.0);
-        for (topic, index) in PARTITIONS {
-            let request = AddPartitionsToTxnRequest {
-                v3_and_below_transactional_id: id.into(),
-                v3_and_below_producer_id: producer_id,
-                v3_and_below_producer_epoch: producer_epoch,
-                v3_and_below_topics: vec![AddPartitionsToTxnTopic {
-                    name: topic.into(),
-                    partitions: vec![index],
-                }],
-                ..Default::default()
-            };
+        for partition in PARTITIONS {
+            let request = transactional::add(id, self.producer, partition);
             self.send(3, &request, |it| {
                 it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
             })?;
@@ -171,17 +158,8 @@ impl Session {
     }
 
     fn commit_offset(&mut self, committed_offset: i64) -> anyhow::Result<()> {
-        let (protocol, (topic, partition_index)) = (self.protocol, PARTITIONS[0]);
-        let partitions =
-            vec![TxnOffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }];
-        let request = TxnOffsetCommitRequest {
-            transactional_id: protocol.id().into(),
-            group_id: protocol.id().into(),
-            producer_id: self.producer.0.0,
-            producer_epoch: self.producer.1.0,
-            topics: vec![TxnOffsetCommitRequestTopic { name: topic.into(), partitions }],
-            ..Default::default()
-        };
+        let (protocol, id) = (self.protocol, self.protocol.id());
+        let request = transactional::commit(id, self.producer, id, PARTITIONS[0].0, committed_offset);
         self.send(protocol.select(3, 5), &request, |it| it.topics[0].partitions[0].error_code).map(drop)
     }
 

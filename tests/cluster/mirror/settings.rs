@@ -5,11 +5,8 @@ use std::fs;
 use milena_client::admin::ConfigResource;
 use milena_protocol::messages::DescribeConfigsRequest;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
-use milena_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, eventually};
+use milena_tests::{Flavor, eventually, request};
 
 use super::data::{append, configs};
 use super::pair::{NAME, Pair};
@@ -104,14 +101,7 @@ fn topic_keeps_its_mirror_keys_until_every_replica_has_deleted_the_copied_record
 
 /// Sets or deletes a key of the copied topic.
 fn alter(pair: &Pair, key: &str, value: Option<&str>) -> Result<(), String> {
-    let config = AlterableConfig {
-        name: key.into(),
-        config_operation: value.is_none().into(),
-        value: value.map(Into::into),
-    };
-    let resource =
-        AlterConfigsResource { resource_type: 2, resource_name: TOPIC.into(), configs: vec![config] };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = request::alter_configs((2, TOPIC), value.is_none().into(), &[(key, value)]);
     let result =
         pair.target.node(1).send(1, &request).map_err(|error| error.to_string())?.responses.remove(0);
     if result.error_code == 0 { Ok(()) } else { Err(format!("{result:?}")) }

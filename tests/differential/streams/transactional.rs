@@ -1,11 +1,11 @@
 //! Transactional offset commits for a streams group. `exactly_once_v2` depends on the rejection of stale members.
 
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::EndTxnRequest;
 use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use milena_protocol::messages::{EndTxnRequest, InitProducerIdRequest};
-use milena_tests::Random;
+use milena_tests::{Random, transactional};
 
 use super::offsets::ADMIN;
 use super::requests::{CHANGELOG, REPARTITION, SOURCE};
@@ -22,11 +22,7 @@ const TOPIC_ID_VERSION: i16 = 6;
 impl Client<'_> {
     /// Joins a new group, sends valid and stale commits in one transaction, and compares the stored offsets.
     pub(super) fn commit_in_transaction(&mut self) {
-        let producer = self.compare_transactional(&InitProducerIdRequest {
-            transactional_id: Some(TRANSACTIONAL_ID.into()),
-            transaction_timeout_ms: TIMEOUT_MS,
-            ..Default::default()
-        });
+        let producer = self.compare_transactional(&transactional::init(TRANSACTIONAL_ID, TIMEOUT_MS));
         self.join();
         // The member got its tasks in the previous epoch.
         let cases = [

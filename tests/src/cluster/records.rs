@@ -7,14 +7,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Consumer, ConsumerOptions, Options, Position};
-use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord, Record, batches};
 use milena_protocol::{ErrorCode, PartitionIndex, Records, Timestamp};
 
 use super::{Node, TIMEOUT, TestCluster};
+use crate::request;
 use crate::wait::eventually;
 
 /// Maximum size of one fetch.
@@ -100,11 +98,7 @@ impl TestCluster {
 
 impl Node {
     /// Appends a batch with `acks=all`. Returns its base offset or the error code.
-    pub fn append(
-        &self,
-        (topic, index): (&str, i32),
-        values: &[String],
-    ) -> io::Result<Result<i64, ErrorCode>> {
+    pub fn append(&self, partition: (&str, i32), values: &[String]) -> io::Result<Result<i64, ErrorCode>> {
         let mut builder = BatchBuilder::default();
         for value in values {
             let value = Some(value.as_bytes());
@@ -114,15 +108,8 @@ impl Node {
                 ..NewRecord::default()
             });
         }
-        let records = Some(Records::Bytes(builder.build().into_bytes()));
-        let partition_data = vec![PartitionProduceData { index, records }];
-        let topic = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: TIMEOUT_MS,
-            topic_data: vec![topic],
-            ..Default::default()
-        };
+        let records = builder.build().into_bytes();
+        let request = ProduceRequest { timeout_ms: TIMEOUT_MS, ..request::produce(partition, -1, records) };
         let response = self.send(9, &request)?.responses.remove(0).partition_responses.remove(0);
         Ok(match ErrorCode::from(response.error_code) {
             ErrorCode::None => Ok(response.base_offset),
@@ -147,13 +134,11 @@ impl Node {
 
     fn offset(
         &self,
-        (topic, partition_index): (&str, i32),
+        partition: (&str, i32),
         replica_id: i32,
         timestamp: i64,
     ) -> io::Result<Result<i64, ErrorCode>> {
-        let partition = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
-        let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
-        let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
+        let request = ListOffsetsRequest { replica_id, ..request::list_offsets(partition, timestamp) };
         let response = self.send(8, &request)?.topics.remove(0).partitions.remove(0);
         Ok(match ErrorCode::from(response.error_code) {
             ErrorCode::None => Ok(response.offset),
@@ -184,17 +169,10 @@ impl Node {
     /// Fetches records starting at the batch that contains `next`. Also returns the offset after them.
     fn fetch(
         &self,
-        (topic, partition): (&str, i32),
+        partition: (&str, i32),
         next: i64,
     ) -> io::Result<Result<(i64, Vec<ReadRecord>), ErrorCode>> {
-        let partition = FetchPartition {
-            partition,
-            fetch_offset: next,
-            partition_max_bytes: FETCH_BYTES,
-            ..Default::default()
-        };
-        let topic = FetchTopic { topic: topic.into(), partitions: vec![partition], ..Default::default() };
-        let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
+        let request = FetchRequest { min_bytes: 1, ..request::fetch(partition, next, FETCH_BYTES) };
         let data = self.send(12, &request)?.responses.remove(0).partitions.remove(0);
         if data.error_code != 0 {
             return Ok(Err(data.error_code.into()));
