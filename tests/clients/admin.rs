@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use milena_client::admin::{ConfigChange, ConfigResource, ConfigSource, NewTopic};
 use milena_client::{Admin, Options};
 use milena_protocol::{ErrorCode, NodeId};
-use milena_tests::TestBroker;
+use milena_tests::{TestBroker, client};
 
 const TOPIC: &str = "administered";
 
 fn new_topic(name: &str) -> NewTopic {
-    let configs = BTreeMap::from([("retention.ms".to_owned(), "60000".to_owned())]);
-    NewTopic { name: name.to_owned(), partitions: Some(3), replication_factor: None, configs }
+    client::topic(name, 3, None, &[("retention.ms", "60000")])
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,15 +5,13 @@
 //! transaction open, and fences itself with a second producer of the same id. It then prints what a `read_committed` consumer
 //! reads from its own topic and from the topics of all other families.
 
-use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 
-use milena_client::admin::NewTopic;
-use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord};
+use milena_client::{Admin, Options, Producer, ProducerOptions};
 use milena_protocol::Offset;
-use milena_tests::{TestBroker, java, paths};
+use milena_tests::{TestBroker, client, java, paths};
 
 use super::python;
 
@@ -53,22 +51,13 @@ fn program(family: &str, bootstrap: &str, source: &str, topics: &[&str]) -> Comm
 async fn start(topics: &[&str]) -> (TestBroker, Arc<Admin>) {
     let broker = TestBroker::start().unwrap();
     let admin = Arc::new(Admin::new([broker.bootstrap()], Options::default()));
-    let topic = |name: &&str| NewTopic {
-        name: (*name).to_owned(),
-        partitions: Some(1),
-        replication_factor: None,
-        configs: BTreeMap::new(),
-    };
+    let topic = |name: &&str| client::topic(name, 1, None, &[]);
     let topics: Vec<_> = [SOURCE].iter().chain(topics).map(topic).collect();
     let created = admin.create_topics(&topics, false).await.unwrap();
     assert!(created.values().all(Result::is_ok), "{created:?}");
     let producer = Producer::new(admin.clone(), ProducerOptions::default());
     for number in 0..RECORDS {
-        let record = ProducerRecord {
-            topic: SOURCE.to_owned(),
-            value: Some(format!("{number}").into()),
-            ..ProducerRecord::default()
-        };
+        let record = client::record(SOURCE, format!("{number}"));
         producer.send(record).await.unwrap().outcome().await.unwrap();
     }
     (broker, admin)
@@ -123,7 +112,7 @@ async fn message_copier_of_apache_kafka_copies_exactly_once() {
     java::tool("org.apache.kafka.tools.TransactionalMessageCopier", &all).unwrap();
     let admin = Arc::new(Admin::new([bootstrap.clone()], Options::default()));
     let producer = Producer::new(admin, ProducerOptions::default());
-    let end = ProducerRecord { topic: "copies".to_owned(), value: Some("end".into()), ..Default::default() };
+    let end = client::record("copies", "end");
     producer.send(end).await.unwrap().outcome().await.unwrap();
     let printed = java::run(program("franz-go", &bootstrap, "read", &["copies"]), "").unwrap();
     let expected: Vec<_> = (0..RECORDS).map(|number| number.to_string()).chain(["end".to_owned()]).collect();

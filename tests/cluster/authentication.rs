@@ -1,20 +1,18 @@
 //! Tests SASL authentication between nodes. Only authorized principals may perform cluster operations.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use milena_client::admin::{AccessRule, NewTopic};
 use milena_client::security::jaas::Module;
 use milena_client::security::scram::Hash;
 use milena_client::security::{Login, Mechanism};
-use milena_client::{Admin, Connection, Options, Producer, ProducerOptions, ProducerRecord, Security};
+use milena_client::{Admin, Connection, Options, Producer, ProducerOptions, Security};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, Role, TestCluster, eventually, request};
+use milena_tests::{Flavor, Role, TestCluster, client, eventually, request};
 
 use crate::TIMEOUT;
 use crate::requests::create;
@@ -100,21 +98,12 @@ impl SaslCluster {
         tokio::task::block_in_place(|| self.cluster.await_all());
         let broker = self.cluster.nodes().last().unwrap();
         assert_eq!(create(broker, "refused", 1, 1), ErrorCode::TopicAuthorizationFailed);
-        let topic = NewTopic {
-            name: TOPIC.to_owned(),
-            partitions: Some(1),
-            replication_factor: Some(replicas),
-            configs: BTreeMap::from([("min.insync.replicas".to_owned(), replicas.to_string())]),
-        };
+        let topic =
+            client::topic(TOPIC, 1, Some(replicas), &[("min.insync.replicas", &replicas.to_string())]);
         let created = self.admin().create_topics(&[topic], false).await.unwrap().remove(TOPIC);
         created.unwrap().unwrap();
         let producer = Producer::new(Arc::new(self.admin()), ProducerOptions::default());
-        let record = ProducerRecord {
-            topic: TOPIC.to_owned(),
-            value: Some("all have it".into()),
-            ..Default::default()
-        };
-        producer.send(record).await.unwrap().outcome().await.unwrap();
+        producer.send(client::record(TOPIC, "all have it")).await.unwrap().outcome().await.unwrap();
         self.check_coordinators().await;
     }
 
@@ -124,15 +113,7 @@ impl SaslCluster {
         const DESCRIBE: i8 = 8;
         // Pairs of coordinator key type and ACL resource type.
         let kinds = [(0, 3), (1, 5)];
-        let acl = |(_, resource)| AccessRule {
-            principal: "User:ANONYMOUS".into(),
-            resource,
-            pattern: 3,
-            name: "shop".into(),
-            host: "*".into(),
-            operation: DESCRIBE,
-            permission: 3,
-        };
+        let acl = |(_, resource)| client::allow("User:ANONYMOUS", DESCRIBE, (resource, "shop"));
         let created = self.admin().create_access_rules(&kinds.map(acl)).await.unwrap();
         assert!(created.iter().all(Result::is_ok), "{created:?}");
         for (broker, (key_type, _)) in self.cluster.nodes().iter().rev().zip(kinds) {

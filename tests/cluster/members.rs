@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource, GroupDescription, NewTopic};
+use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource, GroupDescription};
 use milena_client::{Admin, Options};
-use milena_tests::{Process, TestCluster, eventually, java, paths};
+use milena_tests::{Process, TestCluster, client, eventually, java, paths};
 use tokio::runtime::Runtime;
 
 use crate::TIMEOUT;
@@ -80,12 +80,7 @@ impl Fixture {
         let earliest = ("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()));
         let group = ConfigResource { kind: ConfigKind::Group, name: NAME.to_owned() };
         runtime.block_on(admin.incremental_alter_configs(&[(group, [earliest].into())], false)).unwrap();
-        let topic = NewTopic {
-            name: NAME.to_owned(),
-            partitions: Some(partitions),
-            replication_factor: Some(3),
-            configs: BTreeMap::new(),
-        };
+        let topic = client::topic(NAME, partitions, Some(3), &[]);
         runtime.block_on(admin.create_topics(&[topic], false)).unwrap();
         Self { cluster, runtime, admin, partitions, members: Vec::new(), written: BTreeMap::new() }
     }

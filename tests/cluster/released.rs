@@ -12,7 +12,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::StreamsGroupHeartbeatRequest;
 use milena_protocol::messages::offset_fetch::OffsetFetchRequest;
 use milena_tests::cluster::ReadRecord;
-use milena_tests::{Flavor, Role, TestCluster, eventually, paths, transactional};
+use milena_tests::{Flavor, Role, TestCluster, client, eventually, paths, transactional};
 
 use crate::TIMEOUT;
 use crate::in_place::feature_levels;
@@ -186,15 +186,7 @@ async fn check_user(cluster: &TestCluster) {
     assert_eq!(credentials[&user], BTreeMap::from([(Hash::Sha512, 4096)]));
     let quotas = admin.describe_user_quotas().await.unwrap();
     assert_eq!(quotas[&user], BTreeMap::from([("producer_byte_rate".to_owned(), 5_000_000.0)]));
-    let may_read_orders = AccessRule {
-        principal: "User:shop".into(),
-        resource: 2,
-        pattern: 4,
-        name: "orders.".into(),
-        host: "*".into(),
-        operation: 3,
-        permission: 3,
-    };
+    let may_read_orders = AccessRule { pattern: 4, ..client::allow("User:shop", 3, (2, "orders.")) };
     assert_eq!(Vec::from_iter(admin.describe_access_rules().await.unwrap()), [may_read_orders]);
 }
 

@@ -1,17 +1,15 @@
 //! Tests mutual TLS between nodes while keys and CAs are rotated.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use milena_client::admin::NewTopic;
 use milena_client::security::{Tls, TlsSettings};
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, Security};
 use milena_tests::ca::{Format, TestCa};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, Role, TestCluster, eventually};
+use milena_tests::{Flavor, Role, TestCluster, client, eventually};
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
@@ -111,7 +109,7 @@ fn renew(ca: &TestCa, dir: &Path, name: &str) {
 }
 
 fn record(number: usize) -> ProducerRecord {
-    ProducerRecord { topic: TOPIC.to_owned(), value: Some(number.to_string().into()), ..Default::default() }
+    client::record(TOPIC, number.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,12 +117,7 @@ async fn keys_and_cas_change_under_load_without_a_failed_send() {
     let rotations = std::env::var("MILENA_ROTATIONS").ok().and_then(|count| count.parse().ok());
     let mut ca = TestCa::new("first").unwrap();
     let fixture = TlsCluster::start(&ca);
-    let topic = NewTopic {
-        name: TOPIC.to_owned(),
-        partitions: Some(3),
-        replication_factor: Some(3),
-        configs: BTreeMap::new(),
-    };
+    let topic = client::topic(TOPIC, 3, Some(3), &[]);
     fixture.admin().create_topics(&[topic], false).await.unwrap().remove(TOPIC).unwrap().unwrap();
     let (is_over, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let producer = Producer::new(Arc::new(fixture.admin()), ProducerOptions::default());

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, patiently};
 use milena_protocol::records::Compression;
 use milena_protocol::{Bytes, PartitionIndex, ProducerEpoch, ProducerId};
 use milena_tests::cluster::{Role, TestCluster};
 use milena_tests::http::{self, HttpResponse};
 use milena_tests::ports::free_port;
-use milena_tests::{Flavor, eventually, request, transactional};
+use milena_tests::{Flavor, client, eventually, request, transactional};
 use serde_json::Value;
 
 use crate::TIMEOUT;
@@ -78,15 +77,8 @@ impl Fixture {
     }
 
     pub(crate) async fn topic(&self, name: &str, partitions: i32, replicas: i16) {
-        let configs = [("max.message.bytes", "70000000"), ("retention.ms", "-1")]
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into();
-        let topic = NewTopic {
-            name: name.to_owned(),
-            partitions: Some(partitions),
-            replication_factor: Some(replicas),
-            configs,
-        };
+        let configs = [("max.message.bytes", "70000000"), ("retention.ms", "-1")];
+        let topic = client::topic(name, partitions, Some(replicas), &configs);
         self.admin.create_topics(&[topic], false).await.unwrap().remove(name).unwrap().unwrap();
     }
 
@@ -195,12 +187,7 @@ fn json_of(path: &str, response: &HttpResponse) -> Value {
 }
 
 pub(crate) fn record(topic: &str, key: &str, value: impl Into<Bytes>) -> ProducerRecord {
-    ProducerRecord {
-        topic: topic.to_owned(),
-        key: Some(key.to_owned().into()),
-        value: Some(value.into()),
-        ..Default::default()
-    }
+    ProducerRecord { key: Some(key.to_owned().into()), ..client::record(topic, value) }
 }
 
 /// Returns the value at the JSON pointer in each row.

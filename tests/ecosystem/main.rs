@@ -9,12 +9,10 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_client::{
-    Admin, Consumer, ConsumerOptions, Options, Position, Producer, ProducerOptions, ProducerRecord,
-};
+use milena_client::{Admin, Consumer, ConsumerOptions, Options, Position, Producer, ProducerOptions};
 use milena_protocol::{Offset, PartitionIndex};
 use milena_tests::ports::free_port;
-use milena_tests::{Process, TestBroker, eventually, java, paths};
+use milena_tests::{Process, TestBroker, client, eventually, java, paths};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -143,18 +141,10 @@ fn connect_keeps_its_state_in_topics() {
     eventually("only the new line", TIMEOUT, || (fs::read_to_string(&to).ok()? == more).then_some(()));
 }
 
-fn record(topic: &str, value: &str) -> ProducerRecord {
-    ProducerRecord {
-        topic: topic.to_owned(),
-        value: Some(value.to_owned().into()),
-        ..ProducerRecord::default()
-    }
-}
-
 async fn send(admin: &Arc<Admin>, topic: &str, values: &[&str]) {
     let producer = Producer::new(admin.clone(), ProducerOptions::default());
     for value in values {
-        producer.send(record(topic, value)).await.unwrap().outcome().await.unwrap();
+        producer.send(client::record(topic, (*value).to_owned())).await.unwrap().outcome().await.unwrap();
     }
 }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use milena_client::admin::{NewTopic, OffsetSpec};
+use milena_client::admin::OffsetSpec;
 use milena_client::{
     Admin, ClientError, ConsumerOptions, GroupConsumer, GroupOptions, Options, Producer, ProducerOptions,
     ProducerRecord, Reset, Subscription,
 };
 use milena_protocol::PartitionIndex;
-use milena_tests::TestCluster;
+use milena_tests::{TestCluster, client};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -26,12 +26,7 @@ pub(crate) struct Load {
 }
 
 fn record(topic: &str, value: i32) -> ProducerRecord {
-    ProducerRecord {
-        topic: topic.to_owned(),
-        partition: Some(PartitionIndex(value % 3)),
-        value: Some(value.to_string().into()),
-        ..ProducerRecord::default()
-    }
+    ProducerRecord { partition: Some(PartitionIndex(value % 3)), ..client::record(topic, value.to_string()) }
 }
 
 fn member(admin: &Arc<Admin>) -> GroupConsumer {
@@ -58,12 +53,7 @@ impl Load {
 
     /// Creates a topic in `source`, and a mirror that copies it.
     pub(crate) fn mirror(&self, source: &TestCluster) {
-        let topic = NewTopic {
-            name: "copied".to_owned(),
-            partitions: Some(1),
-            replication_factor: Some(1),
-            configs: BTreeMap::new(),
-        };
+        let topic = client::topic("copied", 1, Some(1), &[]);
         let settings = BTreeMap::from([("bootstrap.servers".to_owned(), source.bootstrap())]);
         self.runtime.block_on(async {
             let created = source.admin().create_topics(&[topic], false).await.unwrap();

@@ -18,7 +18,7 @@ use kube::{Api, ResourceExt};
 use milena_client::admin::BatchRead;
 use milena_client::{Admin, Options, Producer, ProducerOptions, ProducerRecord, Security};
 use milena_protocol::{Offset, PartitionIndex};
-use milena_tests::{IdentityProvider, Process};
+use milena_tests::{IdentityProvider, Process, client};
 use serde_json::{Value, json};
 
 use self::changes::Change;
@@ -284,12 +284,7 @@ fn is_settled(status: &Value) -> bool {
 /// Appends a batch to the first partition. Returns all batches of that partition as text.
 async fn append_and_read(admin: Arc<Admin>) -> Result<Vec<String>> {
     let partition = (TOPIC.to_owned(), PartitionIndex(0));
-    let record = ProducerRecord {
-        topic: partition.0.clone(),
-        partition: Some(partition.1),
-        value: Some("a".into()),
-        ..ProducerRecord::default()
-    };
+    let record = ProducerRecord { partition: Some(partition.1), ..client::record(TOPIC, "a") };
     let producer = Producer::new(admin.clone(), ProducerOptions::default());
     producer.send(record).await?.outcome().await?;
     let (_, batches) = until("the leader responds", || async {

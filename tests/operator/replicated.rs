@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use milena_client::admin::{ConfigResource, NewTopic};
+use milena_client::admin::ConfigResource;
 use milena_client::{Admin, Options};
 use milena_protocol::{NodeId, PartitionIndex};
-use milena_tests::{Flavor, Role, TestCluster};
+use milena_tests::{Flavor, Role, TestCluster, client};
 use serde_json::{Value, json};
 
 use crate::api::until;
@@ -207,14 +207,13 @@ async fn internal_topics_get_more_replicas_and_brokers_are_rebalanced() -> Resul
     let kafka = Admin::new([address.clone()], Options::default());
     let fixture = Fixture::new("even").await?;
     let load = format!("load-{}", fixture.namespace);
-    let new = |name: &str, partitions: i32| NewTopic {
-        name: name.to_owned(),
-        partitions: Some(partitions),
-        replication_factor: Some(1),
-        configs: BTreeMap::new(),
-    };
     let offsets = "__consumer_offsets".to_owned();
-    kafka.create_topics(&[new(&offsets, 5), new(&load, 30)], false).await?;
+    kafka
+        .create_topics(
+            &[client::topic(&offsets, 5, Some(1), &[]), client::topic(&load, 30, Some(1), &[])],
+            false,
+        )
+        .await?;
     let first = (0..30).map(|index| ((load.clone(), PartitionIndex(index)), vec![NodeId(0)]));
     kafka.alter_reassignments(&first.collect()).await?;
     until("broker 0 has everything", || async {
@@ -254,12 +253,7 @@ async fn broker_is_removed_after_its_replicas_have_moved() -> Result<()> {
     let address = cluster.node(0).bootstrap();
     let kafka = Admin::new([address.clone()], Options::default());
     let fixture = Fixture::new("leaving").await?;
-    let new = |name: &str, replicas: i16| NewTopic {
-        name: name.to_owned(),
-        partitions: Some(8),
-        replication_factor: Some(replicas),
-        configs: BTreeMap::new(),
-    };
+    let new = |name: &str, replicas: i16| client::topic(name, 8, Some(replicas), &[]);
     let (topic, wide) = (format!("orders-{}", fixture.namespace), format!("wide-{}", fixture.namespace));
     kafka.create_topics(&[new(&topic, 3), new(&wide, 4)], false).await?;
     let mut operator = fixture.operator_at(&address)?;
@@ -319,12 +313,7 @@ async fn dead_broker_is_removed_while_replicas_move_to_it_and_a_roll_is_pending(
     })
     .await;
     let name = "stuck".to_owned();
-    let topic = NewTopic {
-        name: name.clone(),
-        partitions: Some(100),
-        replication_factor: Some(1),
-        configs: BTreeMap::new(),
-    };
+    let topic = client::topic(&name, 100, Some(1), &[]);
     kafka.create_topics(&[topic], false).await?;
     let moves = (0..100).map(|index| ((name.clone(), PartitionIndex(index)), vec![NodeId(3)]));
     kafka.alter_reassignments(&moves.collect()).await?;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use milena_client::admin::{ConfigChange, ConfigResource, NewTopic, TopicDescription};
+use milena_client::admin::{ConfigChange, ConfigResource, TopicDescription};
 use milena_client::{Admin, Options};
-use milena_tests::{Flavor, TestBroker};
+use milena_tests::{Flavor, TestBroker, client};
 use serde_json::{Value, json};
 
 use crate::api::until;
@@ -33,12 +33,7 @@ pub(crate) async fn describe(kafka: &Admin, name: &str) -> Option<TopicDescripti
 }
 
 pub(crate) async fn create(kafka: &Admin, name: &str, partitions: i32) -> Result<()> {
-    let new = NewTopic {
-        name: name.to_owned(),
-        partitions: Some(partitions),
-        replication_factor: Some(1),
-        configs: BTreeMap::new(),
-    };
+    let new = client::topic(name, partitions, Some(1), &[]);
     kafka.create_topics(&[new], false).await?.remove(name).expect("a result for the topic")?;
     Ok(())
 }

@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use k8s_openapi::ByteString;
-use milena_client::admin::{AccessRule, NewTopic, PasswordChange, Quotas};
+use milena_client::admin::{AccessRule, PasswordChange, Quotas};
 use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::{Admin, Options, Security};
 use milena_protocol::ErrorCode;
 use milena_tests::ca::{Format, TestCa};
-use milena_tests::{Flavor, TestBroker, java, listener, paths};
+use milena_tests::{Flavor, TestBroker, client, java, listener, paths};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -95,25 +95,12 @@ pub(crate) fn may_create(prefix: &str) -> Value {
 }
 
 fn create_acl(principal: &str, prefix: &str) -> AccessRule {
-    AccessRule {
-        principal: principal.into(),
-        resource: 2,
-        pattern: 4,
-        name: prefix.into(),
-        host: "*".into(),
-        operation: 5,
-        permission: 3,
-    }
+    AccessRule { pattern: 4, ..client::allow(principal, 5, (2, prefix)) }
 }
 
 /// Creates a topic. Returns the error code if the request is rejected.
 async fn create(client: &Admin, topic: &str) -> Result<Option<ErrorCode>> {
-    let new = NewTopic {
-        name: topic.to_owned(),
-        partitions: Some(1),
-        replication_factor: Some(1),
-        configs: BTreeMap::new(),
-    };
+    let new = client::topic(topic, 1, Some(1), &[]);
     let created =
         client.create_topics(&[new], false).await?.remove(topic).context("a result for the topic")?;
     Ok(created.err().map(|rejected| rejected.code))

@@ -1,12 +1,10 @@
 //! Tests that no volume is deleted without proof, that mistakes in `storage` can be reverted, and that the status shows the real
 //! size of the volumes.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
 use kube::ResourceExt;
-use milena_client::admin::NewTopic;
 use milena_client::{Admin, Options};
+use milena_tests::client;
 use serde_json::{Value, json};
 
 use crate::api::until;
@@ -174,12 +172,7 @@ async fn lost_volume_is_replaced_only_if_other_brokers_have_its_data() -> Result
     let fixture = Fixture::new("lost").await?;
     let _operator = fixture.operator_at(&cluster.node(0).bootstrap())?;
     start_three(&fixture).await?;
-    let topic = |name: &str, replicas| NewTopic {
-        name: name.to_owned(),
-        partitions: Some(3),
-        replication_factor: Some(replicas),
-        configs: BTreeMap::new(),
-    };
+    let topic = |name: &str, replicas| client::topic(name, 3, Some(replicas), &[]);
     kafka.create_topics(&[topic("single", 1), topic("replicated", 3)], false).await?;
     let lost = json!({"metadata": {"annotations": {"kafka.milena.dev/lost": "true"}}});
     fixture.bind("demo-broker-0", &fixture.namespace, "a").await?;

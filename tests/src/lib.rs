@@ -5,6 +5,7 @@
 
 pub mod broker;
 pub mod ca;
+pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod disk;

@@ -8,7 +8,7 @@ use milena_client::{
     ProducerOptions, ProducerRecord, Reset, Subscription,
 };
 use milena_protocol::{Offset, PartitionIndex};
-use milena_tests::{Flavor, TestBroker, frame, request};
+use milena_tests::{Flavor, TestBroker, client, frame, request};
 use tokio::task::JoinHandle;
 
 use crate::calls;
@@ -30,13 +30,8 @@ const CALLS: [&str; 9] = [
 ];
 
 fn record(value: usize) -> ProducerRecord {
-    let text = value.to_string();
-    ProducerRecord {
-        topic: TOPIC.to_owned(),
-        partition: Some(PartitionIndex(i32::try_from(value % 3).unwrap())),
-        value: Some(text.into()),
-        ..ProducerRecord::default()
-    }
+    let partition = Some(PartitionIndex(i32::try_from(value % 3).unwrap()));
+    ProducerRecord { partition, ..client::record(TOPIC, value.to_string()) }
 }
 
 fn member(admin: &Arc<Admin>) -> GroupConsumer {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use milena_client::admin::{AccessRule, PasswordChange};
+use milena_client::admin::PasswordChange;
 use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::security::{Login, Mechanism};
 use milena_client::{Admin, Options, Security};
 use milena_protocol::PartitionIndex;
 use milena_tests::transactional::{self, Producer};
-use milena_tests::{TestCluster, eventually};
+use milena_tests::{TestCluster, client, eventually};
 
 use super::load::create_topic;
 use super::retry;
@@ -95,15 +95,7 @@ async fn create_user(admin: &Admin, name: &str) -> anyhow::Result<()> {
     admin.alter_passwords(&passwords).await?.into_values().collect::<Result<(), _>>()?;
     let quotas = BTreeMap::from([(name.to_owned(), BTreeMap::from([(QUOTA_KEY.to_owned(), Some(QUOTA))]))]);
     admin.alter_user_quotas(&quotas).await?.into_values().collect::<Result<(), _>>()?;
-    let may_read_topic = AccessRule {
-        principal: format!("User:{name}").into(),
-        resource: 2,
-        pattern: 3,
-        name: name.into(),
-        host: "*".into(),
-        operation: 3,
-        permission: 3,
-    };
+    let may_read_topic = client::allow(&format!("User:{name}"), 3, (2, name));
     admin.create_access_rules(&[may_read_topic]).await?.into_iter().collect::<Result<(), _>>()?;
     Ok(())
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
-use milena_client::admin::{AccessRule, ConfigChange, ConfigResource};
-use milena_tests::{Flavor, eventually};
+use milena_client::admin::{ConfigChange, ConfigResource};
+use milena_tests::{Flavor, client, eventually};
 
 use super::data::{append, await_committed, commit, create_topic, only, read, topic_config};
 use super::pair::Pair;
@@ -43,15 +43,7 @@ fn only_matching_topics_and_their_acls_are_copied() {
     ];
     let pair = Pair::prepare(Flavor::Milena, 1, &settings).launch();
     create_topic(&pair.source, "orders-archive", &[]);
-    let may_read = [TOPIC, "orders-archive"].map(|topic| AccessRule {
-        principal: "User:alice".into(),
-        resource: 2,
-        pattern: 3,
-        name: topic.into(),
-        host: "*".into(),
-        operation: 3,
-        permission: 3,
-    });
+    let may_read = [TOPIC, "orders-archive"].map(|topic| client::allow("User:alice", 3, (2, topic)));
     let results =
         retry("create ACLs", async || Ok(pair.source.admin().create_access_rules(&may_read).await?));
     assert!(results.iter().all(Result::is_ok), "{results:?}");

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anyhow::{Context as _, ensure};
-use milena_client::admin::{ConfigEntries, ConfigResource, NewTopic, PerItem};
+use milena_client::admin::{ConfigEntries, ConfigResource, PerItem};
 use milena_protocol::{Offset, PartitionIndex};
-use milena_tests::{ReadRecord, TestCluster, eventually};
+use milena_tests::{ReadRecord, TestCluster, client, eventually};
 
 use super::TOPIC;
 use crate::TIMEOUT;
@@ -21,8 +21,7 @@ pub(crate) fn only<K, V>(results: PerItem<K, V>) -> anyhow::Result<V> {
 
 /// Creates a topic with one partition, and waits for its leader.
 pub(super) fn create_topic(cluster: &TestCluster, name: &str, configs: &[(&str, &str)]) {
-    let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-    let topics = [NewTopic { name: name.to_owned(), partitions: Some(1), replication_factor: None, configs }];
+    let topics = [client::topic(name, 1, None, configs)];
     retry("create a topic", async || only(cluster.admin().create_topics(&topics, false).await?));
     eventually(&format!("the empty topic {name}"), TIMEOUT, || {
         read(cluster, (name, 0)).is_empty().then_some(())

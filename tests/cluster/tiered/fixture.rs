@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, ensure};
-use milena_client::admin::{ConfigChange, ConfigResource, NewTopic, OffsetSpec};
+use milena_client::admin::{ConfigChange, ConfigResource, OffsetSpec};
 use milena_core::remote::Chunk;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use milena_protocol::messages::{FetchRequest, ProduceRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{PartitionIndex, ProducerEpoch, ProducerId, Records, Timestamp, TopicId};
-use milena_tests::{Flavor, ObjectStorage, Role, TestCluster, eventually, now_ms, request};
+use milena_tests::{Flavor, ObjectStorage, Role, TestCluster, client, eventually, now_ms, request};
 
 use super::{PARTITION, TOPIC};
 use crate::TIMEOUT;
@@ -107,13 +107,7 @@ impl Tiered {
     }
 
     pub(crate) fn create_with(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> TopicId {
-        let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let topics = [NewTopic {
-            name: name.to_owned(),
-            partitions: Some(partitions),
-            replication_factor: None,
-            configs,
-        }];
+        let topics = [client::topic(name, partitions, None, configs)];
         retry("create a topic", async || only(self.cluster.admin().create_topics(&topics, false).await?))
     }
 
