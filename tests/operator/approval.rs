@@ -25,8 +25,7 @@ async fn visible(fixture: &Fixture) -> Result<Vec<Value>> {
 
 #[tokio::test]
 async fn nothing_visible_changes_before_the_approval() -> Result<()> {
-    let fixture = Fixture::new("manual").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("manual", None).await?;
     let original = with("approval", json!("Manual"));
     fixture.apply("KafkaCluster", "demo", original.clone()).await?;
     fixture.pretend_ready("demo-broker-0").await?;

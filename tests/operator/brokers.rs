@@ -29,8 +29,7 @@ async fn await_replicas(fixture: &Fixture, set: &str, count: i32) -> DynamicObje
 
 #[tokio::test]
 async fn objects_of_three_brokers_are_created() -> Result<()> {
-    let fixture = Fixture::new("three").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("three", None).await?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     await_replicas(&fixture, "demo-broker", 3).await;
     let host = |id: i32| format!("demo-broker-{id}-quorum.{}.svc:9090", fixture.namespace);
@@ -57,8 +56,7 @@ async fn objects_of_three_brokers_are_created() -> Result<()> {
 
 #[tokio::test]
 async fn dedicated_controllers_have_separate_pods_and_volumes() -> Result<()> {
-    let fixture = Fixture::new("dedicated").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("dedicated", None).await?;
     let mut cluster = brokers(5);
     cluster["spec"]["controllers"] = json!({"storage": {"size": "2Gi"}});
     fixture.apply("KafkaCluster", "demo", cluster).await?;
@@ -94,8 +92,7 @@ async fn dedicated_controllers_have_separate_pods_and_volumes() -> Result<()> {
 
 #[tokio::test]
 async fn no_broker_is_removed_while_the_cluster_does_not_respond() -> Result<()> {
-    let fixture = Fixture::new("shrink").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("shrink", None).await?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     await_replicas(&fixture, "demo-broker", 3).await;
     fixture.apply("KafkaCluster", "demo", brokers(2)).await?;
@@ -124,8 +121,7 @@ async fn no_broker_is_removed_while_the_cluster_does_not_respond() -> Result<()>
 
 #[tokio::test]
 async fn recreated_cluster_must_adopt_all_earlier_volumes() -> Result<()> {
-    let fixture = Fixture::new("fewer").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("fewer", None).await?;
     let pvcs: Vec<_> = (0..5).map(|id| format!("data-demo-broker-{id}")).collect();
     let labels =
         json!({"app.kubernetes.io/managed-by": "milena-operator", "kafka.milena.dev/cluster": "demo"});
@@ -150,8 +146,7 @@ async fn recreated_cluster_must_adopt_all_earlier_volumes() -> Result<()> {
 
 #[tokio::test]
 async fn one_broker_scales_up_to_three_that_join_its_quorum() -> Result<()> {
-    let fixture = Fixture::new("grow").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("grow", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.pretend_ready("demo-broker-0").await?;
     fixture.await_ready("KafkaCluster", "demo").await;
@@ -169,8 +164,7 @@ async fn one_broker_scales_up_to_three_that_join_its_quorum() -> Result<()> {
 
 #[tokio::test]
 async fn ready_broker_is_not_stopped_while_the_cluster_does_not_respond() -> Result<()> {
-    let fixture = Fixture::new("silent").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("silent", None).await?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     for id in 0..3 {
         fixture.pretend_ready(&format!("demo-broker-{id}")).await?;
@@ -189,8 +183,7 @@ async fn ready_broker_is_not_stopped_while_the_cluster_does_not_respond() -> Res
 
 #[tokio::test]
 async fn a_pod_gets_the_zone_of_its_node() -> Result<()> {
-    let fixture = Fixture::new("zones").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("zones", None).await?;
     fixture.apply("KafkaCluster", "demo", brokers(3)).await?;
     let pod = "demo-broker-1";
     fixture.await_object("Pod", pod).await;

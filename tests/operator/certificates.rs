@@ -75,8 +75,7 @@ fn run(dir: &Path, script: &str) -> Result<()> {
 
 #[tokio::test]
 async fn ca_lives_as_long_as_the_volumes() -> Result<()> {
-    let fixture = Fixture::new("ca-kept").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("ca-kept", None).await?;
     apply_single(&fixture, "demo", json!({})).await?;
     let owners = fixture.await_object("StatefulSet", "demo-broker").await.metadata.owner_references;
     let ca = file(&fixture, "demo-ca", "ca.crt").await?;
@@ -101,8 +100,7 @@ async fn ca_lives_as_long_as_the_volumes() -> Result<()> {
 
 #[tokio::test]
 async fn rejected_spec_can_retain_the_ca_but_cannot_delete_it() -> Result<()> {
-    let fixture = Fixture::new("ca-rejected").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("ca-rejected", None).await?;
     apply_single(&fixture, "demo", json!({"deleteClaims": true})).await?;
     await_secrets(&fixture, &CA_SECRETS, "is owned", is_owned).await;
     for delete_claims in [false, true] {
@@ -116,8 +114,7 @@ async fn rejected_spec_can_retain_the_ca_but_cannot_delete_it() -> Result<()> {
 
 #[tokio::test]
 async fn secrets_without_owner_references_are_adopted() -> Result<()> {
-    let fixture = Fixture::new("ca-adopted").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("ca-adopted", None).await?;
     apply_single(&fixture, "demo", json!({"deleteClaims": true})).await?;
     await_secrets(&fixture, &SECRETS, "is owned", is_owned).await;
     for name in SECRETS {
@@ -271,8 +268,7 @@ async fn imported_ca_is_replaced_under_load() -> Result<()> {
 
 #[tokio::test]
 async fn secret_templates_are_applied_and_removed() -> Result<()> {
-    let fixture = Fixture::new("ca-labels").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("ca-labels", None).await?;
     let templates = json!({
         "secretTemplate": {"labels": {"team": "shop", "kafka.milena.dev/cluster": "other"}},
         "caCertTemplate": {"annotations": {"replicate": "true"}},
@@ -348,8 +344,7 @@ async fn certificate_has_the_requested_subject_and_its_conditions_are_reported()
 
 #[tokio::test]
 async fn expiry_times_are_updated_while_the_spec_is_rejected() -> Result<()> {
-    let fixture = Fixture::new("ca-expiry").await?;
-    let mut operator = fixture.operator(None)?;
+    let (fixture, mut operator) = Fixture::with_operator("ca-expiry", None).await?;
     apply_single(&fixture, "demo", json!({"clusterCa": {"validityDays": 100}})).await?;
     let expiry = || async {
         let cluster = fixture.get("KafkaCluster", "demo").await?;
@@ -371,8 +366,7 @@ async fn expiry_times_are_updated_while_the_spec_is_rejected() -> Result<()> {
 
 #[tokio::test]
 async fn invalid_template_is_reported_and_the_secrets_are_created() -> Result<()> {
-    let fixture = Fixture::new("ca-bad-label").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("ca-bad-label", None).await?;
     let template = json!({"labels": {"team": "two words"}});
     apply_single(&fixture, "demo", json!({"clusterCa": {"secretTemplate": template}})).await?;
     await_secrets(&fixture, &SECRETS, "exists", |_| true).await;
@@ -382,8 +376,7 @@ async fn invalid_template_is_reported_and_the_secrets_are_created() -> Result<()
 
 #[tokio::test]
 async fn pods_do_not_change_while_a_provided_secret_cannot_be_read() -> Result<()> {
-    let fixture = Fixture::new("ca-unread").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("ca-unread", None).await?;
     apply_single(&fixture, "demo", json!({})).await?;
     fixture.await_object("Pod", "demo-broker-0").await;
     fixture.revoke(&["secrets"]).await?;
@@ -422,8 +415,7 @@ async fn name_that_the_imported_ca_forbids_is_not_signed() -> Result<()> {
 
 #[tokio::test]
 async fn ca_of_a_listener_is_published_until_no_pod_uses_it() -> Result<()> {
-    let fixture = Fixture::new("ca-listener").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("ca-listener", None).await?;
     let (first, second) = (TestCa::new("first")?.certificate, TestCa::new("second")?.certificate);
     for (name, ca) in [("first", &first), ("second", &second)] {
         fixture

@@ -20,8 +20,7 @@ pub(crate) fn with(field: &str, value: Value) -> Value {
 
 #[tokio::test]
 async fn objects_of_a_cluster_are_created() -> Result<()> {
-    let fixture = Fixture::new("objects").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("objects", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let set = fixture.await_object("StatefulSet", "demo-broker").await;
     let owner = &set.metadata.owner_references.as_ref().expect("an owner")[0];
@@ -64,34 +63,26 @@ async fn objects_of_a_cluster_are_created() -> Result<()> {
 
 #[tokio::test]
 async fn externally_changed_or_deleted_objects_are_restored() -> Result<()> {
-    let fixture = Fixture::new("repair").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("repair", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let config = fixture.await_object("ConfigMap", "demo-broker").await;
     fixture.await_object("StatefulSet", "demo-broker").await;
     let expected = config.data["data"].clone();
     fixture.merge("ConfigMap", "demo-broker", json!({"data": {"server.properties": "node.id=7"}})).await?;
-    until("the file is restored", || async {
-        (fixture.get("ConfigMap", "demo-broker").await?.data["data"] == expected).then_some(())
-    })
-    .await;
+    fixture.await_field("ConfigMap", "demo-broker", "/data", expected).await;
     for (kind, name) in
         [("Service", "demo-bootstrap"), ("NetworkPolicy", "demo-broker"), ("StatefulSet", "demo-broker")]
     {
-        let before = fixture.await_object(kind, name).await.metadata.uid;
+        let before = fixture.await_object(kind, name).await;
         fixture.delete(kind, name).await?;
-        until(&format!("{kind} {name} is recreated"), || async {
-            (fixture.get(kind, name).await?.metadata.uid != before).then_some(())
-        })
-        .await;
+        fixture.await_replaced(kind, &before).await;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn a_changed_spec_reaches_the_objects() -> Result<()> {
-    let fixture = Fixture::new("changes").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("changes", None).await?;
     fixture
         .apply(
             "KafkaCluster",
@@ -111,11 +102,8 @@ async fn a_changed_spec_reaches_the_objects() -> Result<()> {
     let mut changed = with("listeners", listeners);
     changed["spec"]["podTemplate"] = json!({"nodeSelector": {"disk": "fast"}, "annotations": {"team": "a"}});
     fixture.apply("KafkaCluster", "demo", changed).await?;
-    until("the pods get the selector", || async {
-        let set = fixture.get("StatefulSet", "demo-broker").await?;
-        (set.data["spec"]["template"]["spec"]["nodeSelector"]["disk"] == "fast").then_some(())
-    })
-    .await;
+    let selector = "/spec/template/spec/nodeSelector";
+    fixture.await_field("StatefulSet", "demo-broker", &format!("{selector}/disk"), json!("fast")).await;
     let after = fixture.await_object("StatefulSet", "demo-broker").await;
     assert_eq!(after.metadata.uid, set.metadata.uid);
     let bootstrap = fixture.await_object("Service", "demo-bootstrap").await;
@@ -123,11 +111,7 @@ async fn a_changed_spec_reaches_the_objects() -> Result<()> {
 
     // Fields that are removed from the spec are removed from the objects.
     fixture.apply("KafkaCluster", "demo", small()).await?;
-    until("the selector is gone", || async {
-        let set = fixture.get("StatefulSet", "demo-broker").await?;
-        set.data["spec"]["template"]["spec"]["nodeSelector"].is_null().then_some(())
-    })
-    .await;
+    fixture.await_field("StatefulSet", "demo-broker", selector, Value::Null).await;
     let file =
         fixture.await_object("ConfigMap", "demo-broker").await.data["data"]["server.properties"].clone();
     assert!(!file.as_str().expect("a file").contains("log.retention.hours"));
@@ -241,17 +225,13 @@ async fn immutable_fields_stay() -> Result<()> {
 
 #[tokio::test]
 async fn reserved_keys_are_rejected_and_listed() -> Result<()> {
-    let fixture = Fixture::new("owned").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("owned", None).await?;
     let keys = json!({"node.id": 7, "controller.quorum.voters": "1@a:9093", "log.retention.hours": 1});
     fixture.apply("KafkaCluster", "demo", with("config", keys)).await?;
     let message =
         fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "OperatorOwnedKey")).await;
     assert_eq!(message, "config: controller.quorum.voters, node.id are set by the operator");
-    until("an Event reports it", || async {
-        fixture.events("demo").await.contains(&"OperatorOwnedKey".to_owned()).then_some(())
-    })
-    .await;
+    fixture.await_event("demo", "OperatorOwnedKey").await;
     assert!(fixture.get("StatefulSet", "demo-broker").await.is_none());
     // kstatus treats Stalled as a failure, and the other conditions as work in progress.
     fixture.await_condition("KafkaCluster", "demo", ("Stalled", "True", "OperatorOwnedKey")).await;
@@ -271,8 +251,7 @@ async fn reserved_keys_are_rejected_and_listed() -> Result<()> {
 
 #[tokio::test]
 async fn load_balancer_listener_creates_a_service_per_broker() -> Result<()> {
-    let fixture = Fixture::new("outside").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("outside", None).await?;
     let host = "broker-{id}.kafka.example.org";
     let balancer =
         json!({"host": host, "annotations": {"external-dns.alpha.kubernetes.io/hostname": "{host}"}});
@@ -302,8 +281,7 @@ async fn load_balancer_listener_creates_a_service_per_broker() -> Result<()> {
 
 #[tokio::test]
 async fn volumes_are_expanded_if_the_storage_class_allows_it() -> Result<()> {
-    let fixture = Fixture::new("growth").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("growth", None).await?;
     for (class, grows) in [("elastic", true), ("fixed", false)] {
         let body = json!({"provisioner": "example.com/none", "allowVolumeExpansion": grows});
         fixture.apply_global("StorageClass", class, body).await?;
@@ -319,11 +297,8 @@ async fn volumes_are_expanded_if_the_storage_class_allows_it() -> Result<()> {
         let set = fixture.await_object("StatefulSet", &format!("{class}-broker")).await;
         fixture.apply("KafkaCluster", class, storage("3Gi")).await?;
         if grows {
-            until("the PVC requests more storage", || async {
-                let pvc = fixture.get("PersistentVolumeClaim", &pvc).await?;
-                (pvc.data["spec"]["resources"]["requests"]["storage"] == "3Gi").then_some(())
-            })
-            .await;
+            let requested = "/spec/resources/requests/storage";
+            fixture.await_field("PersistentVolumeClaim", &pvc, requested, json!("3Gi")).await;
         } else {
             let degraded = ("Degraded", "True", "VolumesTooSmall");
             let message = fixture.await_condition("KafkaCluster", class, degraded).await;
@@ -356,8 +331,7 @@ async fn pods_that_may_not_be_created_are_explained() -> Result<()> {
 
 #[tokio::test]
 async fn object_of_another_owner_is_not_modified() -> Result<()> {
-    let fixture = Fixture::new("conflict").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("conflict", None).await?;
     let body = json!({"spec": {"ports": [{"port": 80, "name": "web"}]}});
     fixture.apply("Service", "demo-bootstrap", body).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
@@ -376,8 +350,7 @@ async fn object_of_another_owner_is_not_modified() -> Result<()> {
 
 #[tokio::test]
 async fn recreated_cluster_adopts_its_volumes() -> Result<()> {
-    let fixture = Fixture::new("volumes").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("volumes", None).await?;
     let pvc = json!({
         "metadata": {
             "labels": {"app.kubernetes.io/managed-by": "milena-operator", "kafka.milena.dev/cluster": "demo"},
@@ -404,18 +377,14 @@ async fn recreated_cluster_adopts_its_volumes() -> Result<()> {
 }
 
 /// Waits until the StatefulSet of `demo` has the given `whenDeleted` PVC retention policy.
-async fn await_policy(fixture: &Fixture, expected: &str) {
-    until(&format!("the PVC retention policy is {expected}"), || async {
-        let set = fixture.get("StatefulSet", "demo-broker").await?;
-        (set.data["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == expected).then_some(())
-    })
-    .await;
+pub(crate) async fn await_policy(fixture: &Fixture, expected: &str) {
+    let policy = "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted";
+    fixture.await_field("StatefulSet", "demo-broker", policy, json!(expected)).await;
 }
 
 #[tokio::test]
 async fn rejected_spec_can_retain_volumes_but_not_delete_them() -> Result<()> {
-    let fixture = Fixture::new("spared").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("spared", None).await?;
     let rejected = ("Ready", "False", "OperatorOwnedKey");
     fixture.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
     await_policy(&fixture, "Delete").await;
@@ -434,8 +403,7 @@ async fn rejected_spec_can_retain_volumes_but_not_delete_them() -> Result<()> {
 
 #[tokio::test]
 async fn a_paused_cluster_is_left_alone() -> Result<()> {
-    let fixture = Fixture::new("still").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("still", None).await?;
     let mut paused = small();
     paused["metadata"]["annotations"] = json!({"kafka.milena.dev/paused": "true"});
     fixture.apply("KafkaCluster", "demo", paused).await?;
@@ -448,8 +416,7 @@ async fn a_paused_cluster_is_left_alone() -> Result<()> {
 
 #[tokio::test]
 async fn deleting_a_cluster_deletes_its_objects() -> Result<()> {
-    let fixture = Fixture::new("cascade").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("cascade", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.await_object("StatefulSet", "demo-broker").await;
     fixture.delete("KafkaCluster", "demo").await?;
@@ -470,23 +437,19 @@ async fn deleting_a_cluster_deletes_its_objects() -> Result<()> {
 
 #[tokio::test]
 async fn a_changed_configuration_restarts_the_broker_through_an_eviction() -> Result<()> {
-    let fixture = Fixture::new("roll").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("roll", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.pretend_ready("demo-broker-0").await?;
     fixture.await_ready("KafkaCluster", "demo").await;
-    let before = fixture.await_object("Pod", "demo-broker-0").await.metadata.uid;
+    let before = fixture.await_object("Pod", "demo-broker-0").await;
 
     // A change that does not affect the brokers restarts none of them.
     fixture.apply("KafkaCluster", "demo", with("allowedNamespaces", json!(["a"]))).await?;
     fixture.await_ready("KafkaCluster", "demo").await;
-    assert_eq!(fixture.await_object("Pod", "demo-broker-0").await.metadata.uid, before);
+    assert_eq!(fixture.await_object("Pod", "demo-broker-0").await.metadata.uid, before.metadata.uid);
 
     fixture.apply("KafkaCluster", "demo", with("config", json!({"num.partitions": 4}))).await?;
-    until("the pod is replaced", || async {
-        (fixture.get("Pod", "demo-broker-0").await?.metadata.uid != before).then_some(())
-    })
-    .await;
+    fixture.await_replaced("Pod", &before).await;
     fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
     fixture.pretend_ready("demo-broker-0").await?;
     fixture.await_ready("KafkaCluster", "demo").await;
@@ -500,12 +463,11 @@ async fn a_changed_configuration_restarts_the_broker_through_an_eviction() -> Re
 
 #[tokio::test]
 async fn failed_eviction_is_reported() -> Result<()> {
-    let fixture = Fixture::new("stuck").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("stuck", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.pretend_ready("demo-broker-0").await?;
     fixture.await_ready("KafkaCluster", "demo").await;
-    let before = fixture.await_object("Pod", "demo-broker-0").await.metadata.uid;
+    let before = fixture.await_object("Pod", "demo-broker-0").await;
     // The API server cannot evict a pod that two budgets select.
     let selector = json!({"matchLabels": {"kafka.milena.dev/cluster": "demo"}});
     let second = json!({"spec": {"maxUnavailable": 1, "selector": selector}});
@@ -515,17 +477,13 @@ async fn failed_eviction_is_reported() -> Result<()> {
     let message = fixture.await_condition("KafkaCluster", "demo", failed).await;
     assert!(message.starts_with("cannot evict demo-broker-0: "), "{message}");
     fixture.delete("PodDisruptionBudget", "second").await?;
-    until("the pod is replaced", || async {
-        (fixture.get("Pod", "demo-broker-0").await?.metadata.uid != before).then_some(())
-    })
-    .await;
+    fixture.await_replaced("Pod", &before).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn volumes_are_retained_or_deleted_according_to_the_spec() -> Result<()> {
-    let fixture = Fixture::new("claims").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("claims", None).await?;
     fixture.apply("KafkaCluster", "keeps", small()).await?;
     fixture.apply("KafkaCluster", "goes", with("deleteClaims", json!(true))).await?;
     for cluster in ["keeps", "goes"] {

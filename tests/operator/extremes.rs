@@ -110,8 +110,7 @@ async fn check(kind: &str, bases: &[(&str, Value)]) -> Result<()> {
         })
         .await;
         ensure!(reason != "Unreadable", "the CRD accepts a value of {path} that the operator cannot read");
-        fixture.delete(kind, &name).await?;
-        fixture.await_gone(kind, &name).await;
+        fixture.remove(kind, &name).await?;
     }
     eprintln!("{kind}: the API server accepted {accepted} of {} values", all.len());
     // A field is untested if all of its values were rejected because of another field.

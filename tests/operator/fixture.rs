@@ -30,6 +30,13 @@ impl Fixture {
         Self::with_others(name, &[]).await
     }
 
+    /// Creates a fixture and starts its operator, as [`Self::operator`] does.
+    pub(crate) async fn with_operator(name: &str, broker: Option<&TestBroker>) -> Result<(Self, Process)> {
+        let fixture = Self::new(name).await?;
+        let operator = fixture.operator(broker)?;
+        Ok((fixture, operator))
+    }
+
     /// Creates a fixture with additional watched namespaces. `others` holds their name suffixes.
     pub(crate) async fn with_others(name: &str, others: &[&str]) -> Result<Self> {
         let plane = ControlPlane::shared().await;
@@ -305,6 +312,13 @@ impl Fixture {
         Ok(())
     }
 
+    /// Deletes an object, and waits until it is gone.
+    pub(crate) async fn remove(&self, kind: &str, name: &str) -> Result<()> {
+        self.delete(kind, name).await?;
+        self.await_gone(kind, name).await;
+        Ok(())
+    }
+
     /// Waits until an object is gone.
     pub(crate) async fn await_gone(&self, kind: &str, name: &str) {
         let gone = || async { self.get(kind, name).await.is_none().then_some(()) };
@@ -378,6 +392,12 @@ impl Fixture {
     /// Returns the reasons of the Events about an object.
     pub(crate) async fn events(&self, name: &str) -> Vec<String> {
         self.event_fields(name, "reason").await
+    }
+
+    /// Waits for an Event about an object with this reason.
+    pub(crate) async fn await_event(&self, name: &str, reason: &str) {
+        let find = || async { self.events(name).await.into_iter().find(|found| found == reason) };
+        until(&format!("the Event {reason} about {name}"), find).await;
     }
 
     /// Returns the notes of the Events about an object.

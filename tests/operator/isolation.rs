@@ -38,8 +38,7 @@ async fn set_renewal_days_maximum(fixture: &Fixture, maximum: i64) -> Result<()>
 #[tokio::test]
 async fn unreadable_cluster_is_reported_and_stops_no_other() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Fixture::new("unreadable").await?;
-    let mut operator = fixture.operator(Some(&broker))?;
+    let (fixture, mut operator) = Fixture::with_operator("unreadable", Some(&broker)).await?;
     let topic = json!({"spec": {"clusterRef": {"name": "odd"}, "partitions": 1}});
     fixture.apply("KafkaCluster", "odd", small()).await?;
     fixture.apply("KafkaTopic", "orders", topic.clone()).await?;
@@ -134,8 +133,7 @@ async fn rejected_load_balancer_stops_no_other_change() -> Result<()> {
 
 #[tokio::test]
 async fn conditions_are_metrics_until_the_resource_is_deleted() -> Result<()> {
-    let fixture = Fixture::new("gauges").await?;
-    let mut operator = fixture.operator(None)?;
+    let (fixture, mut operator) = Fixture::with_operator("gauges", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let labels = format!(r#"cluster_namespace="{}",cluster_name="demo""#, fixture.namespace);
     fixture

@@ -48,8 +48,7 @@ async fn change(fixture: &Fixture, from: Value, to: Value) -> Result<()> {
 /// Replaces an object with a copy that has no owner and no managed fields, but an administrator's annotation `internal`.
 async fn restore(fixture: &Fixture, kind: &str, name: &str) -> Result<DynamicObject> {
     let mut copy = fixture.await_object(kind, name).await;
-    fixture.delete(kind, name).await?;
-    fixture.await_gone(kind, name).await;
+    fixture.remove(kind, name).await?;
     copy.annotations_mut().insert("internal".to_owned(), "true".to_owned());
     let metadata = &mut copy.metadata;
     (metadata.resource_version, metadata.managed_fields, metadata.owner_references) = (None, None, None);
@@ -65,8 +64,7 @@ async fn restart(fixture: &Fixture, id: i32) -> Result<()> {
 
 #[tokio::test]
 async fn services_lead_only_to_pods_that_require_the_declared_authentication() -> Result<()> {
-    let fixture = Fixture::new("order").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("order", None).await?;
     let secured = json!({"name": "plain", "port": 9092, "type": "NodePort", "authentication": {"type": "scram-sha-512"}});
     change(&fixture, json!({}), json!({"listeners": [secured]})).await?;
     for service in ["demo-broker-0-plain", "demo-broker-0", "demo-bootstrap", "demo-console"] {
@@ -88,8 +86,7 @@ async fn services_lead_only_to_pods_that_require_the_declared_authentication() -
 
 #[tokio::test]
 async fn listener_is_not_exposed_before_its_pod_enforces_acls() -> Result<()> {
-    let fixture = Fixture::new("exposed").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("exposed", None).await?;
     let listeners = json!([{"name": "plain", "port": 9092, "type": "NodePort"}]);
     change(&fixture, json!({}), json!({"listeners": listeners, "authorization": {"type": "simple"}})).await?;
     assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, [""; 0]);
@@ -101,8 +98,7 @@ async fn listener_is_not_exposed_before_its_pod_enforces_acls() -> Result<()> {
 
 #[tokio::test]
 async fn container_that_restarted_during_a_reverted_change_is_not_trusted() -> Result<()> {
-    let fixture = Fixture::new("reverted").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("reverted", None).await?;
     let secured = json!({"listeners": [{"name": "plain", "port": 9092, "type": "NodePort", "authentication": {"type": "scram-sha-512"}}]});
     change(&fixture, secured.clone(), json!({})).await?;
     let container = json!({"name": "broker", "image": "", "imageID": "", "restartCount": 1, "ready": true});
@@ -133,8 +129,7 @@ async fn container_that_restarted_during_a_reverted_change_is_not_trusted() -> R
 
 #[tokio::test]
 async fn service_is_closed_even_if_its_other_changes_are_rejected() -> Result<()> {
-    let fixture = Fixture::new("taken").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("taken", None).await?;
     let open = json!({"name": "plain", "port": 9092, "type": "NodePort"});
     let mut invalid = open.clone();
     invalid["authentication"] = json!({"type": "scram-sha-512"});
@@ -148,8 +143,7 @@ async fn service_is_closed_even_if_its_other_changes_are_rejected() -> Result<()
 
 #[tokio::test]
 async fn access_is_not_widened_before_the_pod_enforces_acls() -> Result<()> {
-    let fixture = Fixture::new("widened").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("widened", None).await?;
     let listeners = |kind| json!([{"name": "plain", "port": 9092, "type": kind}]);
     let before = json!({"listeners": listeners("NodePort"), "console": {"anonymousWrites": true}});
     change(
@@ -171,8 +165,7 @@ async fn listener_is_not_exposed_while_its_pod_makes_exceptions_to_acls() -> Res
         json!({"authorization": acls, "config": {"allow.everyone.if.no.acl.found": true}}),
         json!({"authorization": {"type": "simple", "superUsers": ["ANONYMOUS"]}}),
     ] {
-        let fixture = Fixture::new("exceptions").await?;
-        let _operator = fixture.operator(None)?;
+        let (fixture, _operator) = Fixture::with_operator("exceptions", None).await?;
         let listeners = json!([{"name": "plain", "port": 9092, "type": "NodePort"}]);
         change(&fixture, before, json!({"listeners": listeners, "authorization": acls})).await?;
         assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, [""; 0]);
@@ -189,8 +182,7 @@ async fn services_are_closed_for_an_edit_during_the_takeover_from_an_operator_wi
         json!({"listeners": listener("LoadBalancer", Value::Null), "authorization": {"type": "simple"}}),
         json!({"listeners": listener("NodePort", json!({"type": "scram-sha-512"}))}),
     ] {
-        let fixture = Fixture::new("takeover").await?;
-        let mut operator = fixture.operator(None)?;
+        let (fixture, mut operator) = Fixture::with_operator("takeover", None).await?;
         let open = json!([{"name": "plain", "port": 9092, "type": "NodePort"}]);
         change(
             &fixture,
@@ -214,8 +206,7 @@ async fn services_are_closed_for_an_edit_during_the_takeover_from_an_operator_wi
 
 #[tokio::test]
 async fn ports_change_after_a_restore_without_managed_fields() -> Result<()> {
-    let fixture = Fixture::new("managers").await?;
-    let mut operator = fixture.operator(None)?;
+    let (fixture, mut operator) = Fixture::with_operator("managers", None).await?;
     fixture.apply("KafkaCluster", "demo", crate::cluster::small()).await?;
     fixture.await_object("Pod", "demo-broker-0").await;
     operator.kill();
@@ -236,8 +227,7 @@ async fn ports_change_after_a_restore_without_managed_fields() -> Result<()> {
 
 #[tokio::test]
 async fn unapproved_correction_does_not_reopen_a_closed_listener() -> Result<()> {
-    let fixture = Fixture::new("corrected").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("corrected", None).await?;
     fixture.apply("KafkaCluster", "demo", crate::cluster::small()).await?;
     fixture.pretend_ready("demo-broker-0").await?;
     fixture.await_ready("KafkaCluster", "demo").await;
@@ -257,8 +247,7 @@ async fn unapproved_correction_does_not_reopen_a_closed_listener() -> Result<()>
 
 #[tokio::test]
 async fn previous_port_is_served_until_the_pod_restarts() -> Result<()> {
-    let fixture = Fixture::new("port").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("port", None).await?;
     change(&fixture, json!({}), json!({"listeners": [{"name": "plain", "port": 9095}]})).await?;
     assert_eq!(targets(&fixture, "demo-bootstrap").await?, ["0:9092", "1:9092", "2:9092"]);
     restart(&fixture, 1).await?;
@@ -272,8 +261,7 @@ async fn previous_port_is_served_until_the_pod_restarts() -> Result<()> {
 
 #[tokio::test]
 async fn node_ports_are_fixed_and_advertise_the_preferred_address() -> Result<()> {
-    let fixture = Fixture::new("fixed").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("fixed", None).await?;
     // Kubernetes allocates the lowest node ports only when all others are taken.
     let service = json!({
         "bootstrap": {"nodePort": 30001},
@@ -298,8 +286,7 @@ async fn node_ports_are_fixed_and_advertise_the_preferred_address() -> Result<()
 
 #[tokio::test]
 async fn bootstrap_load_balancer_is_awaited_and_reported() -> Result<()> {
-    let fixture = Fixture::new("balancer").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("balancer", None).await?;
     let listener =
         json!({"name": "outer", "port": 9094, "type": "LoadBalancer", "service": {"bootstrap": {}}});
     fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;

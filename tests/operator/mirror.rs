@@ -47,8 +47,7 @@ async fn mirror_applies_new_passwords_and_is_promoted_before_its_topic_changes()
     let source = SecuredBroker::start_with("SASL_PLAINTEXT", &[])?;
     let mut target = TestBroker::start_with(Flavor::Milena, &[])?;
     create(&kafka(&source.broker), "orders", 2).await?;
-    let fixture = Fixture::new("mirror").await?;
-    let operator = fixture.operator(Some(&target))?;
+    let (fixture, operator) = Fixture::with_operator("mirror", Some(&target)).await?;
     apply_with_secret(&fixture, &source.address).await?;
     await_reason(&fixture, "SecretMissing").await;
     let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 3}});
@@ -89,8 +88,7 @@ async fn promoted_mirror_reports_skipped_topics_and_late_writes_and_copies_no_mo
     for (broker, topic) in [(&source, "orders"), (&source, "taken"), (&target, "taken")] {
         create(&kafka(broker), topic, 1).await?;
     }
-    let fixture = Fixture::new("mirror-late").await?;
-    let _operator = fixture.operator(Some(&target))?;
+    let (fixture, _operator) = Fixture::with_operator("mirror-late", Some(&target)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.apply(KIND, "old", mirror(&source.bootstrap())).await?;
     fixture.await_ready(KIND, "old").await;
@@ -122,8 +120,7 @@ async fn topic_waits_until_a_wider_pattern_is_applied() -> Result<()> {
     for topic in ["orders", "later"] {
         create(&kafka(&source), topic, 1).await?;
     }
-    let fixture = Fixture::new("mirror-wider").await?;
-    let _operator = fixture.operator(Some(&target))?;
+    let (fixture, _operator) = Fixture::with_operator("mirror-wider", Some(&target)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let mut narrow = mirror(&source.bootstrap());
     narrow["spec"]["topics"] = json!("orders");
@@ -147,8 +144,7 @@ async fn topic_waits_until_a_wider_pattern_is_applied() -> Result<()> {
 async fn deletion_waits_for_a_failover_that_needs_no_source_and_no_secret() -> Result<()> {
     let (mut source, target) = (TestBroker::start()?, TestBroker::start_with(Flavor::Milena, &[])?);
     create(&kafka(&source), "orders", 1).await?;
-    let fixture = Fixture::new("mirror-failover").await?;
-    let _operator = fixture.operator(Some(&target))?;
+    let (fixture, _operator) = Fixture::with_operator("mirror-failover", Some(&target)).await?;
     fixture.apply("Secret", "login", json!({"stringData": {"security.protocol": "PLAINTEXT"}})).await?;
     apply_with_secret(&fixture, &source.bootstrap()).await?;
     fixture.await_ready(KIND, "old").await;

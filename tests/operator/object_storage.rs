@@ -67,10 +67,7 @@ async fn topics_and_users_stay_in_kafka_if_their_cluster_is_deleted_right_after_
     }
     fixture.delete("KafkaTopic", "deleted").await?;
     let requested = Timestamp::now();
-    until("the deletion is reported", || async {
-        fixture.events("deleted").await.into_iter().find(|reason| reason == "TopicDeleted")
-    })
-    .await;
+    fixture.await_event("deleted", "TopicDeleted").await;
     let notes = fixture.notes("deleted").await;
     let time = notes.iter().find_map(|note| note.split_once("the time ")?.1.parse::<Timestamp>().ok());
     assert!(time.is_some_and(|time| requested < time && time < Timestamp::now()), "{notes:?}");
@@ -163,8 +160,7 @@ async fn cluster_is_restored_after_its_pods_and_pvcs_were_deleted_without_an_ope
     operator.kill();
     kubelet.kill().await;
     for pvc in ["data-demo-broker-0", "data-demo-broker-1", "data-demo-broker-2"] {
-        fixture.delete("PersistentVolumeClaim", pvc).await?;
-        fixture.await_gone("PersistentVolumeClaim", pvc).await;
+        fixture.remove("PersistentVolumeClaim", pvc).await?;
     }
     let network = Network::new();
     for id in 0..3 {

@@ -18,8 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn an_operator_that_is_killed_resumes() -> Result<()> {
     const TOPICS: usize = 40;
     let broker = TestBroker::start()?;
-    let fixture = Fixture::new("killed").await?;
-    let mut operator = fixture.operator(Some(&broker))?;
+    let (fixture, mut operator) = Fixture::with_operator("killed", Some(&broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     for index in 0..TOPICS {
         let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 2}});
@@ -68,8 +67,7 @@ async fn only_one_of_two_operators_works() -> Result<()> {
 #[tokio::test]
 async fn idle_operator_only_renews_the_lease() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Fixture::new("steady").await?;
-    let mut operator = fixture.operator(Some(&broker))?;
+    let (fixture, mut operator) = Fixture::with_operator("steady", Some(&broker)).await?;
     let mut cluster = small();
     // The API server normalises these quantities, which must not look like drift.
     cluster["spec"]["resources"] = json!({"requests": {"cpu": "0.05", "memory": "65536Ki"}});

@@ -37,11 +37,8 @@ async fn uid(fixture: &Fixture, id: i32) -> Option<String> {
 }
 
 async fn await_budget(fixture: &Fixture, unavailable_max: i32) {
-    until(&format!("the budget is {unavailable_max}"), || async {
-        let budget = fixture.get("PodDisruptionBudget", "demo-broker").await?;
-        (budget.data["spec"]["maxUnavailable"] == unavailable_max).then_some(())
-    })
-    .await;
+    let path = "/spec/maxUnavailable";
+    fixture.await_field("PodDisruptionBudget", "demo-broker", path, json!(unavailable_max)).await;
 }
 
 #[tokio::test]
@@ -208,12 +205,8 @@ async fn internal_topics_get_more_replicas_and_brokers_are_rebalanced() -> Resul
     let fixture = Fixture::new("even").await?;
     let load = format!("load-{}", fixture.namespace);
     let offsets = "__consumer_offsets".to_owned();
-    kafka
-        .create_topics(
-            &[client::topic(&offsets, 5, Some(1), &[]), client::topic(&load, 30, Some(1), &[])],
-            false,
-        )
-        .await?;
+    let new = |name: &str, partitions: i32| client::topic(name, partitions, Some(1), &[]);
+    kafka.create_topics(&[new(&offsets, 5), new(&load, 30)], false).await?;
     let first = (0..30).map(|index| ((load.clone(), PartitionIndex(index)), vec![NodeId(0)]));
     kafka.alter_reassignments(&first.collect()).await?;
     until("broker 0 has everything", || async {
@@ -227,10 +220,7 @@ async fn internal_topics_get_more_replicas_and_brokers_are_rebalanced() -> Resul
     pretend_all_ready(&fixture).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Balanced", "False", "RebalanceOffered")).await;
     fixture.await_ready("KafkaCluster", "demo").await;
-    until("an Event offers it", || async {
-        fixture.events("demo").await.contains(&"RebalanceOffered".to_owned()).then_some(())
-    })
-    .await;
+    fixture.await_event("demo", "RebalanceOffered").await;
     let topic = kafka.describe_topics(std::slice::from_ref(&offsets)).await?.remove(&offsets).expect("it")?;
     assert!(topic.partitions.iter().all(|it| it.isr.len() == 3), "{topic:?}");
 

@@ -8,6 +8,7 @@ use milena_tests::TestBroker;
 use serde_json::json;
 
 use crate::api::until;
+use crate::cluster::await_policy;
 use crate::fixture::Fixture;
 use crate::tenants::{CLAIMED, EXISTS, READY, remove, set_status, shared_cluster, topic};
 use crate::topic::{await_config, create, describe, kafka};
@@ -138,11 +139,7 @@ async fn ownership_is_deleted_with_the_cluster_only_if_the_volumes_are() -> Resu
         .await;
     }
     let paused = json!({"annotations": {"kafka.milena.dev/paused": "true"}});
-    until("the StatefulSet retains its PVCs", || async {
-        let set = fixture.get("StatefulSet", "demo-broker").await?;
-        (set.data["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Retain").then_some(())
-    })
-    .await;
+    await_policy(&fixture, "Retain").await;
     fixture
         .merge("KafkaCluster", "demo", json!({"metadata": paused, "spec": {"deleteClaims": true}}))
         .await?;

@@ -80,8 +80,7 @@ async fn await_idle(fixture: &Fixture) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_resources_cost_no_request_once_they_are_ready() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Fixture::new("scale").await?;
-    let operator = fixture.operator(Some(&broker))?;
+    let (fixture, operator) = Fixture::with_operator("scale", Some(&broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.await_object("StatefulSet", "demo-broker").await;
     eprintln!("resident memory without topics: {:.1} MiB", resident_mib(&operator)?);

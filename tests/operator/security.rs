@@ -251,8 +251,7 @@ async fn roll(fixture: &Fixture, spec: Value) -> Result<()> {
 
 #[tokio::test]
 async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> {
-    let fixture = Fixture::new("secrets").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("secrets", None).await?;
     let mine = json!({"stringData": {"password": "mine"}});
     fixture.apply("Secret", "demo-ca-cert", mine).await?;
     let spec = json!({"spec": {"brokers": 1, "storage": {"size": "1Gi"}, "deleteClaims": true}});

@@ -184,8 +184,7 @@ async fn failed_writes_for_some_resources_do_not_stop_the_others() -> Result<()>
 #[tokio::test]
 async fn the_secret_of_a_user_follows_its_template() -> Result<()> {
     let broker = TestBroker::start()?;
-    let fixture = Fixture::new("template").await?;
-    let _operator = fixture.operator(Some(&broker))?;
+    let (fixture, _operator) = Fixture::with_operator("template", Some(&broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let mut first = None;
     for team in [Some("a"), Some("b"), None] {

@@ -127,13 +127,9 @@ async fn a_partition_decrease_is_rejected_with_both_numbers() -> Result<()> {
     let message = fixture.await_condition("KafkaTopic", "grown", expected).await;
     assert_eq!(message, "partitions can grow but never shrink: the topic has 8, the spec asks for 2");
     fixture.await_condition("KafkaTopic", "grown", ("Degraded", "True", "PartitionDecrease")).await;
-    until("an Event reports the decrease", || async {
-        fixture.events("grown").await.contains(&"PartitionDecrease".to_owned()).then_some(())
-    })
-    .await;
+    fixture.await_event("grown", "PartitionDecrease").await;
     // The resource never owned the topic, so deleting it keeps the topic.
-    fixture.delete("KafkaTopic", "grown").await?;
-    fixture.await_gone("KafkaTopic", "grown").await;
+    fixture.remove("KafkaTopic", "grown").await?;
     assert_eq!(describe(&kafka, "grown").await.map(|topic| topic.partitions.len()), Some(8));
     Ok(())
 }
@@ -178,14 +174,12 @@ async fn the_older_of_two_resources_owns_the_topic_and_leaves_it_to_the_other() 
     assert_eq!(newer.metadata.finalizers.unwrap_or_default(), Vec::<String>::new());
 
     let before = describe(&kafka, "shared").await.expect("the topic exists").id;
-    fixture.delete("KafkaTopic", "first").await?;
-    fixture.await_gone("KafkaTopic", "first").await;
+    fixture.remove("KafkaTopic", "first").await?;
     fixture.await_ready("KafkaTopic", "another").await;
     let after = describe(&kafka, "shared").await.expect("the topic exists").id;
     assert_eq!(before, after, "the same topic, with its records");
 
-    fixture.delete("KafkaTopic", "another").await?;
-    fixture.await_gone("KafkaTopic", "another").await;
+    fixture.remove("KafkaTopic", "another").await?;
     assert_eq!(describe(&kafka, "shared").await, None, "deleting the last resource deletes the topic");
     Ok(())
 }
@@ -202,13 +196,9 @@ async fn a_topic_is_deleted_or_kept_as_its_policy_says() -> Result<()> {
     assert_eq!(deleted.metadata.finalizers, Some(vec!["kafka.milena.dev/topic".to_owned()]));
     assert_eq!(retained.metadata.finalizers, None);
     fixture.apply("KafkaTopic", "changed", topic_with(1, "deletionPolicy", json!("Retain"))).await?;
-    until("the finalizer is removed after the policy change", || async {
-        fixture.get("KafkaTopic", "changed").await?.metadata.finalizers.is_none().then_some(())
-    })
-    .await;
+    fixture.await_field("KafkaTopic", "changed", "/metadata/finalizers", Value::Null).await;
     for name in ["goes", "stays", "changed"] {
-        fixture.delete("KafkaTopic", name).await?;
-        fixture.await_gone("KafkaTopic", name).await;
+        fixture.remove("KafkaTopic", name).await?;
     }
     assert_eq!(describe(&kafka, "goes").await, None);
     assert!(describe(&kafka, "stays").await.is_some());
@@ -216,8 +206,7 @@ async fn a_topic_is_deleted_or_kept_as_its_policy_says() -> Result<()> {
 
     fixture.apply("KafkaTopic", "brief", topic(1)).await?;
     until("the topic is created", || async { describe(&kafka, "brief").await.map(drop) }).await;
-    fixture.delete("KafkaTopic", "brief").await?;
-    fixture.await_gone("KafkaTopic", "brief").await;
+    fixture.remove("KafkaTopic", "brief").await?;
     assert_eq!(
         describe(&kafka, "brief").await,
         None,
@@ -231,8 +220,7 @@ async fn the_resource_is_deleted_even_if_kafka_keeps_the_topic() -> Result<()> {
     set_up!("undeletable" => fixture, broker, kafka, &[("delete.topic.enable", "false")]);
     fixture.apply("KafkaTopic", "orders", topic(1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
-    fixture.delete("KafkaTopic", "orders").await?;
-    fixture.await_gone("KafkaTopic", "orders").await;
+    fixture.remove("KafkaTopic", "orders").await?;
     assert!(describe(&kafka, "orders").await.is_some());
     assert!(fixture.events("orders").await.contains(&"TopicKept".to_owned()));
     Ok(())
@@ -243,11 +231,9 @@ async fn topics_can_be_deleted_after_their_cluster() -> Result<()> {
     set_up!("orphans" => fixture, broker, kafka);
     fixture.apply("KafkaTopic", "orders", topic(1)).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
-    fixture.delete("KafkaCluster", "demo").await?;
-    fixture.await_gone("KafkaCluster", "demo").await;
+    fixture.remove("KafkaCluster", "demo").await?;
     fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "ClusterNotFound")).await;
-    fixture.delete("KafkaTopic", "orders").await?;
-    fixture.await_gone("KafkaTopic", "orders").await;
+    fixture.remove("KafkaTopic", "orders").await?;
     assert!(
         describe(&kafka, "orders").await.is_some(),
         "the operator does not delete topics from a deleted cluster"

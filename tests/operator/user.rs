@@ -123,8 +123,7 @@ pub(crate) async fn set_password(kafka: &Admin, name: &str, password: &str) -> R
 #[tokio::test]
 async fn a_user_authenticates_with_the_secret_and_has_the_acls_of_the_spec() -> Result<()> {
     let secured = SecuredBroker::start()?;
-    let fixture = Fixture::new("users").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("users", Some(&secured.broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
     let foreign = [create_acl("User:alice", "c-"), create_acl("User:bob", "b-")];
@@ -166,8 +165,7 @@ async fn a_user_authenticates_with_the_secret_and_has_the_acls_of_the_spec() -> 
     assert!(create(&secured.client(&first)?, "b-4").await.is_err(), "the old password no longer works");
 
     let started_at = Instant::now();
-    fixture.delete("KafkaUser", "alice").await?;
-    fixture.await_gone("KafkaUser", "alice").await;
+    fixture.remove("KafkaUser", "alice").await?;
     eprintln!("deleted in {:?}", started_at.elapsed());
     fixture.await_gone("Secret", "alice").await;
     assert!(create(&secured.client(&second)?, "b-5").await.is_err());
@@ -179,8 +177,7 @@ async fn a_user_authenticates_with_the_secret_and_has_the_acls_of_the_spec() -> 
 #[tokio::test]
 async fn a_password_can_come_from_another_secret() -> Result<()> {
     let secured = SecuredBroker::start()?;
-    let fixture = Fixture::new("passwords").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("passwords", Some(&secured.broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let mut user = user(json!([may_create("a-")]));
     user["spec"]["authentication"]["password"] =
@@ -214,8 +211,7 @@ async fn a_password_can_come_from_another_secret() -> Result<()> {
 #[tokio::test]
 async fn unmanaged_secrets_and_passwords_are_not_changed() -> Result<()> {
     let secured = SecuredBroker::start()?;
-    let fixture = Fixture::new("foreign").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("foreign", Some(&secured.broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
 
@@ -238,8 +234,7 @@ async fn unmanaged_secrets_and_passwords_are_not_changed() -> Result<()> {
         kafka.describe_access_rules().await?.contains(&create_acl("User:bob", "b-")),
         "the ACLs are still applied"
     );
-    fixture.delete("KafkaUser", "bob").await?;
-    fixture.await_gone("KafkaUser", "bob").await;
+    fixture.remove("KafkaUser", "bob").await?;
     assert!(kafka.describe_passwords(&["bob".to_owned()]).await?.contains_key("bob"));
     assert!(!kafka.describe_access_rules().await?.contains(&create_acl("User:bob", "b-")));
     Ok(())
@@ -248,8 +243,7 @@ async fn unmanaged_secrets_and_passwords_are_not_changed() -> Result<()> {
 #[tokio::test]
 async fn manual_changes_in_the_cluster_are_reverted() -> Result<()> {
     let secured = SecuredBroker::start()?;
-    let fixture = Fixture::new("drifting").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("drifting", Some(&secured.broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
     fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
@@ -270,8 +264,7 @@ async fn manual_changes_in_the_cluster_are_reverted() -> Result<()> {
 #[tokio::test]
 async fn changing_the_authentication_type_changes_the_principal() -> Result<()> {
     let secured = SecuredBroker::start()?;
-    let fixture = Fixture::new("renamed").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("renamed", Some(&secured.broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
     fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
@@ -341,8 +334,7 @@ fn encrypted(ca: &TestCa, protocol: &str) -> Result<SecuredBroker> {
 async fn a_user_authenticates_with_the_certificate_in_the_secret() -> Result<()> {
     let ca = TestCa::new("demo")?;
     let secured = encrypted(&ca, "SSL")?;
-    let fixture = Fixture::new("certificates").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("certificates", Some(&secured.broker)).await?;
     // The test provides the cluster's CA.
     fixture.apply("KafkaCluster", "demo", with("nodeTls", json!(false))).await?;
     let mut user = user(json!([may_create("a-")]));
@@ -379,8 +371,7 @@ async fn a_user_authenticates_with_the_certificate_in_the_secret() -> Result<()>
 async fn a_java_client_authenticates_with_the_password_in_the_secret() -> Result<()> {
     let ca = TestCa::new("demo")?;
     let secured = encrypted(&ca, "SASL_SSL")?;
-    let fixture = Fixture::new("java").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("java", Some(&secured.broker)).await?;
     publish(&fixture, &ca).await?;
     // The test provides the cluster's CA.
     fixture.apply("KafkaCluster", "demo", with("nodeTls", json!(false))).await?;
@@ -396,8 +387,7 @@ async fn a_java_client_authenticates_with_the_password_in_the_secret() -> Result
 #[tokio::test]
 async fn a_cluster_without_authorization_is_reported_and_still_gets_the_user() -> Result<()> {
     let secured = SecuredBroker::start_with("SASL_PLAINTEXT", &[])?;
-    let fixture = Fixture::new("open").await?;
-    let _operator = fixture.operator(Some(&secured.broker))?;
+    let (fixture, _operator) = Fixture::with_operator("open", Some(&secured.broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.apply("KafkaUser", "alice", user(json!([may_create("a-")]))).await?;
     fixture.await_ready("KafkaUser", "alice").await;
@@ -406,16 +396,14 @@ async fn a_cluster_without_authorization_is_reported_and_still_gets_the_user() -
     assert!(message.starts_with("authorization: the cluster does not enforce ACLs"), "{message}");
     let client = secured.client(&secret(&fixture, "alice").await)?;
     assert_eq!(create(&client, "b-1").await?, None);
-    fixture.delete("KafkaUser", "alice").await?;
-    fixture.await_gone("KafkaUser", "alice").await;
+    fixture.remove("KafkaUser", "alice").await?;
     Ok(())
 }
 
 #[tokio::test]
 async fn quotas_are_set_changed_and_removed() -> Result<()> {
     let broker = TestBroker::start_with(Flavor::Kafka, &[])?;
-    let fixture = Fixture::new("quotas").await?;
-    let _operator = fixture.operator(Some(&broker))?;
+    let (fixture, _operator) = Fixture::with_operator("quotas", Some(&broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = Admin::new([broker.bootstrap()], Options::default());
     let by_hand = BTreeMap::from([("request_percentage".to_owned(), Some(50.0))]);
@@ -446,8 +434,7 @@ async fn quotas_are_set_changed_and_removed() -> Result<()> {
     fixture.apply("KafkaUser", "alice", with(Some(json!({"requestPercentage": 1})))).await?;
     let message = fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "QuotaExists")).await;
     assert!(message.contains("CN=alice already has request_percentage=50"), "{message}");
-    fixture.delete("KafkaUser", "alice").await?;
-    fixture.await_gone("KafkaUser", "alice").await;
+    fixture.remove("KafkaUser", "alice").await?;
     let left = Quotas::from([("request_percentage".to_owned(), 50.0)]);
     assert_eq!(kafka.describe_user_quotas().await?, BTreeMap::from([("CN=alice".to_owned(), left)]));
     Ok(())

@@ -114,8 +114,7 @@ async fn reserved_volume_is_released_if_the_manifest_is_reverted() -> Result<()>
 
 #[tokio::test]
 async fn pvc_that_never_bound_follows_the_corrected_manifest() -> Result<()> {
-    let fixture = Fixture::new("unbound").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("unbound", None).await?;
     fixture
         .apply("KafkaCluster", "demo", with("storage", json!({"size": "1Ti", "storageClassName": "locla"})))
         .await?;
@@ -131,8 +130,7 @@ async fn pvc_that_never_bound_follows_the_corrected_manifest() -> Result<()> {
 
 #[tokio::test]
 async fn failed_expansion_is_reported_and_can_be_lowered() -> Result<()> {
-    let fixture = Fixture::new("expansion").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("expansion", None).await?;
     fixture
         .apply_global(
             "StorageClass",
@@ -190,8 +188,7 @@ async fn lost_volume_is_replaced_only_if_other_brokers_have_its_data() -> Result
 
 #[tokio::test]
 async fn recreated_cluster_must_mount_all_volumes_of_a_broker() -> Result<()> {
-    let fixture = Fixture::new("omitted").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("omitted", None).await?;
     fixture.apply("KafkaCluster", "demo", with("storage", json!({"size": "1Gi", "volumes": 2}))).await?;
     fixture.await_object("Pod", "demo-broker-0").await;
     fixture.delete("KafkaCluster", "demo").await?;
@@ -220,8 +217,7 @@ async fn unbound_pvc_of_an_earlier_cluster_is_corrected_unless_it_is_being_resto
 /// The operator leaves this state if it stops after deleting a PVC, or if it had not seen the pod yet.
 #[tokio::test]
 async fn pending_pod_gets_a_new_pvc_if_its_pvc_is_gone() -> Result<()> {
-    let fixture = Fixture::new("stranded").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("stranded", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     fixture.await_field("StatefulSet", "demo-broker", "/status/replicas", json!(1)).await;
     fixture.await_field("KafkaCluster", "demo", "/status/undersizedVolumes", json!(1)).await;
@@ -236,8 +232,7 @@ async fn pending_pod_gets_a_new_pvc_if_its_pvc_is_gone() -> Result<()> {
 
 #[tokio::test]
 async fn stateful_set_is_kept_if_its_successor_would_be_rejected() -> Result<()> {
-    let fixture = Fixture::new("successor").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("successor", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let set = fixture.await_object("StatefulSet", "demo-broker").await;
     let change =
@@ -250,8 +245,7 @@ async fn stateful_set_is_kept_if_its_successor_would_be_rejected() -> Result<()>
 
 #[tokio::test]
 async fn only_broker_is_not_restarted_while_its_pvc_is_deleted() -> Result<()> {
-    let fixture = Fixture::new("deleted").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("deleted", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let pod = fixture.await_object("Pod", "demo-broker-0").await;
     fixture.bind("demo-broker-0", &fixture.namespace, "a").await?;
@@ -266,8 +260,7 @@ async fn only_broker_is_not_restarted_while_its_pvc_is_deleted() -> Result<()> {
 
 #[tokio::test]
 async fn volumes_are_retained_while_the_rest_of_the_spec_waits() -> Result<()> {
-    let fixture = Fixture::new("waiting").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("waiting", None).await?;
     let listeners =
         json!([{"name": "plain", "port": 9092, "tls": true, "certificate": {"secretName": "missing"}}]);
     for (spec, policy) in
@@ -288,8 +281,7 @@ async fn volumes_are_retained_while_the_rest_of_the_spec_waits() -> Result<()> {
 
 #[tokio::test]
 async fn pod_is_not_evicted_while_velero_restores_its_volumes() -> Result<()> {
-    let fixture = Fixture::new("velero").await?;
-    let _operator = fixture.operator(None)?;
+    let (fixture, _operator) = Fixture::with_operator("velero", None).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let mut backup = fixture.await_object("Pod", "demo-broker-0").await;
     fixture.delete("KafkaCluster", "demo").await?;
