@@ -28,13 +28,13 @@ struct Decision {
 
 /// The transactions that a point commits: those decided at least two margins before it. A partition can lack their markers.
 #[derive(Debug)]
-pub(super) struct Cut {
+pub(super) struct CommittedTransactions {
     time: Timestamp,
     margin_ms: i64,
     decisions: BTreeMap<ProducerId, BTreeMap<Timestamp, Decision>>,
 }
 
-impl Cut {
+impl CommittedTransactions {
     pub(super) fn new(time: Timestamp, margin_ms: i64) -> Self {
         Self { time, margin_ms, decisions: BTreeMap::new() }
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 
-use super::cut::Cut;
+use super::cut::CommittedTransactions;
 use super::run::{Chain, Run, Track};
 use super::{Claim, Journal, JournalName, PartitionCut, Point};
 use crate::config::Properties;
@@ -81,10 +81,10 @@ impl Window {
             tracks.sort_by_key(|it| (it.entry.epoch, it.claim != Claim::Released));
         }
         let (current, deposed) = coordinators(image, &claims);
-        let mut cut = Cut::new(time, margin_ms);
+        let mut committed = CommittedTransactions::new(time, margin_ms);
         for (node, chain) in &chains {
             if current.contains(node) || !deposed.contains(node) {
-                cut.add_commits(chain, deposed.contains(node));
+                committed.add_commits(chain, deposed.contains(node));
             }
         }
         let mut partitions = BTreeMap::new();
@@ -95,7 +95,7 @@ impl Window {
             let track =
                 claims.get(&target.key).and_then(|it| it.last()).ok_or_else(|| uncovered("has no leader"))?;
             check_claim(track, &chains, time.plus_ms(-3 * margin_ms)).map_err(uncovered)?;
-            partitions.insert(target.key, target.restore(track, Some(&cut)).map_err(uncovered)?);
+            partitions.insert(target.key, target.restore(track, Some(&committed)).map_err(uncovered)?);
         }
         Ok(Point { margin_ms, ..point(time, newest, from, partitions) })
     }
@@ -223,11 +223,15 @@ struct Target<'a> {
 
 impl Target<'_> {
     /// Without a cut, aborts the open transactions.
-    fn restore(&self, track: &Track<'_>, cut: Option<&Cut>) -> Result<PartitionCut, &'static str> {
-        let mut partition = match cut {
+    fn restore(
+        &self,
+        track: &Track<'_>,
+        committed: Option<&CommittedTransactions>,
+    ) -> Result<PartitionCut, &'static str> {
+        let mut partition = match committed {
             _ if self.topic == TRANSACTION_STATE => track.emptied(),
             _ if self.is_read_only => track.unchanged(),
-            Some(cut) => cut.apply(track, self.mirror_end)?,
+            Some(committed) => committed.apply(track, self.mirror_end)?,
             None => PartitionCut {
                 added: track.entry.open.iter().map(|it| (*it, false)).collect(),
                 ..track.unchanged()

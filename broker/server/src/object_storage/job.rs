@@ -11,7 +11,7 @@
 //! | measure | the leader | updates the metric of the bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
 //! | copy compacted | the leader | uploads one object of a compacted copy |
-//! | release | any replica | raises the retention limit to the end of the records that a new listing shows |
+//! | raise limit | any replica | raises the retention limit to the end of the records that a new listing shows |
 //!
 //! Each step has its own backoff, so a failure delays no other step. For example, deletion continues while the bucket is full.
 
@@ -54,7 +54,7 @@ const STEPS: [Step; 10] = [
     Step::Measure,
     Step::Upload,
     Step::CopyCompacted,
-    Step::Release,
+    Step::RaiseLimit,
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub(super) enum Step {
     Measure,
     Upload,
     CopyCompacted,
-    Release,
+    RaiseLimit,
 }
 
 /// The result of a step. `More` means that work remains, so the job runs again without waiting for the next task interval.
@@ -204,7 +204,7 @@ impl Job {
             Step::Measure => self.measure(partition).await?,
             Step::Upload => return self.upload(partition).await,
             Step::CopyCompacted => return self.copy_compacted(partition).await,
-            Step::Release => self.raise_limit(partition).await?,
+            Step::RaiseLimit => self.raise_limit(partition).await?,
         }
         Ok(Outcome::Done)
     }

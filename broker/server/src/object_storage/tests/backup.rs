@@ -16,7 +16,7 @@ use crate::replica::partition::tests::host::USED_PERCENT;
 use crate::replica::partition::{CleanerGuard, TableLimits};
 use crate::runtime::clock::CLOCK_OFFSET_MS;
 
-const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::CopyCompacted, Step::Release];
+const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::CopyCompacted, Step::RaiseLimit];
 
 /// Configures a compacted topic with one record in each segment.
 fn compacted(config: &mut TopicConfig) {
@@ -114,7 +114,7 @@ async fn retention_stops_at_the_first_record_that_a_listing_lacks_until_the_disk
     assert_eq!((leader.partition.clean(), leader.covered()), (Ok(0), None));
     leader.run(&STEPS[..3]).await.unwrap();
     leader.bucket.delete(&leader.chunk_keys()[2]).await.unwrap();
-    leader.run(&[Step::Release]).await.unwrap();
+    leader.run(&[Step::RaiseLimit]).await.unwrap();
     assert_eq!((leader.remote_part(), leader.partition.retention_limit().take_overrun()), (2..2, false));
     report_full_disk(&leader.partition);
     assert_eq!((leader.partition.clean(), leader.partition.retention_limit().take_overrun()), (Ok(2), true));

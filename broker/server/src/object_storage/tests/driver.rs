@@ -38,7 +38,8 @@ impl JobDriver {
         let job = self.job.get_or_insert_with(|| Job::new(remote.clone(), Resources::new(remote), entry));
         job.unchunked = is_overdue.then(|| (partition.log_end_offset(), Instant::now()));
         let mut has_more = false;
-        for step in [Step::List, Step::Cover, Step::Collect, Step::Upload, Step::CopyCompacted, Step::Release]
+        for step in
+            [Step::List, Step::Cover, Step::Collect, Step::Upload, Step::CopyCompacted, Step::RaiseLimit]
         {
             has_more |= job.run_step(step, partition).await? == Outcome::More;
         }

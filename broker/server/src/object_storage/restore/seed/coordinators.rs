@@ -19,7 +19,7 @@ use crate::coordinator::Kind;
 /// The first omitted batch is at most this much later than the restored state. A later timestamp shows a wrong clock.
 const LATE_MS_MAX: i64 = 60_000;
 /// Limit for the batches that are buffered because they may be omitted. Above it, the buffered batches stay in the log.
-const HELD_BYTES_MAX: usize = 64 << 20;
+const BUFFERED_BYTES_MAX: usize = 64 << 20;
 
 enum State {
     Groups(Box<Coordinator>),
@@ -33,8 +33,8 @@ pub(super) struct CoordinatorCut {
     /// The restore keeps all batches below this offset.
     kept_end: Offset,
     /// The batches after `until`. They are omitted, unless a data batch with an earlier timestamp follows.
-    held: Vec<RecordBatch>,
-    held_bytes: usize,
+    buffered: Vec<RecordBatch>,
+    buffered_bytes: usize,
 }
 
 impl CoordinatorCut {
@@ -50,7 +50,7 @@ impl CoordinatorCut {
         let until = Timestamp(plan.point.time.0.saturating_sub(plan.point.margin_ms));
         let kept_end =
             if plan.is_partial { cut.end } else { cut.compacted_copy.map_or(Offset::ZERO, |it| it.end) };
-        Some(Self { state, until, kept_end, held: Vec::new(), held_bytes: 0 })
+        Some(Self { state, until, kept_end, buffered: Vec::new(), buffered_bytes: 0 })
     }
 
     /// Takes the next batches of the log, and returns those that the restore is now sure to keep.
@@ -60,16 +60,16 @@ impl CoordinatorCut {
             let header = *batch.header();
             let late_ms = header.max_timestamp.0.saturating_sub(self.until.0);
             let is_data = !header.attributes.is_control() && header.count > 0;
-            let is_held = if self.held.is_empty() {
+            let is_buffered = if self.buffered.is_empty() {
                 is_data && header.base_offset >= self.kept_end && (1..=LATE_MS_MAX).contains(&late_ms)
             } else {
                 !is_data || late_ms > 0
             };
-            self.held_bytes += batch.size_bytes();
-            self.held.push(batch);
-            if !is_held || self.held_bytes > HELD_BYTES_MAX {
-                kept.append(&mut self.held);
-                self.held_bytes = 0;
+            self.buffered_bytes += batch.size_bytes();
+            self.buffered.push(batch);
+            if !is_buffered || self.buffered_bytes > BUFFERED_BYTES_MAX {
+                kept.append(&mut self.buffered);
+                self.buffered_bytes = 0;
             }
         }
         self.replay(kept)
@@ -78,7 +78,7 @@ impl CoordinatorCut {
     /// Returns the transaction markers that lie between the omitted batches. Call it once, at the end of the log.
     pub(super) fn release_markers(&mut self) -> Result<Vec<RecordBatch>, BatchError> {
         let markers =
-            self.held.iter().filter(|batch| batch.header().attributes.is_control()).cloned().collect();
+            self.buffered.iter().filter(|batch| batch.header().attributes.is_control()).cloned().collect();
         self.replay(markers)
     }
 
@@ -100,7 +100,7 @@ impl CoordinatorCut {
             }
             State::Shares(shares) => {
                 let mut left_out = Vec::new();
-                for batch in &self.held {
+                for batch in &self.buffered {
                     ShareStates::decode(batch, &mut |record| left_out.push(record.clone()))?;
                 }
                 Ok(encode::<ShareStates>(&shares.into_restore_records(now, left_out, end_of), now))
