@@ -1,13 +1,14 @@
-//! Chooses the timeline and the point of a restore. It examines the timelines from the newest to the oldest, by these rules:
+//! Chooses the timeline and the point of a restore. It examines the timelines from the newest to the oldest. For each timeline,
+//! the first row that matches applies:
 //!
 //! | The timeline | Result |
 //! |---|---|
 //! | has no journals, and an older one has journals from after its start | skipped: left by an abandoned attempt to restore |
 //! | has journals, and an older one has journals from after its start | error: two clusters shared the URL |
-//! | has more than a minute of journals after its last point, or without a point | error: too many records would be lost |
+//! | has more than a minute of journals after its last point, or that many and no point | error: too many records would be lost |
 //! | has newer data with a time before its last point, and `restore.time` is not set | error: a clock was set back |
 //! | has a point | its newest point is restored |
-//! | has a horizon or has finished its import | error: it had points, or ran without backups |
+//! | has no point, but a horizon or a finished import | error: it was in use, so older timelines are outdated |
 //! | has no journals, but metadata and later objects | error: its journals were deleted |
 //! | began with a restore | that restore is repeated, with the same source and point |
 //! | otherwise | skipped |
@@ -25,14 +26,14 @@ use super::{
     Backup, BackupError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
 };
 
-/// Two timelines may overlap by this time plus two margins, because the clocks of their clusters can differ.
+/// An older timeline may have journals up to this long, plus two margins, after a newer one began, because clocks can differ.
 const OVERLAP_MS_MAX: i64 = 1000;
 
 /// The time of the newest journal of each timeline that has one.
 type Activity = Vec<(Timeline, Timestamp)>;
 
-/// Returns the plan and the metadata of the restore, or `None` if no timeline has a backup. The caller must still raise the
-/// plan's leader epoch and producer id. `backups` are the timelines of `bucket`, oldest first.
+/// Returns the plan and the metadata of the restore, or `None` if no timeline has a backup. `backups` are the timelines of
+/// `bucket`, oldest first. The caller must raise the plan's leader epoch and producer id above those that clients can know.
 pub(super) async fn choose(
     bucket: &Arc<dyn Bucket>,
     mut backups: Vec<Backup>,
@@ -171,7 +172,8 @@ async fn check_discarded(
     )))
 }
 
-/// Fails if a timeline without a usable point has been in use for long. A restore must not fall back to an older one then.
+/// For a timeline without a usable point: fails if it has a horizon or a finished import. Either shows that a cluster has used
+/// it, so restoring an older timeline instead would silently lose that cluster's records.
 async fn check_never_had_points(search: &Search) -> Result<(), BackupError> {
     if search.horizon.is_some() || search.backup.is_imported().await? {
         return Err(search.backup.rejected(

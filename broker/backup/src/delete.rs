@@ -1,7 +1,8 @@
 //! Deletes a timeline, for `milena backup delete`.
 //!
-//! The `start` object is deleted first, so that no restore uses a partly deleted timeline. An interrupted deletion can be
-//! repeated. A restore stores its pin and then reads `start`, so a second check of the pins after that first step detects it.
+//! The `start` object is deleted first, so that no restore uses a partly deleted timeline. The pins are then checked again. A
+//! concurrent restore stores its pin before it reads `start`, so either the restore fails or this check sees its pin. An
+//! interrupted deletion can be repeated.
 
 use milena_protocol::Timestamp;
 
@@ -37,7 +38,7 @@ impl Backup {
                 "may be live: it has the chunks of a cluster without backups; if that cluster is gone, use the provider's tools",
             ));
         }
-        // Also look for unfinished imports, because the pin of a stopped cluster expires.
+        // Checking the pins is not enough: the pin of a stopped cluster expires, but its import still needs the source.
         for other in Self::all(&self.bucket).await? {
             if other.timeline.started() > self.timeline.started() && other.imports(self).await? {
                 return Err(self
@@ -61,7 +62,8 @@ impl Backup {
         for other in Self::all(&self.bucket).await? {
             other.unpin(&self.timeline).await?;
         }
-        // Delete the chunks first. After an interruption, chunks without journals would look like a cluster that only tiers.
+        // Delete the chunks before the journals. If an interruption left only chunks, `check_unused` would take them for a
+        // running cluster with tiered storage and no backup, and reject the next attempt.
         self.delete_below(&self.timeline.chunks_prefix()).await?;
         self.delete_below(&self.timeline.prefix()).await
     }
@@ -107,7 +109,8 @@ impl Backup {
     }
 }
 
-/// Returns the times of the last three ticks, newest first. They show the backup interval even if it has an extra tick.
+/// Returns the times of the last three ticks, newest first. The caller estimates the backup interval from the longer of the two
+/// gaps between them, because a long interval has an extra tick shortly before its end.
 async fn last_ticks(search: &mut Search) -> Result<Vec<Timestamp>, BackupError> {
     let mut times: Vec<Timestamp> = Vec::new();
     for _ in 0..3 {

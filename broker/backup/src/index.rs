@@ -16,9 +16,9 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// The journals per minute at the default backup interval. It only decides how many minutes are listed at once.
 const JOURNALS_PER_MINUTE: usize = 120;
-/// The number of journals that are first loaded before a time. They usually include a full tick.
+/// [`Index::load`] loads this many journals from before its range of times. They usually include a full tick.
 const DEPTH: usize = 24;
-/// Limit for the journals that are loaded before a range of times. The same limit applies within it, and after it.
+/// Limit for the loaded journals. It applies separately to those before, within and after the requested range of times.
 const DEPTH_MAX: usize = 8192;
 
 /// A journal and the size of its object.
@@ -41,7 +41,7 @@ impl Order {
 
 pub(super) struct Index {
     pub(super) node: NodeId,
-    /// The footers that the last [`Self::load`] has read, and the older ones that were loaded since.
+    /// The loaded footers. [`Self::load`] replaces them, and [`Self::load_older`] adds to them.
     pub(super) footers: BTreeMap<JournalName, Arc<Journal>>,
     /// Whether a damaged journal counts as missing.
     pub(super) skips_damage: bool,
@@ -147,7 +147,7 @@ impl Index {
 
     async fn footer(&self, (name, size_bytes): Listed) -> Result<Option<Journal>, BackupError> {
         match self.backup.journal(name, size_bytes).await {
-            // Garbage collection deletes only journals before the horizon, so a later missing journal is damage.
+            // Garbage collection can have deleted a listed journal, but only before the horizon. Any other loss is damage.
             Err(BackupError::Bucket(BucketError::NotFound)) => match self.backup.horizon().await? {
                 Some(horizon) if name.time < horizon => Ok(None),
                 _ => Err(super::damaged(&self.backup.timeline.journal_key(name), "the object is missing")),

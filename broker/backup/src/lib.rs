@@ -155,8 +155,8 @@ impl Backup {
         Search::open(self.clone(), None).await?.point_at(time).await
     }
 
-    /// Returns the newest point that is not before the horizon, using only journals up to `until`. If the last minute of these
-    /// journals has no point, the search tests only some earlier times, and can miss a short series of points.
+    /// Returns the newest point between the horizon and `until`. The last minute of journals is searched completely. Earlier
+    /// times are only sampled, so the result can be older than the newest point, or `None`.
     pub async fn last_point(&self, until: Option<Timestamp>) -> Result<Option<Point>, BackupError> {
         Search::open(self.clone(), until).await?.last_point().await
     }

@@ -17,11 +17,13 @@ use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, RestoreSettings,
 /// The time that the upload of a journal is expected to take.
 const UPLOAD_MS: i64 = 500;
 
-/// Fails if the last cluster at the URL of `own` has `cluster_id` and still stores journals. If it has a recent journal, this
-/// call waits until the next one is overdue. Does nothing if the `restore.*` keys select a backup explicitly.
+/// Fails if the old cluster is still running: the newest timeline with journals in the bucket of `own` has `cluster_id`, and
+/// still receives journals. If that timeline has a recent journal, this call waits until the next one is overdue. Does nothing if
+/// the `restore.*` keys select a backup explicitly.
 ///
-/// After a failed attempt to restore, the old brokers may run but be unable to upload. The caller then sets `extra_wait`. This
-/// call adds it to the wait, even without a recent journal, and starts to wait only after the bucket has accepted a write.
+/// The caller sets `extra_wait` after a failed attempt to restore, because a bucket failure can also have stopped the uploads of
+/// running brokers. This call then checks that the bucket accepts a write, and waits `extra_wait` longer. It waits even if there
+/// is no recent journal.
 pub async fn check_stopped(
     own: &Backup,
     settings: &RestoreSettings,
@@ -39,7 +41,7 @@ pub async fn check_stopped(
     let mut starts: Vec<_> = nodes.iter().map(|&node| (node, from)).collect();
     if !extra_wait.is_zero() {
         check_listing(own, &format!("{}-retry", own.timeline)).await?;
-        // List from each node's newest journal, because a retried upload keeps the time of its first attempt in its key.
+        // List from before each node's newest journal. A delayed journal has the time of its tick in its key, which can be old.
         for (node, start) in &mut starts {
             let newest =
                 Index::new(backup.clone(), *node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
@@ -57,7 +59,7 @@ pub async fn check_stopped(
     {
         return Ok(());
     }
-    // Always wait for a whole interval if it is short, so that the result does not depend on the clocks.
+    // Wait until the next journal is due. The clocks can be wrong, so wait at least `UPLOAD_MS`, or a whole shorter interval.
     let due_ms =
         interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
     let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait;

@@ -17,8 +17,8 @@ use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently, damaged};
 /// The placeholder for a partition that is restored from chunks alone.
 const NO_JOURNAL: JournalName = JournalName { node: NodeId::NONE, time: EARLIEST, run: 0, sequence: 0 };
 
-/// Adds the partitions that are in no journal, but in `origin`, the plan of this timeline's unfinished import. Their state comes
-/// from that plan, because the import may not have copied all their chunks.
+/// `origin` is the plan of this timeline's unfinished import. Adds the partitions that `origin` has and `point` lacks, except
+/// downloaded and deleted ones. Their cuts come from `origin`, because the import may not have copied all their chunks.
 pub(super) fn inherit(point: &mut Point, image: &MetadataImage, origin: &Plan) {
     for (key, restored) in &origin.point.partitions {
         if restored.is_downloaded || image.topic_by_id(key.topic_id).is_none() {
@@ -39,7 +39,8 @@ pub(super) fn inherit(point: &mut Point, image: &MetadataImage, origin: &Plan) {
     }
 }
 
-/// Extends each partition of `point` to the end of its chunks, and adds those with only chunks. Ignores chunks after `limit`.
+/// Extends each partition of `point` to the end of its chunks, and adds the partitions that have chunks but no usable journal
+/// entry. Ignores the chunks that were written after `limit`.
 pub(super) async fn extend(
     backup: &Backup,
     point: &mut Point,
@@ -72,7 +73,7 @@ pub(super) async fn extend(
 pub(super) fn lacks_restored_records(point: &Point, image: &MetadataImage, origin: &Plan) -> bool {
     origin.point.partitions.iter().any(|(key, restored)| {
         let is_short = point.partitions.get(key).map_or(restored.end > Offset::ZERO, |cut| {
-            // A shorter log in a journal is no loss of the backup, because an unclean election can have truncated it.
+            // If a journal shows a shorter log that is not empty, the backup lost nothing: an unclean election truncated the log.
             cut.end < restored.end && (cut.end == Offset::ZERO || cut.journal == NO_JOURNAL)
         });
         is_short && image.topic_by_id(key.topic_id).is_some()
@@ -118,7 +119,8 @@ async fn cut_from_chunks(
         .iter()
         .rev()
         .fold(cut.end, |start, span| if span.end == start { span.base } else { start });
-    // A log cannot have a gap. Restore the chunks after a gap only if that discards no records that the journals show.
+    // If the chunks have a gap, the restored log must start after it, because a log cannot have a gap. That would discard the
+    // records of `claimed`, the cut from the journals, so keep that cut if it has any.
     if start > cut.log_start && claimed.is_some_and(|claimed| claimed.end > cut.log_start) {
         return Ok(None);
     }

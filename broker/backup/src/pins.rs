@@ -11,7 +11,8 @@ use super::{Backup, BackupError, LATEST, REQUESTS_MAX, concurrently};
 
 /// A pin expires this long after its last renewal.
 const PIN_LIFETIME_MS: i64 = 7 * 24 * 3_600_000;
-/// A renewal keeps the old pin objects up to this age, because a concurrent listing can miss the new object.
+/// A renewal deletes only the pin objects that are older than this. A concurrent listing can miss the new object, and must then
+/// still find an old one.
 const PIN_OVERLAP_MS: i64 = 3_600_000;
 
 impl Backup {

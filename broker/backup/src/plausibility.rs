@@ -19,7 +19,8 @@ const JOURNALS_PER_TIME_MAX: usize = 4;
 /// With a working bucket, a broker stores its first journal within this time after its first metadata object.
 const FIRST_JOURNAL_MS: i64 = 1000;
 
-/// Fails if a journal from long before the point has newer metadata. That shows a restart of its broker with an earlier clock.
+/// Fails if a broker restarted with a clock that was set back, so that `point` is not its newest data. The evidence is a journal
+/// with a time long before the point, but with a higher metadata offset than the journal at the point.
 pub(super) async fn check_clock(backup: &Backup, point: &Point) -> Result<(), BackupError> {
     let node = point.metadata.0;
     let mut times = metadata_times(backup, &format!("{}{node}/", backup.timeline.metadata_prefix())).await?;
@@ -55,7 +56,8 @@ pub(super) async fn check_journals_exist(backup: &Backup, is_restored: bool) -> 
             .iter()
             .filter_map(|it| Some(Chunk::parse(it.name.rsplit('/').next()?, it.size_bytes)?.written)),
     );
-    // Allow more time in a restored timeline. Its chunks can come from the import, and then do not show any new records.
+    // Objects from long after the first metadata object show that the cluster ran, and so wrote journals. Allow a longer time if
+    // no chunk proves that it had new records: there are no chunks, or they can come from an import.
     let span_ms_max = if is_restored || objects.is_empty() { DISCARDED_MS_MAX } else { FIRST_JOURNAL_MS };
     if times.iter().all(|time| time.ms_since(first) <= span_ms_max) {
         return Ok(());
@@ -71,7 +73,8 @@ async fn metadata_times(backup: &Backup, prefix: &str) -> Result<Vec<Timestamp>,
     Ok(objects.iter().filter_map(|it| it.name.rsplit('/').next()?.parse().ok().map(Timestamp)).collect())
 }
 
-/// Returns the highest metadata offset in the node's last tick up to `time`. Skips damage, which may not affect the point.
+/// Returns the highest metadata offset in the node's last tick up to `time`. Skips damaged journals, because the restore may not
+/// need them.
 async fn metadata_offset(
     backup: &Backup,
     node: NodeId,

@@ -105,7 +105,7 @@ pub async fn prepare(
         check_listing(own, &own.timeline.to_string()).await?;
         return Ok(None);
     };
-    // Timelines sort by start time, so the next restore would choose the source instead of the new timeline.
+    // Timelines sort by start time. If the new one sorted before its source, the next restore would choose the source again.
     if plan.url.is_none() && own.timeline <= plan.source {
         return Err(own.rejected(format!("would begin before its source {}; check the clocks", plan.source)));
     }
@@ -170,8 +170,8 @@ async fn used_by(mut backups: Vec<Backup>) -> Result<Used, BackupError> {
     Ok(used)
 }
 
-/// Stores a test object, and checks that a listing shows it. A server that is not an object store can seem to return an empty
-/// listing, which would mean "no backup". Concurrent checks need different values of `name`.
+/// Stores a test object with `name`, and fails unless a listing shows it. This detects a server that is not an object store,
+/// whose responses can look like an empty bucket and so like "no backup". Concurrent calls need different names.
 pub(super) async fn check_listing(own: &Backup, name: &str) -> Result<(), BackupError> {
     let key = format!("{PROBES_PREFIX}{name}");
     own.bucket.put(&key, vec![Bytes::new()]).await?;

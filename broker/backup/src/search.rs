@@ -1,7 +1,8 @@
 //! Searches a timeline for points. `milena_core::remote::Window` decides whether a given time is a point.
 //!
-//! A *probe* tests the times of a few adjacent journals. The search for the newest point tests all times of the last minute. It
-//! then probes at doubling distances from both ends of the timeline, and does a binary search after the first point found.
+//! A *probe* tests the times of a few adjacent journals. The search for the newest point first tests all times of the last
+//! minute. If none is a point, it probes at doubling distances from both ends of the timeline. Once a probe finds a point, a
+//! binary search looks for a newer one between that point and the last probe that failed.
 
 use std::iter;
 use std::ops::RangeInclusive;
@@ -93,7 +94,8 @@ impl Search {
         }
     }
 
-    /// Returns the lowest value of `restore.time` that selects `point`, which must include all journals that the point needs.
+    /// Returns the lowest value of `restore.time` that selects the point at `point`. It can be later than `point`, because a
+    /// restore ignores the journals after `restore.time`, and the point needs a tick of each broker at or after its own time.
     pub(super) async fn restore_time(&mut self, point: Timestamp) -> Result<Timestamp, BackupError> {
         self.load(point, point).await?;
         // Never return a time before the timeline's start, which would select an older timeline. A journal can have such a time,
@@ -119,7 +121,7 @@ impl Search {
     pub(super) async fn partial(&mut self) -> Result<Option<Point>, BackupError> {
         self.load_newest().await?;
         let newest = self.evaluate(None, self.limit).await?;
-        // Also use the last point, because the newest journals have no `Covered` claim for a long-pending partition.
+        // Also use the last point: for a partition that has been `Pending` for long, the newest journals have no `Covered` claim.
         let (mut newest, complete) = match (newest, self.last_point().await?) {
             (Some(newest), Some(complete)) => (newest, complete),
             (newest, complete) => return Ok(newest.or(complete)),
@@ -213,7 +215,7 @@ impl Search {
         let mut times: Vec<Timestamp> = listings.iter().flatten().map(|it| it.0.time).collect();
         order.sort(&mut times);
         times.dedup();
-        // If a node's listing has reached `count_max`, its further times are unknown. So stop at the last time of that listing.
+        // A listing with `count_max` entries may be incomplete, so the result must end at that listing's last time.
         let ends_listing = |time: &Timestamp| {
             listings.iter().any(|it| it.get(count_max - 1).is_some_and(|it| it.0.time == *time))
         };
@@ -250,7 +252,8 @@ impl Search {
         Ok(None)
     }
 
-    /// Loads all footers that affect the margin at `time`, so that the result does not depend on the footers loaded before.
+    /// Returns a window with the footers up to `limit`. First loads all footers that affect the margin at `time`, so that the
+    /// margin does not depend on which footers earlier calls have loaded.
     async fn window(&mut self, time: Option<Timestamp>, limit: Timestamp) -> Result<Window, BackupError> {
         loop {
             let mut window = Window::default();
@@ -285,7 +288,7 @@ impl Search {
     }
 }
 
-/// Returns `oldest` and the times at doubling distances from both ends, newest first.
+/// Returns the times to probe, newest first: `oldest`, `newest`, and the times at doubling distances from each of them.
 fn sample_times(oldest: Timestamp, newest: Timestamp) -> Vec<Timestamp> {
     let distances = iter::successors(Some(FIRST_DISTANCE_MS), |ms| ms.checked_mul(2))
         .take_while(|ms| *ms < newest.ms_since(oldest));

@@ -66,7 +66,8 @@ pub struct Extent {
 }
 
 impl Source {
-    /// Opens the source of `plan` and its ancestors. `holder` is the bucket of the source if the plan has no URL.
+    /// Opens the source of `plan` and its ancestors. `holder` is the bucket that stores `plan`. It also has the source, unless
+    /// the plan names another URL.
     ///
     /// # Errors
     /// Fails if the `start` object of one of these timelines cannot be read.
@@ -147,7 +148,8 @@ impl Source {
         self.locate(&extents).await?.into_iter().collect()
     }
 
-    /// Returns the partition's state at the restored point. Returns `None` if the partition is downloaded, or is not in the plan.
+    /// Returns the cut of a partition whose restored records become its remote part. Returns `None` if the partition is
+    /// downloaded, or is not in the plan.
     pub fn remote_cut(&self, key: Key) -> Option<&PartitionCut> {
         self.levels[0].remote_cut(key)
     }
@@ -157,7 +159,7 @@ impl Source {
         let mut found = BTreeMap::new();
         for (backup, end) in self.inherited_ends(key) {
             for chunk in list_chunks(&backup.bucket, &backup.timeline.partition_prefix(key)).await? {
-                // If an ancestor has the same chunk, use that one, because the copy in the later timeline can be incomplete.
+                // If several timelines have the chunk, keep the oldest timeline's. An import's copy of it can be incomplete.
                 if chunk.end <= end && self.is_in_history(key, chunk) {
                     found.insert(Chunk { size_bytes: 0, ..chunk }, (chunk, backup));
                 }
@@ -172,8 +174,9 @@ impl Source {
         ends.filter(|(_, end)| chunk.end <= *end && self.is_in_history(key, chunk)).map(|it| it.0).collect()
     }
 
-    /// Returns each timeline with the offset up to which its chunks are inherited. That is at most `chunked`, because a later
-    /// chunk can be newer than the point, and its footer can have a later log start.
+    /// Returns the source and its ancestors, each with the highest offset at which an inherited chunk of it may end. That offset
+    /// is at most the cut's `chunked`. A chunk beyond it can have been written after the point, and its footer can then have a
+    /// higher log start offset than the restored log.
     fn inherited_ends(&self, key: Key) -> Vec<(&Backup, Offset)> {
         let mut end = Offset(i64::MAX);
         let ends = self.levels.iter().map_while(|level| {

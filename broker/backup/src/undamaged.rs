@@ -37,7 +37,8 @@ impl Backup {
     }
 }
 
-/// Finds the last time that reads no damaged object: steps back by doubling distances, and then does a binary search.
+/// Returns the result for the latest `restore.time` at which the search reads no damaged object. It steps back from `newest` by
+/// doubling distances until it finds such a time, and then does a binary search.
 async fn last_undamaged(search: &mut Search, newest: Timestamp) -> Result<Trial, BackupError> {
     let mut best = try_time(search, LATEST).await?;
     let (mut time, mut damaged, mut distance_ms) = (newest, newest, FIRST_DISTANCE_MS);

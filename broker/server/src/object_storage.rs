@@ -11,7 +11,8 @@
 //! | `restore` | creates the logs of a restored cluster, and imports its records |
 //! | `deletion` | deletes the chunks, journals and other objects that no replica and no restore needs |
 //!
-//! Partitions never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown waits for no request.
+//! Appends and local reads never call the bucket, so its errors cannot fail a producer or a log directory. Shutdown does not wait
+//! for requests to the bucket, except briefly for the last journal.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

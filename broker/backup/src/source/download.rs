@@ -30,7 +30,7 @@ const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
 const SHARED_BYTES_MAX: u64 = 4 << 20;
 /// Two ranges of a journal share a GET only if at most this many unneeded bytes lie between them.
 const UNUSED_BYTES_MAX: u64 = 256 << 10;
-/// Limit for the size of any GET. Only an object with a single batch of this size could exceed it.
+/// A larger GET is rejected as damage. A valid object could exceed this size only if a single batch did.
 const GET_BYTES_MAX: u64 = 1 << 30;
 
 /// The restored batches of one partition from one chunk or journal, or the markers that the plan adds.
@@ -69,7 +69,7 @@ struct Download {
     reverted: Vec<BTreeSet<Offset>>,
 }
 
-/// Yields the pieces of all layouts, each with its layout's index. After an error, the caller must ignore that layout.
+/// Yields the pieces of all layouts, each with its layout's index. After an error, ignore the later pieces with that index.
 pub fn download(layouts: Vec<Layout>) -> BoxStream<'static, Item> {
     let (mut parts, mut reverted) = (Vec::new(), Vec::new());
     for (index, layout) in layouts.into_iter().enumerate() {
@@ -142,8 +142,8 @@ impl Get {
         (self, body)
     }
 
-    /// If the chunk has been deleted, reads another chunk that contains its offsets. The source's leader can delete chunks that
-    /// others replace until it sees the pin.
+    /// If this GET's chunk has been deleted, returns the bytes of the chunk that replaced it. Otherwise returns `None`. The
+    /// source cluster can still be running, and its leaders delete replaced chunks until they see the restore's pin.
     async fn read_replacement(&mut self) -> Result<Option<Bytes>, BucketError> {
         let Some((_, part)) = self.parts.first_mut() else { return Ok(None) };
         let Data::Chunk { prefix, chunk, .. } = &mut part.data else { return Ok(None) };
@@ -213,7 +213,7 @@ impl Part {
                 return Err(PackError::Damaged("the offsets of the batches do not ascend"));
             }
             end = next;
-            // A batch can overlap two parts. Return it only for the part that contains its last offset.
+            // A batch can span the offsets of two objects. Return it only once, from the object that is read for its last offset.
             if self.offsets.start < next && next <= self.offsets.end {
                 let batch = if reverted.contains(&base) { as_abort(&batch) } else { Some(batch) };
                 piece

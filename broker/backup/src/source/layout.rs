@@ -29,7 +29,7 @@ pub struct Layout {
     pub(super) parts: Vec<Part>,
     /// The offsets of the commit markers that become abort markers.
     pub(super) reverted: BTreeSet<Offset>,
-    /// The aborted transactions, except those that only the footers of chunks list.
+    /// The aborted transactions that are known without reading a chunk. The chunks' footers can list more.
     pub aborted: Vec<AbortedTransaction>,
 }
 
@@ -42,7 +42,8 @@ pub(super) struct Part {
 }
 
 pub(super) enum Data {
-    /// `cut_end` is the partition's end at the point. Aborted transactions with a marker from that offset on are ignored.
+    /// `cut_end` is the partition's end at the point. The chunk's footer can list aborts whose markers are at or after that
+    /// offset. They are ignored, because those transactions are open at the point, and the plan decides their outcome.
     Chunk {
         prefix: Arc<str>,
         key: Key,
@@ -170,7 +171,8 @@ impl Search<'_> {
         Ok(parts)
     }
 
-    /// Searches the journals for each of `shares`. Skips a damaged journal, which leaves a gap, and stores its error in `damage`.
+    /// Returns the batches that the journals have for each of `shares`. A damaged journal is skipped, which leaves a gap in the
+    /// offsets, and its error is stored in `damage`.
     async fn journals(&self, damage: &mut Option<BucketError>) -> Result<Vec<Tail>, BucketError> {
         let mut tails = Vec::new();
         let mut by_key: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
@@ -256,7 +258,7 @@ impl Search<'_> {
             .reverted
             .extend(cut.reverted.iter().map(|it| it.marker).filter(|marker| *marker < share.offsets.end));
         layout.aborted.extend(cut.reverted.iter().filter_map(|it| abort(it.producer, it.first, it.marker)));
-        // A marker with the coordinator epoch -1 fences no coordinator.
+        // Use the coordinator epoch -1, so that the partition does not reject later markers of any coordinator as outdated.
         let value = EndTxnMarker { coordinator_epoch: -1 }.to_versioned_bytes(0);
         let mut markers = Vec::new();
         for (&(open, is_commit), count) in cut.added.iter().zip(0_i64..) {
@@ -305,7 +307,8 @@ impl Layout {
     }
 }
 
-/// Describes an aborted transaction, unless it has no records. Readers of chunks ignore its last stable offset, so 0 is safe.
+/// Returns the entry for an aborted transaction in a chunk's footer, or `None` if the transaction has no records. The entry's
+/// last stable offset is 0, because readers of chunks ignore that field.
 pub(super) fn abort(producer_id: ProducerId, first: Offset, marker: Offset) -> Option<AbortedTransaction> {
     let last_stable_offset = Offset::ZERO;
     (first < marker).then_some(AbortedTransaction {

@@ -1,6 +1,7 @@
 //! Decides which listed chunks of a partition a replica may read, and which can be deleted.
 //!
-//! Only one leader writes in a leader epoch, so two copies of the epoch are equal up to the end of the shorter one. Therefore:
+//! Only one leader writes in a leader epoch. So if two logs have the same epoch, they have equal records in it, up to the offset
+//! at which it ends in the shorter log. The key of a chunk is therefore enough to classify the chunk:
 //!
 //! - A chunk is *valid* if the replica's history has its epoch.
 //! - It is *clipped* if it extends beyond that epoch's end or the high watermark. The replica ignores the records beyond.
@@ -115,8 +116,9 @@ impl Catalog {
         after.iter().chain(before.iter().rev()).find(|span| !span.is_clipped()).map(|span| span.chunk)
     }
 
-    /// Returns the log start offset for a replica that has lost it, and knows only that it is within `remote`. The result is not
-    /// above the first chunk of any epoch there, so it cannot cause the deletion of a chunk. Needs a listing of all chunks.
+    /// Returns a safe log start offset for a replica that has lost its own, and knows only that it is within `remote`. The result
+    /// is the lowest offset of `remote` that any listed chunk contains, valid or not, or else the end of `remote`. It therefore
+    /// makes no chunk in `remote` expire. The catalog must come from a full listing.
     pub fn confirmed_start(&self, remote: Range<Offset>) -> Offset {
         let first = self.chunks.iter().find(|chunk| chunk.end > remote.start);
         first.map_or(remote.end, |chunk| chunk.base.max(remote.start).min(remote.end))
@@ -155,8 +157,9 @@ impl Catalog {
         start
     }
 
-    /// Returns the chunks that can be deleted, in ascending order: the replaced ones, and those that end at or below `floor`, the
-    /// lowest log start of all assigned replicas. `floor` does not apply to epochs above `leader_epoch`, which can reuse offsets.
+    /// Returns the chunks that can be deleted, in ascending order: the replaced ones, and those that end at or below `floor`. A
+    /// chunk with an epoch above `leader_epoch` is not deleted because of `floor`: a later leader can have written new records at
+    /// those offsets.
     pub fn garbage(&self, floor: Option<Offset>, leader_epoch: LeaderEpoch) -> Vec<Chunk> {
         let is_expired =
             |chunk: &Chunk| chunk.epoch <= leader_epoch && floor.is_some_and(|floor| chunk.end <= floor);
@@ -179,8 +182,8 @@ impl Catalog {
 }
 
 impl History {
-    /// Returns the part of `chunk` that is in this history. Ignores where the epoch starts, because retention and compaction make
-    /// that offset differ between replicas.
+    /// Returns the part of `chunk` that is in this history, if any. Only the end of the chunk's epoch limits that part. The start
+    /// of the epoch does not, because retention and compaction make that offset differ between replicas.
     fn valid_part(&self, chunk: Chunk) -> Option<Span> {
         let index = self.epochs.binary_search_by_key(&chunk.epoch, |(epoch, _)| *epoch).ok()?;
         let epoch_end = self.epochs.get(index + 1).map_or(self.end, |(_, start)| *start);

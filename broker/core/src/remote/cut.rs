@@ -5,8 +5,9 @@
 //! decision, so the restore turns commit markers after T - 2m into abort markers. A transaction without a marker commits only if
 //! a journal lists the coordinator's decision.
 //!
-//! With transaction version 1, consecutive transactions have the same producer epoch. The rules therefore tell them apart by
-//! time, and by the fact that a producer cannot begin a transaction before all markers of its previous one are replicated.
+//! With transaction version 1, consecutive transactions of a producer have the same producer epoch, so the epoch does not show
+//! which one a decision belongs to. This module uses times instead, and the fact that a producer cannot begin a transaction
+//! before all markers of its previous one are replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,9 +21,9 @@ use crate::fetcher::Key;
 #[derive(Debug, Default)]
 struct Decision {
     partitions: BTreeSet<Key>,
-    /// True if all markers were written before the point's time on every clock. The point then has them.
+    /// True if all markers were replicated at least one margin before the point. The point then contains all of them.
     is_complete: bool,
-    /// True if a current coordinator still waited for markers when its clock reached the point's time.
+    /// True if a journal at or after the point's time lists the commit as unfinished, and its broker is still the coordinator.
     is_pending: bool,
 }
 
@@ -39,8 +40,9 @@ impl CommittedTransactions {
         Self { time, margin_ms, decisions: BTreeMap::new() }
     }
 
-    /// Adds the commits that one broker's journals list. If the broker has lost a coordinator's role, a commit that it lists as
-    /// pending is not trusted to be pending, because the new coordinator may have completed it.
+    /// Adds the commit decisions that one broker's journals list. `has_deposed_coordinator` means that the broker has lost the
+    /// leadership of a `__transaction_state` partition. Its unfinished commits then do not set `is_pending`, because the new
+    /// coordinator may have finished them.
     pub(super) fn add_commits(&mut self, chain: &Chain<'_>, has_deposed_coordinator: bool) {
         let (earliest, deadline) = (self.earliest(), self.deadline());
         for journal in chain.journals.iter().filter(|it| it.taken.max(it.name.time) >= earliest) {
@@ -55,8 +57,9 @@ impl CommittedTransactions {
         }
     }
 
-    /// Returns the partition with its changed and added markers. Markers below `mirror_end` were decided in another cluster.
-    /// The error says why the outcome of a transaction is unknown.
+    /// Returns the cut of the track's partition. It lists the commit markers after T - 2m, which become abort markers, and a new
+    /// marker for each open transaction. Markers below `mirror_end` stay unchanged, because a mirror copied them from another
+    /// cluster. Fails with the reason if the journals do not show the outcome of a transaction.
     pub(super) fn apply(&self, track: &Track<'_>, mirror_end: Offset) -> Result<PartitionCut, &'static str> {
         let (mut partition, mut seen) = (track.unchanged(), BTreeSet::new());
         for (ended, taken) in
@@ -65,7 +68,8 @@ impl CommittedTransactions {
             if ended.time <= self.deadline() {
                 seen.insert((ended.producer, ended.time));
             } else if ended.time.ms_since(taken) > self.margin_ms {
-                // Other partitions can have this transaction's marker before their first loaded journal.
+                // The marker's timestamp is later than the journal that contains it, so a clock was wrong. Other partitions can
+                // have this transaction's marker in journals that are too old to be loaded, and would not abort it.
                 return Err("has a transaction marker with a future timestamp");
             } else if (partition.log_start..partition.end).contains(&ended.marker) {
                 partition.reverted.push(ended);
@@ -79,7 +83,8 @@ impl CommittedTransactions {
         Ok(partition)
     }
 
-    /// Returns whether `open` belongs to its producer's last commit, or `None` if it can also be a later transaction.
+    /// Returns true if `open` is the transaction that its producer last committed, and false if the restore must abort it.
+    /// Returns `None` if the journals do not show whether it is that transaction or the producer's next one.
     fn commits(
         &self,
         open: &OpenTransaction,
@@ -98,7 +103,7 @@ impl CommittedTransactions {
         (lacks_marker || (decision.is_pending && track.was_open(open, self.earliest()))).then_some(true)
     }
 
-    /// Returns the point's time minus one margin. While any clock shows an earlier time, no clock has reached the point.
+    /// Returns T - m. An event with an earlier timestamp, from any broker's clock, happened before the point.
     fn earliest(&self) -> Timestamp {
         self.time.plus_ms(-self.margin_ms)
     }

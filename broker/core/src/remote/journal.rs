@@ -1,7 +1,7 @@
 //! The footer of a journal. It describes the batches that one broker's leaders committed in one backup interval.
 //!
 //! A restore reads a partition from its compacted copy, then from the chunks below `chunked`, and then from the journals of one
-//! run. Times are from the clock of the journal's broker, except that the time of a commit decision is from its coordinator's.
+//! run. All times are from the clock of the journal's broker. Only the time of a commit decision is from the coordinator's clock.
 
 use milena_protocol::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -44,7 +44,7 @@ impl JournalName {
 pub struct Journal {
     /// Identifies this journal, as its key does.
     pub name: JournalName,
-    /// A time after the broker had read the high watermarks and the metadata image for this journal.
+    /// The broker's time just after it read the high watermarks and the metadata image for this tick. At least `name.time`.
     pub taken: Timestamp,
     /// True in a full tick, whose journals list all partitions that the broker leads. Other ticks list the changed ones.
     pub is_full: bool,
@@ -120,10 +120,11 @@ pub struct Entry {
     pub chunked: Offset,
     /// The time of the run's oldest journal with batches at or above `chunked`, or -1.
     pub journaled_from: Timestamp,
-    /// The run's journals list every transaction marker after this time, and the compacted copy has no later compaction. It is 0
-    /// if there is no such limit. For `__transaction_state`, the journals list every commit decision after this time.
+    /// The journals are complete only after this time, or always if it is 0. They list every later transaction marker, and the
+    /// compacted copy was made no later. For `__transaction_state`, they list every later commit decision.
     pub since: Timestamp,
-    /// The leader epochs with their first offsets. Empty if they equal those of the previous entry, except in a full tick.
+    /// The leader epochs with their first offsets. A full tick always lists them. Other ticks can leave the list empty if it has
+    /// not changed since the partition's previous entry.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// The first offset in this journal.
     pub base: Offset,
@@ -139,7 +140,7 @@ pub struct Entry {
     pub open: Vec<OpenTransaction>,
     /// All transaction markers in `base..end`.
     pub ended: Vec<EndedTransaction>,
-    /// Whether the leader compacts the log. The cluster metadata does not show this if the broker's own configuration sets it.
+    /// Whether the leader compacts the log. The stored metadata is not enough, because a broker's own default can enable that.
     pub is_compacted: bool,
 }
 

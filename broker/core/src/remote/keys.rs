@@ -24,7 +24,7 @@ pub const TIMELINE_KEY: &str = "object.storage.timeline";
 /// The text of the timestamp -1 in a key. A minus sign would be read as a separator.
 const NO_TIMESTAMP: &str = "none";
 
-/// The name of a timeline, which is the first path segment of all its keys. All methods return prefixes that end in `/`.
+/// The name of a timeline, which is the first path segment of all its keys. The prefix methods return strings that end in `/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timeline(String);
 
@@ -49,7 +49,7 @@ impl Timeline {
     /// Returns the timeline of the cluster, if it has one.
     pub fn of(image: &MetadataImage) -> Option<Self> {
         let stored = image.config(&ConfigResource::new(ResourceType::Broker, ""))?.get(TIMELINE_KEY)?;
-        // Apache Kafka stores any value for an unknown key, so a migrated cluster can have a value that is unsafe in a key.
+        // A cluster that was migrated from Apache Kafka can have any value here, so reject one that is unsafe in an object's key.
         let is_segment = !stored.is_empty() && stored.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         is_segment.then(|| Self(stored.to_string()))
     }
@@ -104,7 +104,7 @@ impl Timeline {
         format!("{self}/journal/")
     }
 
-    /// Returns the key of a journal. Its hour and its minute both count from 1970.
+    /// Returns the key of a journal. The key includes the journal's time as hours since 1970, and as minutes since 1970.
     pub fn journal_key(&self, name: JournalName) -> String {
         format!(
             "{}{}/{:07}/{:09}/{}",

@@ -71,15 +71,17 @@ pub fn is_importing(image: &MetadataImage) -> bool {
     importing_value(image).is_some()
 }
 
-/// Returns true if a restored partition has not had a leader yet. Only its first replica is sure to get all restored records.
+/// Returns true if a restored partition has not had a leader yet. Until then, only its first replica is sure to get all restored
+/// records when its broker seeds the log.
 pub fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
     partition.leader == NodeId::NONE
         && importing_value(image).and_then(|epoch| epoch.parse().ok()).map(LeaderEpoch)
             == Some(partition.leader_epoch)
 }
 
-/// Returns records that set the timeline and a running import again, for a broker that registers. If that broker has a metadata
-/// log from before a restore, with the same cluster id and epochs, Raft accepts it, and the broker misses the restore's records.
+/// Returns records that set [`TIMELINE_KEY`] and [`IMPORTING_KEY`] again to their current values. The controller appends them
+/// when a broker registers, because that broker can still have its metadata log from before a restore. If the cluster id and the
+/// epochs match, Raft continues that old log, and the broker never receives the restore's own records.
 pub(crate) fn timeline_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let cluster = ConfigResource::new(ResourceType::Broker, "");
     let Some(values) = image.config(&cluster) else { return Vec::new() };
@@ -141,7 +143,7 @@ pub fn decode_metadata(mut bytes: Bytes) -> Result<MetadataImage, MetadataError>
         let length = bytes.try_get_u32().ok().and_then(|length| usize::try_from(length).ok());
         let length = length.filter(|length| *length <= bytes.len()).ok_or(MetadataError::Truncated)?;
         let record = MetadataRecord::from_bytes(bytes.split_to(length))?;
-        // Filter again: the writer stores record types and keys that it does not know, and this version may know to omit them.
+        // Filter again, because an older writer stores all record types and keys that it does not know, even non-durable ones.
         if let Some(record) = durable_part(record) {
             image.replay(image.next_offset(), &record)?;
         }

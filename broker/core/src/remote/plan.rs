@@ -76,8 +76,8 @@ impl PartitionCut {
         self.end + self.added.len() as i64
     }
 
-    /// Returns the first offset of the earliest transaction whose marker the restore changes or adds, or else `end`. The result
-    /// can be below the log start.
+    /// Returns the offset below which the restore changes no transaction. That is the first offset of the earliest transaction
+    /// whose marker it changes or adds, or else `end`. The result can be below the log start.
     pub fn unchanged_end(&self) -> Offset {
         let reverted = self.reverted.iter().map(|it| it.first);
         reverted.chain(self.added.iter().map(|(it, _)| it.first)).fold(self.end, Offset::min)

@@ -24,8 +24,9 @@ impl Run {
         self.heads().find(|it| it.name.time >= time).filter(|_| !began_later)
     }
 
-    /// Returns the journals from `head` back to a full tick before `before`, or to the run's start. Goes further back while
-    /// `head` does not confirm that all earlier journals were stored. If a journal is missing, the error names the one after it.
+    /// Returns the consecutive journals that end with `head`. They reach back to a full tick before `before`, or to the run's
+    /// start. They also include every journal that was still being uploaded when `head` was built, to prove that none is lost. If
+    /// a needed journal is not loaded, the error is the name of the journal after it.
     pub(super) fn chain<'a>(
         &'a self,
         head: &'a Journal,
@@ -56,7 +57,7 @@ pub(super) struct Chain<'a> {
     /// The last journal.
     pub(super) head: &'a Journal,
     pub(super) journals: Vec<&'a Journal>,
-    /// The journals before the chain have no transaction marker or commit after this time.
+    /// The chain lists every transaction marker and commit after this time. Earlier ones can be in older journals.
     known_from: Timestamp,
     /// The time of the oldest journal that was read to find these journals.
     pub(super) needs_from: Timestamp,
@@ -98,7 +99,8 @@ pub(super) struct Track<'a> {
 }
 
 impl Track<'_> {
-    /// Removes the entries after the last `Covered` claim. Returns `None` without one, or if the leader epochs are unknown.
+    /// Returns the track up to its last `Covered` claim. Returns `None` if it has no such claim, or if the log has records but no
+    /// remaining entry lists their leader epochs.
     pub(super) fn last_covered(mut self) -> Option<Self> {
         let index = self.entries.iter().rposition(|(_, entry)| entry.claim == Claim::Covered)?;
         self.entries.truncate(index + 1);
@@ -116,8 +118,8 @@ impl Track<'_> {
     pub(super) fn markers(&self) -> Vec<(EndedTransaction, Timestamp)> {
         let mut markers: Vec<(EndedTransaction, Timestamp)> = Vec::new();
         for (journal, entry) in &self.entries {
-            // A broker that becomes the leader again can store offsets a second time. The later journal counts, because a
-            // truncation can have changed the batches.
+            // A broker that becomes the leader again can store the same offsets a second time, with other batches if it has
+            // truncated its log. So drop the markers that earlier journals list from this entry's base on.
             if entry.claim == Claim::Covered || entry.base < entry.end {
                 markers.truncate(markers.partition_point(|(it, _)| it.marker < entry.base));
             }
@@ -131,7 +133,7 @@ impl Track<'_> {
         self.entries.iter().any(|(journal, entry)| journal.taken <= time && entry.open.contains(open))
     }
 
-    /// Returns the partition as the last entry describes it, with no changed or added marker.
+    /// Returns the partition's cut as the last entry describes it, with no changed or added marker.
     pub(super) fn unchanged(&self) -> PartitionCut {
         let entry = self.entry;
         let epochs = self.entries.iter().map(|(_, it)| &it.epochs).rfind(|epochs| !epochs.is_empty());
@@ -151,7 +153,7 @@ impl Track<'_> {
         }
     }
 
-    /// Returns the partition as an empty log at offset 0.
+    /// Returns a cut that restores the partition as an empty log at offset 0.
     pub(super) fn emptied(&self) -> PartitionCut {
         PartitionCut {
             log_start: Offset::ZERO,

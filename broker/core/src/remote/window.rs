@@ -37,7 +37,7 @@ pub enum NoPoint {
     Uncovered(String),
 }
 
-/// The footers in which a point is searched. For each broker, the caller inserts all footers of one limited range of time.
+/// The journal footers that a search for a point has loaded. For each broker, the caller inserts all footers of one time range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Window {
     runs: BTreeMap<(NodeId, u64), Run>,
@@ -60,12 +60,13 @@ impl Window {
         self.runs.entry((name.node, name.run)).or_default().0.insert(name.sequence, journal);
     }
 
-    /// Returns the broker and the time in the key of the metadata object that [`Self::cut`] needs.
+    /// Returns the broker and the time that identify the metadata object of the point at `time`. [`Self::cut`] needs that object.
     pub fn metadata_at(&self, time: Timestamp) -> Result<(NodeId, Timestamp), NoPoint> {
         self.select(time).map(|it| (it.newest.name.node, it.newest.metadata))
     }
 
-    /// The margin at `time` depends on all journals from the returned time on. The caller must insert them.
+    /// Returns the time of the oldest journal whose clock measurements affect the margin at `time`. The caller must insert all
+    /// journals from the returned time on.
     pub fn clocks_from(&self, time: Timestamp) -> Result<Timestamp, NoPoint> {
         self.select(time).map(|it| it.from)
     }
@@ -100,7 +101,7 @@ impl Window {
         Ok(Point { margin_ms, ..point(time, newest, from, partitions) })
     }
 
-    /// Returns the broker and the time in the key of the metadata object that [`Self::partial`] needs.
+    /// Returns the broker and the time that identify the newest metadata object. [`Self::partial`] needs that object.
     pub fn newest_metadata(&self) -> Option<(NodeId, Timestamp)> {
         self.journals().max_by_key(|it| metadata_order(it)).map(|it| (it.name.node, it.metadata))
     }
@@ -159,7 +160,7 @@ impl Window {
             return Err(NoPoint::Uncovered(format!("broker {node} has no journal")));
         }
         let mut margin_ms = MARGIN_MS_MIN;
-        // A larger margin needs older journals, and their clock differences can raise the margin again.
+        // Repeat until the margin is stable: a larger margin needs older journals, which can show larger clock differences.
         while margin_ms <= MARGIN_MS_MAX {
             let mut chains = BTreeMap::new();
             for (&node, &(run, head)) in &heads {
@@ -188,8 +189,9 @@ impl Window {
         Err(NoPoint::Uncovered(format!("the clocks of the brokers differ by about {margin_ms} ms")))
     }
 
-    /// Returns each broker's last journal of its first tick at or after `time`. A broker whose tick is not the earliest counts
-    /// only if the newest metadata so far shows it as unfenced. A fenced broker that returns thus does not change the point.
+    /// Returns the head of each broker that the point at `time` uses. It starts with the brokers that have the earliest head. It
+    /// then adds each broker that is unfenced in the newest metadata of the heads chosen so far. So a broker that was fenced at
+    /// `time` does not change the point when it later writes journals again.
     fn heads(&self, time: Timestamp) -> BTreeMap<NodeId, (&Run, &Journal)> {
         let mut candidates: Vec<_> =
             self.runs.values().filter_map(|run| Some((run, run.head_at(time)?))).collect();
@@ -222,7 +224,8 @@ struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Without a cut, aborts the open transactions.
+    /// Returns the cut of this partition. `committed` decides which transactions commit. It is `None` for `restore.partial`,
+    /// which keeps all existing markers and aborts all open transactions.
     fn restore(
         &self,
         track: &Track<'_>,
@@ -272,7 +275,8 @@ fn check_claim(
         Claim::Covered if track.entry.since > since_max.max(Timestamp(0)) => {
             Err("has just changed its leader or compacted copy")
         }
-        // A broker with old metadata still claims a partition whose next leader has since been fenced.
+        // This leader's metadata shows an unfenced broker that has no usable journals. If that metadata is outdated, the other
+        // broker may have become the leader, and accepted records that the backup lacks, before it was fenced.
         Claim::Covered if track.head.brokers.iter().any(|node| !chains.contains_key(node)) => {
             Err("may have had a newer leader that has no journal")
         }
@@ -280,7 +284,7 @@ fn check_claim(
     }
 }
 
-/// Returns the current transaction coordinators, and the former ones. A broker can be both, for different partitions.
+/// Returns the brokers that lead a partition of `__transaction_state`, and those that led one earlier. A broker can be in both.
 fn coordinators(
     image: &MetadataImage,
     claims: &BTreeMap<Key, Vec<Track<'_>>>,
@@ -297,8 +301,8 @@ fn coordinators(
     (current, deposed)
 }
 
-/// Returns the margin that the journals require: the minimum, plus the largest difference between the clocks of unfenced brokers,
-/// plus the longest time by which a commit decision is ahead of its coordinator's clock.
+/// Returns the margin that the journals require. It is the sum of [`MARGIN_MS_MIN`], the largest difference between the clocks of
+/// unfenced brokers, and the longest time by which a commit's timestamp is ahead of the clock of the broker that lists it.
 fn needed_margin_ms<'a>(journals: impl Iterator<Item = &'a Journal>) -> i64 {
     let mut clocks: BTreeMap<LeaderEpoch, (BTreeSet<NodeId>, BTreeSet<i64>)> = BTreeMap::new();
     let mut ahead_ms = 0_i64;

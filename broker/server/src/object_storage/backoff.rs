@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Stores durations instead of a deadline, because adding a configured duration to an `Instant` can overflow.
+/// The state of the delay. It stores no deadline, because adding a configured duration to an `Instant` can overflow.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Backoff {
     first: Duration,

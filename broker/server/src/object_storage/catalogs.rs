@@ -63,7 +63,7 @@ struct State {
 struct Cached {
     catalog: Arc<Catalog>,
     history: History,
-    /// The highest end of any chunk. The catalog stays valid while the high watermark moves above this offset.
+    /// The highest end of any chunk. Changes of the high watermark above this offset do not affect the catalog.
     chunks_end: Offset,
 }
 
@@ -86,7 +86,8 @@ impl RemoteStorage {
         entry.filter(|entry| entry.is_for(partition))?.catalog(partition)
     }
 
-    /// Returns the catalog from a new listing of all chunks. It begins after this call, and continues if the future is dropped.
+    /// Lists all chunks, and returns the resulting catalog. The listing begins after this call, so it is never an older one. It
+    /// continues even if the future is dropped.
     pub(crate) fn refresh(self: &Arc<Self>, partition: &Arc<Partition>) -> Reply<Arc<Catalog>> {
         let (entry, partition) = (self.catalogs.entry(partition), partition.clone());
         let listed = self.share_refresh(&entry, &partition);
@@ -139,7 +140,7 @@ impl RemoteStorage {
         listed
     }
 
-    /// Like [`Self::list_fully`], but also drops the cached chunks that only an earlier listing has shown.
+    /// Lists and caches all chunks. Unlike [`Self::list_fully`], it always drops the unlisted chunks that were cached before.
     pub(super) async fn replace_cache(
         &self,
         entry: &Entry,
@@ -149,7 +150,8 @@ impl RemoteStorage {
         self.list_fully(entry, partition).await.map(drop)
     }
 
-    /// Lists and caches the chunks from the local start on. Lists all chunks instead if the result does not agree with the cache.
+    /// Lists, caches and returns the chunks from the local start on. Does a full listing instead if no cached chunk begins at or
+    /// below the local start, or if the shorter listing has a gap or shows that the cache is outdated.
     pub(super) async fn list_tail(
         &self,
         entry: &Entry,
@@ -163,7 +165,8 @@ impl RemoteStorage {
             let chunks = self.list_chunks(partition.key(), Some(&after)).await?;
             let tail = Catalog::new(chunks.clone(), &partition.history());
             let end = tail.covered_end(start);
-            // A leader must not keep a deleted chunk in its cache, or it could delete a new chunk as replaced by that one.
+            // A leader must not keep a deleted chunk in its cache. It could otherwise decide that this chunk replaces a new one,
+            // and delete the only chunk with those records.
             let is_deleted =
                 |chunk: &Chunk| chunk.base >= span.chunk.base && tail.chunks().binary_search(chunk).is_err();
             let is_stale = entry.is_leader && cached.chunks().iter().any(is_deleted);
@@ -246,9 +249,10 @@ impl Entry {
         self.previous_baseline.lock()
     }
 
-    /// Records that a follower looks for a chunk after which to resume, and returns how often it has resumed before.
+    /// Records that a follower looks for the chunk after which it restarts its log (see `tiering/resume.rs`). Returns how often
+    /// its log end has advanced between two such lookups in this leader epoch.
     ///
-    /// Resets the listing backoff if the follower has progressed, because the leader offloads more records during a delay.
+    /// If it has advanced, the next listing is not delayed, because the leader would offload more records in the meantime.
     pub(super) fn begin_lookup(&self, log_end: Offset) -> u32 {
         let mut refreshes = self.refreshes.lock();
         if refreshes.lookup_end.replace(log_end).is_some_and(|previous| previous < log_end) {

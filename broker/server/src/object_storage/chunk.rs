@@ -40,14 +40,16 @@ pub(crate) enum ChunkKind {
     Short,
     /// Like `Short`, but the chunk has no batch that begins at or above this offset.
     Until(Offset),
-    /// A chunk of this compacted copy. It can also end at the copy's end, has no producer state, and keeps its key in a retry.
+    /// A chunk of this compacted copy. It ends like `Full`, or at the copy's end. It has no producer state. Its `written` time is
+    /// the copy's id, so a retry builds a chunk with the same key.
     Of(CompactedCopy),
 }
 
 /// Builds the chunk that begins at `from`. Returns `None` if no such chunk is due, or if the records were deleted or moved to
 /// another log directory during the call. Fails unless this replica leads in `epoch`. Blocks.
 ///
-/// `seed` is the producer state at the end of the previous chunk of `epoch`. It avoids a replay of the whole segment.
+/// `seed` is the producer state at the end of the previous chunk of `epoch`. Without it, computing the state for the footer can
+/// need a replay of the whole segment.
 pub(crate) fn build_chunk(
     partition: &Partition,
     from: Offset,
@@ -88,19 +90,21 @@ pub(super) fn upload_limit(partition: &Partition, log: &Log, kind: ChunkKind) ->
     if let ChunkKind::Of(compacted_copy) = kind {
         return Some(compacted_copy.end.min(progress.last_stable_offset));
     }
-    // A backup also needs the last segment of a mirrored log. If that log is tiered, upload it only when retention waits for it.
+    // The last segment of a mirrored log is normally not uploaded (see below), but a backup needs it. If the log is also tiered,
+    // the upload lets replicas offload that segment, so it waits until retention has reached the retention limit.
     let needs_all = is_backed_up(partition)
         && (!TierState::of(partition).copies || partition.retention_limit().reached().is_some());
     if needs_all || !partition.is_read_only() {
         return Some(progress.last_stable_offset);
     }
-    // A mirror needs its last batch on disk to compare it with the source. No replica offloads a batch that is in no chunk.
+    // Stop before the last segment of a mirrored log, so that no replica can offload it. A mirror needs its last batch on disk,
+    // to compare it with the source.
     let last = log.segments().into_iter().rfind(|segment| segment.size_bytes > 0)?;
     Some(progress.last_stable_offset.min(last.base_offset))
 }
 
 /// Returns true if `remote.copy.lag.*` delays the upload of the segment with `offset`. The delay ends when the segment is
-/// inactive and has reached one of the two limits. A negative limit is never reached.
+/// inactive and has reached `remote.copy.lag.ms` or `remote.copy.lag.bytes`. A negative limit is never reached.
 fn is_copy_delayed(partition: &Partition, log: &Log, offset: Offset) -> Result<bool, StorageError> {
     let config = partition.config();
     let (lag_ms, lag_bytes) = (config.remote_copy_lag_ms, config.remote_copy_lag_bytes);
@@ -135,7 +139,7 @@ fn read_chunk(
         ChunkKind::Until(end) if end < limit => batch_boundary(log, end, limit)?,
         _ => limit,
     };
-    // Read the epochs before the log start. Epochs are removed only after the log start has risen, so these include its epoch.
+    // Read the epochs before the log start. A rising log start removes epochs, so in this order `all` includes its epoch.
     let all = log.epochs();
     let log_start = log.start_offset();
     // Offsets below the start of the first epoch count as part of that epoch.
@@ -173,7 +177,8 @@ fn read_chunk(
     Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
 }
 
-/// Returns `offset`, or the end of its batch if it is inside one. After DeleteRecords, a chunk's base can be inside a batch.
+/// Returns `offset`, or the end of its batch if it is inside one. `offset` is the base of an existing chunk, which can be inside
+/// a batch after DeleteRecords.
 fn batch_boundary(log: &Log, offset: Offset, limit: Offset) -> Result<Offset, StorageError> {
     let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
     let limits = ReadLimits { end_offset: limit, bytes_max: 1, at_least_one: true };
@@ -210,7 +215,7 @@ fn read_if_due(
     for batch in batches(bytes.clone()) {
         let header = *batch.map_err(|error| invalid(log, base, error))?.header();
         end = header.next_offset();
-        // The cleaner of Kafka 4 converts old messages to batches without a leader epoch.
+        // Accept `LeaderEpoch::NONE`: Kafka 4's cleaner writes it when it converts old messages.
         if header.leader_epoch < LeaderEpoch::NONE || end > end_offset {
             return Err(invalid(log, base, "a batch has an invalid leader epoch or offset"));
         }

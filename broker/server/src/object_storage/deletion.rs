@@ -45,8 +45,8 @@ const MISSED_NO_OPS_MAX: u32 = 10;
 /// The objects that garbage collection must keep, because a restore can need them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum Protected {
-    /// Nothing may be deleted. The timeline is pinned, importing or unreadable, still has the journals of a backup that was
-    /// turned off, or this node is isolated from the controller.
+    /// Nothing may be deleted. This applies while the timeline is pinned, importing or unreadable, while it still has the
+    /// journals of a backup that was turned off, and while this node is isolated from the controller.
     #[default]
     AllObjects,
     /// The backup has no usable horizon, so all points must stay. Only chunks that other chunks replace may be deleted.
@@ -109,7 +109,8 @@ impl GarbageCollector<'_> {
             if offset > previous || quorum.leader().borrow().is_local {
                 current_at = Instant::now();
             }
-            // An isolated node must not delete: it would miss that a topic has become tiered, and needs its superseded chunks.
+            // A node that is isolated from the controller must not delete anything. It would not learn that a topic has become
+            // tiered, and would delete superseded chunks that the topic now needs.
             let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
             let may_delete = is_current && !is_importing(&quorum.committed());
             let result = self.update_protection(backup, may_delete).await;
@@ -155,7 +156,7 @@ impl GarbageCollector<'_> {
         }
         match backup.point_at(horizon).await {
             Ok(point) => Ok(Protected::PointsFrom(Arc::new(point))),
-            // The horizon that was stored when backups were turned off is not a point. The next horizon will be one.
+            // Turning backups off stores a horizon that is not a point. Keep all points until the controller stores a new one.
             Err(BackupError::Rejected(_)) => Ok(Protected::AllPoints),
             Err(error) => Err(error),
         }

@@ -3,7 +3,7 @@
 //! | step | runs on | effect |
 //! |---|---|---|
 //! | list | the leader | finds the chunks of earlier leaders, and those whose PUT completed after its timeout |
-//! | confirm | any replica | derives a lost log start offset from a listing of all chunks |
+//! | confirm | any replica | if the replica has lost its log start offset, derives it from a full listing |
 //! | cover | the leader | finds the baseline: the compacted copy and the chunks from which the backup continues |
 //! | expire | the leader | raises the log start offset as `retention.*` requires |
 //! | offload | any replica | deletes the segments that exceed `local.retention.*`, if a new listing shows their chunks |
@@ -94,7 +94,7 @@ pub(super) struct Job {
     full_listings: Backoff,
     tail_listings: Backoff,
     limit_listings: Backoff,
-    /// Set when the job sees records that are in no chunk: the last stable offset then, and the deadline for uploading them.
+    /// Set while there are records in no chunk: the last stable offset when the job noticed them, and their upload's deadline.
     pub(super) unchunked: Option<(Offset, Instant)>,
     draft: Option<backup::Draft>,
     cleaner_guard: Option<CleanerGuard<Arc<Partition>>>,
@@ -176,7 +176,8 @@ impl Job {
                 {
                     backoff.reset(Duration::ZERO)
                 }
-                // These four steps visit all chunks, so pause them. Otherwise, they would run after each upload of a backlog.
+                // These four steps visit all chunks, so pause them for half an interval. While the job uploads a backlog, they
+                // would otherwise run again after each chunk.
                 Ok(Outcome::Done) => backoff.reset(self.remote.interval / 2),
                 Err(error) => {
                     let is_retry = backoff.has_delay();
@@ -210,7 +211,8 @@ impl Job {
     }
 
     fn report(&self, partition: &Partition, step: Step, error: &TaskError, is_retry: bool) {
-        // Count a failed upload again, because the many successful PUTs of journals can keep the error rate below the alert's.
+        // Also count a failed upload as a failed check. As a failed request alone, it may not trigger the alert on the error
+        // rate, because the many successful PUTs of journals keep that rate low.
         if matches!(step, Step::Cover | Step::Upload | Step::CopyCompacted)
             && (is_retry || matches!(error, TaskError::Rejected(_)))
         {
@@ -289,7 +291,8 @@ impl Job {
         let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
         let compacted_copies = Arc::new(self.remote.compacted_copies_if_any(partition.key()).await?);
         let listed = compacted_copies.clone();
-        // The history is read in the blocking call, because a follower may have truncated since the listing.
+        // Check the chunks against the replica's history inside the blocking call, and not earlier. A follower may have truncated
+        // its log in the meantime, and must not offload records that differ from those in the chunks.
         let offload = move |partition: &Partition| {
             let (catalog, start) =
                 (Catalog::new(chunks, &partition.history()), partition.local_start_offset());
@@ -315,7 +318,7 @@ impl Job {
         self.entry.catalog(partition).filter(|_| self.entry.is_for(partition))
     }
 
-    /// A job skips its steps without an error until the timeline is open. The task that opens the timeline reports failures.
+    /// Returns true once the timeline is open. Until then, steps do nothing, and only the task that opens it reports errors.
     fn has_timeline(&self) -> bool {
         self.remote.timeline.get().is_some()
     }

@@ -144,7 +144,8 @@ impl Schedule {
         }
     }
 
-    /// Takes the next job that must find a baseline. Skips a running job, because the next tick repeats the request.
+    /// Returns the next job that must find a baseline. Drops the request if that job is running, because the writer of journals
+    /// repeats the request at its next tick.
     fn take_search(&mut self) -> Option<(Job, Arc<Partition>)> {
         loop {
             let key = self.remote.baseline_requests.keys.lock().pop_first()?;

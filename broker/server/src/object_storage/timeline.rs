@@ -21,7 +21,7 @@ use crate::runtime::clock::now;
 
 /// Longest time between two checks for the first tiered topic.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The same limit for a cluster with a backup, which needs its timeline as soon as the cluster is created.
+/// Longest time between two checks for the timeline in a cluster with a backup, which needs it as soon as it is created.
 const BACKUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// The shortest and the longest time between two warnings that the active controller has not created the timeline.
 const REPORT_DELAY_MIN: Duration = Duration::from_secs(10);
@@ -123,7 +123,8 @@ impl RemoteStorage {
         }
     }
 
-    /// Warns if this node waits long for the timeline. An active controller without a bucket cannot report that problem itself.
+    /// Warns if this node has waited long for the active controller to create the timeline. That controller logs nothing itself
+    /// if it has no bucket configured.
     pub(super) fn report_wait(&self, is_waiting: bool, reports: &mut Backoff) {
         if !is_waiting {
             reports.reset(REPORT_DELAY_MIN);

@@ -40,7 +40,7 @@ impl Block {
     }
 }
 
-/// Checks the batches in `bytes`, and divides them into blocks. The first batch may begin below `base`, but must end above it.
+/// Checks the batches in `bytes`, and returns their blocks. The first batch may begin below `base`, but must end above it.
 pub(super) fn index(bytes: &Bytes, base: Offset) -> Result<Vec<Block>, PackError> {
     let (mut blocks, mut open) = (Vec::new(), 0_usize..0);
     let (mut end, mut max_timestamp) = (Offset::ZERO, Timestamp::NONE);

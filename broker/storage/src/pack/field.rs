@@ -88,7 +88,7 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-/// Limits `length` to `u32::MAX`. That is safe, because a footer with such a length is rejected as too large.
+/// Returns `length` as a `u32`, or `u32::MAX` if it is larger. A footer with such a length is later rejected as too large.
 pub(super) fn stored_length(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }

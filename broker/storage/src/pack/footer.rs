@@ -99,7 +99,7 @@ impl FooterWriter {
         Ok(bytes)
     }
 
-    /// Like `finish`, for a footer that cannot reach the size limit.
+    /// Returns the footer with its trailer, without checking its size. Use it only if the footer cannot reach the size limit.
     pub(super) fn finish_small(mut self) -> Bytes {
         let (length, crc) = (stored_length(self.0.len()), crc_of(&self.0));
         Trailer { length, crc, version: VERSION, magic: MAGIC }.write(&mut self.0);

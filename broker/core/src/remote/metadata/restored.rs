@@ -33,7 +33,7 @@ pub struct Restoration {
     pub brokers: BTreeSet<NodeId>,
 }
 
-/// Returns one metadata transaction that restores `backup`. Fails for metadata that no controller can have written.
+/// Returns the records of one metadata transaction that restores `backup`. Fails if `backup` is not valid cluster metadata.
 pub fn restored_records(
     backup: &MetadataImage,
     restoration: &Restoration,
@@ -91,7 +91,8 @@ fn check(topic: &TopicImage) -> Result<(), MetadataError> {
     Err(MetadataError::InvalidPartitions(topic.name.clone()))
 }
 
-/// Places a topic again if it has a replica outside `brokers`. Racks are unknown, because no broker is registered yet.
+/// Returns the replicas of each partition of `topic`. They are those of the backup, unless one of them is not in `brokers`. The
+/// whole topic is then placed again. That placement ignores racks, because no broker has registered its rack yet.
 fn replica_lists(
     topic: &TopicImage,
     brokers: &BTreeSet<NodeId>,

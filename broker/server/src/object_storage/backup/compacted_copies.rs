@@ -1,10 +1,12 @@
 //! Lists the compacted copies of a partition, and checks whether a replica can rely on the newest one.
 //!
-//! Only the complete copy with the highest id is used, because older ones may be partly deleted. Only its last chunk is compared
-//! with a replica's history, because a replica that fetched a compacted log can lack earlier epochs, or see them begin later.
+//! Only the complete copy with the highest id is used, because older ones may be partly deleted. To check that copy, a replica
+//! compares only the copy's last chunk with its history. Earlier chunks can fail the comparison although they are correct: a
+//! replica that fetched a compacted log can lack their epochs, or have later start offsets for them.
 //!
-//! A leader deletes the chunks that a copy supersedes. Such a DELETE can take effect late, even after the topic has become
-//! tiered. A replica therefore offloads their records only after the leader has stored the chunks again under new keys.
+//! While a topic is not tiered, its leader deletes the chunks that a copy supersedes. Such a DELETE can take effect late, after
+//! the topic has become tiered. A replica therefore does not offload the records of a superseded chunk until the leader has
+//! stored that chunk again under a new key.
 
 use milena_bucket::{BucketError, Object};
 use milena_core::fetcher::Key;
@@ -13,7 +15,8 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use crate::object_storage::RemoteStorage;
 
-/// A copy's id equals the leader epoch modulo this number, so that a former leader and the current one choose different ids.
+/// A copy's id is a time in ms, rounded up until `id % ID_STEP_MS == leader_epoch % ID_STEP_MS`. A former leader and the current
+/// one therefore choose different ids.
 const ID_STEP_MS: i64 = 64;
 
 /// A compacted copy, with the total size of its chunks.
@@ -87,7 +90,7 @@ impl CompactedCopies {
     pub(crate) fn valid(&self, start: Offset, history: &History) -> Option<StoredCopy> {
         let (compacted_copy, last) = (self.newest.filter(|it| it.end > start)?, *self.chunks.last()?);
         let extend = |end: Offset, chunk: &Chunk| if chunk.base <= end { end.max(chunk.end) } else { end };
-        // A log that Apache Kafka wrote can have no leader epoch until its next append.
+        // A log that Apache Kafka wrote can have no leader epoch until its next append. Then compare only the end offsets.
         let is_in_history = (history.epochs.is_empty() && history.end == compacted_copy.end)
             || Catalog::new(vec![last], history).covered_end(last.base) == compacted_copy.end;
         let is_valid = is_in_history && self.chunks.iter().fold(start, extend) == compacted_copy.end;

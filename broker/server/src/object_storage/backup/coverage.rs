@@ -1,7 +1,8 @@
 //! Computes the coverage of a leader's log: the offset up to which a compacted copy and chunks contain it. Journals start there.
 //!
-//! New chunks must not continue older ones if the cleaner has compacted the records in between. It may have removed a tombstone
-//! whose key is in an older chunk, and a restore would bring that key back. Such a log first needs a new compacted copy.
+//! If the cleaner has compacted records that are not uploaded yet, the log has no coverage until it gets a new compacted copy.
+//! More chunks are not enough: the cleaner may have removed a tombstone whose key is in an older chunk, and a restore would then
+//! bring that key back.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::object_storage::catalogs::Entry;
 use crate::replica::partition::{Partition, TierState};
 use crate::runtime::clock::now;
 
-/// Journals refer to a new compacted copy only after this delay, because they would otherwise give no point for three margins
-/// after the copy's completion. Tests use a shorter delay.
+/// Journals name a new compacted copy only after this delay. A point that uses a copy must be at least three margins later than
+/// the copy's completion, so naming it at once would leave a time without points. Tests use a shorter delay.
 pub(crate) const COMPACTED_COPY_DELAY_MS: i64 =
     if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };
 /// Limits for the scan in [`has_all_records`]: the bytes in total, and the bytes of one read.
@@ -40,9 +41,9 @@ pub(crate) struct Coverage {
 pub(crate) struct Baseline {
     pub(crate) compacted_copy: Option<StoredCopy>,
     pub(crate) since: Timestamp,
-    /// The cleaner may have compacted the records below this offset before this replica opened or fetched them.
+    /// The cleaner may have compacted the records below this offset, possibly on another replica or before a restart.
     pub(crate) cleaned_end: Offset,
-    /// Only a new compacted copy can back up the records below this offset, even if chunks contain them.
+    /// If the log has records below this offset, it has no coverage until a new compacted copy is complete.
     pub(crate) required_end: Offset,
     /// The number of times that the cleaner had started on this log when the baseline was set.
     pub(crate) cleanings: u64,
@@ -93,15 +94,16 @@ impl Entry {
         self.coverage_from(self.baseline()?, partition)
     }
 
-    /// Sets the baseline for a newly completed compacted copy. Also keeps the previous baseline if it is still valid.
+    /// Sets the baseline for a newly completed compacted copy. If the old baseline still gives a coverage, it is kept for
+    /// [`Self::journal_coverage`].
     pub(crate) fn replace_baseline(&self, baseline: Baseline, partition: &Partition) {
         let mut previous = self.lock_previous_baseline();
         let replaced = self.lock_baseline().replace(baseline);
         *previous = replaced.filter(|it| self.coverage_from(*it, partition).is_some());
     }
 
-    /// Returns the coverage for journals. For [`COMPACTED_COPY_DELAY_MS`] after a new compacted copy, that is the previous
-    /// coverage, if it is still valid.
+    /// Returns the coverage that journals report. That is normally the current one. For [`COMPACTED_COPY_DELAY_MS`] after a new
+    /// compacted copy, it is the coverage from the previous baseline, as long as that is valid.
     fn journal_coverage(&self, partition: &Partition) -> Option<Coverage> {
         let mut previous = self.lock_previous_baseline();
         let current = self.coverage(partition)?;
@@ -111,7 +113,7 @@ impl Entry {
             .coverage_from(baseline, partition)
             .filter(|_| is_recent && TierState::of(partition).allows_compacted_copies());
         if earlier.is_none() {
-            // Never use the previous baseline again. Garbage collection assumes that later points never use an older copy.
+            // Drop the previous baseline for good. Garbage collection assumes that a later point never uses an older copy.
             *previous = None;
         }
         Some(earlier.unwrap_or(current))
@@ -152,8 +154,9 @@ pub(crate) fn is_or_was_compacted(partition: &Partition) -> bool {
     partition.config().cleanup_compact || partition.cleaner().cleaned_to() > partition.local_start_offset()
 }
 
-/// Scans the log, and returns true if it has a leader epoch and a record at each of `offsets`. The cleaner's checkpoint cannot
-/// show this, because the replica may have fetched a log that was already compacted. Blocks.
+/// Returns true if the log has a leader epoch and a record at each of `offsets`, which proves that compaction removed none of
+/// them. Returns false if the scan would exceed [`SCAN_BYTES_MAX`]. The cleaner's checkpoint cannot replace the scan, because the
+/// replica may have fetched a log that was already compacted. Blocks.
 pub(crate) fn has_all_records(partition: &Partition, offsets: Range<Offset>) -> Result<bool, ErrorCode> {
     partition.read_log(|log| is_dense(log, offsets))
 }

@@ -44,19 +44,21 @@ use cursor::Tick;
 use leaders::Leaders;
 use upload::{Status, Store, Uploads};
 
-/// A journal ends when its batches reach this size. Each log directory gets an equal part, and can exceed it by one batch.
+/// A journal ends when its batches reach this size. Each log directory may fill an equal share of it, plus one batch.
 const JOURNAL_BYTES_MAX: usize = 64 << 20;
 /// One in this many ticks is a full tick, which lists all partitions that the broker leads.
 const TICKS_PER_FULL: u64 = 20;
 /// A tick that is delayed by more than this skips the batches that have been uploaded as chunks in the meantime.
 const TICK_DELAY_MAX: Duration = Duration::from_secs(10);
-/// A long interval has an extra tick this long before its end. During a long pause, records can be deleted before a journal has
-/// them, and a coordinator's list of commits can overflow. The first tick after that is not a point, but the second one is.
+/// An interval of more than twice this time has an extra tick this long before its end. During a long pause, records can be
+/// deleted before a journal has them, and a coordinator's list of commits can overflow. The first tick after the pause is then
+/// not a point. That first tick is the extra one, so the regular tick after it is still a point.
 const EXTRA_TICK_LEAD_MS: i64 = 2_000;
 const TIMELINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause before a new run, after a journal could not be built.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
-/// At shutdown, journals continue for this long, because a restore omits the commits from the last moments before its point.
+/// A restore aborts transactions that committed just before its point. Journals therefore continue this long at shutdown, so that
+/// the last point includes the last commits.
 const CLOSE_DELAY_MS: i64 = 250;
 const CLOSE_INTERVAL_MS_MAX: i64 = 500;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -98,7 +100,8 @@ impl Journals {
         });
     }
 
-    /// At shutdown, waits until journals contain all committed records. Gives up if the bucket fails or is slow. Ticks continue.
+    /// At shutdown, shortens the interval and waits until journals contain all committed records. Returns earlier if an upload
+    /// fails, or after [`CLOSE_TIMEOUT`]. It does not stop the ticks.
     pub(crate) async fn close(&self) {
         self.interval_ms.send_modify(|interval_ms| *interval_ms = CLOSE_INTERVAL_MS_MAX.min(*interval_ms));
         let (after, mut status) = (now().plus_ms(CLOSE_DELAY_MS), self.status.subscribe());
@@ -157,7 +160,7 @@ struct Run {
     uploads: Uploads,
     leaders: Leaders,
     responded: commits::Responded,
-    /// The name of the next journal, with the time of the last tick.
+    /// The name of the next journal. Its `time` is that of the last tick, until the next tick begins.
     name: JournalName,
     /// The time in the key of the last metadata object, and an image with the same contents as that object.
     metadata: Option<(Timestamp, Arc<MetadataImage>)>,
@@ -180,7 +183,8 @@ impl Run {
 
     async fn tick(&mut self, tick: Tick) -> anyhow::Result<()> {
         let mut decided = commits::ask(&self.sources, &mut self.responded).await;
-        // Use the committed image, because a replica becomes the leader before the applied image shows that.
+        // The image must show every leadership in which this broker accepted records. So use the newest committed image: the
+        // image that the broker has applied is published only after its replicas have become leaders.
         let quorum = self.sources.quorum.clone();
         let image = self.leaders.begin(tick, self.responded.clone(), move || quorum.committed()).await?;
         let (taken, clock) = (now().max(tick.time), self.sources.quorum.clock_offset());

@@ -47,7 +47,8 @@ struct Points {
 }
 
 impl RemoteStorage {
-    /// Records the result of a journal's upload. With a time, all partitions that this broker leads are backed up to that time.
+    /// Records the result of a journal's upload. `Ok(Some(time))` means that all partitions that this broker leads are backed up
+    /// to `time`. `Ok(None)` only clears the last error.
     pub(crate) fn report_journal(&self, result: Result<Option<Timestamp>, &BucketError>) {
         self.status.lock().record_journal(result);
     }
@@ -142,7 +143,7 @@ impl State {
         }
     }
 
-    /// Returns `now`, or a later time if the clock was set back since the last journal.
+    /// Returns the time for computing the lag: `now`, or `journaled` plus the monotonic time since then, if that is later.
     fn corrected_time(&self, now: Timestamp) -> Timestamp {
         let elapsed_ms = self.journaled_at.map_or(0, |at| at.elapsed().as_millis());
         now.max(self.journaled.plus_ms(i64::try_from(elapsed_ms).unwrap_or(i64::MAX)))

@@ -1,6 +1,6 @@
 //! The leader of a partition deletes the chunks and compacted copies that no replica and no restorable point needs.
 //!
-//! An object is deleted only if it is unneeded both in the leader's current state and at the horizon's point.
+//! An object is deleted only if neither the leader's current state nor the point at the horizon needs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,9 +25,9 @@ const COMPACTED_COPY_OBJECTS_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct ChunkDeleter {
     garbage_since: BTreeMap<Chunk, Instant>,
-    /// The limits with which all unneeded compacted copies were deleted. No listing is necessary until the limits change.
+    /// The limits of the last call that deleted all unneeded compacted copies. No listing is necessary until the limits change.
     collected: Option<CompactedCopyLimits>,
-    /// True once the chunks were listed again at a time when deletion was allowed, which is never during an import.
+    /// True once the chunks were listed again before the first deletion. That listing is always after the end of an import.
     has_listed: bool,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Limits {
 pub(super) struct CompactedCopyLimits {
     /// All compacted copies with a lower id can be deleted.
     oldest: Option<Timestamp>,
-    /// Incomplete copies with a lower id can be deleted. They would not be used even if a former leader completed them.
+    /// Incomplete copies with a lower id can be deleted. A restore would not use one even if a former leader completed it.
     current: Option<Timestamp>,
     /// An object of a copy can be deleted if it ends at or below this offset, and the copy's id is at most this time.
     expired: Option<(Offset, Timestamp)>,
@@ -80,7 +80,8 @@ impl ChunkDeleter {
     ) -> Result<Outcome, TaskError> {
         let (key, mut planned) = (partition.key(), self.plan(remote, entry, partition));
         if !self.has_listed && planned.as_ref().is_some_and(|(due, _)| !due.is_empty()) {
-            // List again, because an import also caches chunks that exist only in the source. Those must not replace others.
+            // List again before the first deletion. After an import, the cache can have chunks that exist only in the source. A
+            // chunk of this timeline must not be deleted because such a chunk replaces it.
             remote.replace_cache(entry, partition).await?;
             self.has_listed = true;
             planned = self.plan(remote, entry, partition);
@@ -97,7 +98,7 @@ impl ChunkDeleter {
         Ok(Outcome::More)
     }
 
-    /// Returns the chunks to delete now, or `None` if nothing may be deleted.
+    /// Returns the chunks to delete now and the limits that selected them, or `None` if nothing may be deleted.
     fn plan(
         &mut self,
         remote: &RemoteStorage,
@@ -114,7 +115,8 @@ impl ChunkDeleter {
             log_start: state.remote.start,
             floor: partition.lowest_start_offset(),
             compacted_copy: entry.coverage(partition).and_then(|coverage| coverage.compacted_copy),
-            // Check `is_tiered` too, because a follower may have offloaded before `remote.log.copy.disable` was set.
+            // A tiered topic does not count as local even if `remote.log.copy.disable` stops the offloading, because a follower
+            // may have offloaded records before that was set.
             is_local: state.allows_compacted_copies() && !state.is_tiered,
         };
         // Check the leader epoch last, to prove that all values above were read in that epoch.
@@ -171,13 +173,14 @@ impl LeaderState {
             Protected::PointsFrom(point) => point,
         };
         let Some(cut) = point.partitions.get(&self.key) else { return Some(replaced_only) };
-        // `None` is lower than any offset, so no chunk expires if either of the two log starts is unknown.
+        // Use the lower of the current floor and the floor at the horizon. If either is `None`, no chunk expires.
         let floor = self.floor.min(cut.floor);
         let superseding = self
             .compacted_copy
             .zip(cut.compacted_copy)
             .map(|(a, b)| CompactedCopy { id: a.id.min(b.id), end: a.end.min(b.end) });
-        // If the log start rose after the horizon, some points may have had a remote part, and need the superseded chunks.
+        // A log with a remote part needs its chunks even if they are superseded. The log has no remote part now, but if its start
+        // rose after the horizon, it may have had one at a point in between.
         let was_local = self.is_local && self.log_start <= cut.log_start;
         let uses_compacted_copy = self.compacted_copy.or(cut.compacted_copy).is_some();
         Some(Limits {

@@ -1,4 +1,5 @@
-//! The clock of garbage collection. It detects jumps of the system clock with the monotonic clock, so a jump expires no backup.
+//! The clock of garbage collection. It compares the system clock with the monotonic clock, and ignores a forward jump at first,
+//! so that a wrong system time does not make the backup expire.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ impl SteadyClock {
         Self { time, read_at }
     }
 
-    /// Returns the system time `time`, minus a forward jump that has not yet lasted both `retention` and [`STEP_DURATION_MIN`].
+    /// Returns the time that garbage collection uses. That is normally the system time `time`. After a forward jump of the system
+    /// clock, it is the time without the jump, until the jump has lasted both `retention` and [`STEP_DURATION_MIN`].
     pub(super) fn correct(&mut self, time: Timestamp, read_at: Instant, retention: Duration) -> Timestamp {
         let elapsed = read_at.saturating_duration_since(self.read_at);
         let expected = self.time.plus_ms(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));

@@ -26,7 +26,8 @@ impl GarbageCollector<'_> {
         if backup.is_pinned(time).await? {
             return Ok(());
         }
-        // Ignore future points, which come from clocks that were ahead. With a future horizon too, nothing is deleted.
+        // Ignore points in the future, which come from clocks that were ahead. If the horizon is in the future too, the search
+        // finds no point, and this pass deletes nothing.
         let until = Some(time.plus_ms(MARGIN_MS_MAX));
         let Some(newest) = backup.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
         let deleted = match self.remote.protection() {
@@ -46,14 +47,16 @@ impl GarbageCollector<'_> {
         }
         let time = backup.last_point(Some(limit)).await?.map_or(current, |point| point.time);
         if time > current {
-            // Check that `time` is also a point with the journals after `limit`, because nodes that read the horizon use them.
+            // The search ignored the journals after `limit`, but other nodes compute the horizon's point from all journals. Check
+            // that `time` is a point for them too.
             backup.point_at(time).await?;
             self.put_horizon(backup, time).await?;
         }
         Ok(())
     }
 
-    /// Stores the horizon. Only this object tells a restore that earlier points are deleted, so a full bucket keeps them.
+    /// Stores the horizon. Earlier points may be deleted only afterwards, because a restore learns from this object that they are
+    /// gone. A full bucket that rejects this PUT therefore cannot free space by itself.
     async fn put_horizon(&self, backup: &Backup, time: Timestamp) -> Result<(), BucketError> {
         let stored = self.remote.bucket.put(&backup.timeline.horizon_key(time), vec![Bytes::new()]).await;
         stored.map_err(|error| match error {
@@ -116,7 +119,8 @@ impl GarbageCollector<'_> {
         Ok(())
     }
 
-    /// Deletes each node's metadata objects from before `before`, except the newest one and those that `points` use.
+    /// Deletes each node's metadata objects with a time below `before`. Keeps the newest of them, which later journals can still
+    /// name, and those that the points at the times `points` use.
     async fn delete_metadata(
         &self,
         backup: &Backup,
@@ -137,7 +141,8 @@ impl GarbageCollector<'_> {
             if times.is_empty() {
                 continue;
             }
-            // If the node restarted with an earlier clock, the object in use is not the newest one, so ask the journals.
+            // Also keep the metadata object that each point's journal names. After a clock was set back, it may not be the one
+            // with the highest time.
             for point in points {
                 let used = self.used_metadata(backup, node, *point).await?;
                 times.retain(|time| Some(*time) != used);

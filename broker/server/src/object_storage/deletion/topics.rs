@@ -1,10 +1,10 @@
 //! Lists the topics in the bucket. The active controller also deletes the chunks and compacted copies of deleted topics.
 //!
-//! A topic that is missing from the metadata image may just have been created. So the controller commits a record after the
-//! listing, and deletes only if the topic is still missing from an image with that record. Topic ids are never reused.
+//! A topic that is in the bucket but not in the metadata image may be new, if the image is outdated. So the controller commits a
+//! record after the listing, and deletes only if an image with that record still lacks the topic. Topic ids are never reused.
 //!
-//! A topic that is missing at the horizon may also have been created later. Its objects are therefore deleted only if they are
-//! older than the horizon. That proves that the topic was deleted before the horizon, so no restorable point has it.
+//! With a backup, no restorable point may have the topic either. It must be missing from the point at the horizon, and its
+//! objects must be older than the horizon. Together, these show that it was deleted before the horizon, and not created after it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

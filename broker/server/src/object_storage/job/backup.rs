@@ -19,8 +19,8 @@ use crate::object_storage::chunk::ChunkKind;
 use crate::replica::partition::{CleanerGuard, Partition, TierState};
 use crate::runtime::clock::now;
 
-/// Once the cleaner has run, a new compacted copy is due if the objects that it would replace reach this multiple of the log's
-/// size, or if one of them reaches `AGE_MS_MAX`.
+/// Once the cleaner has run, a new compacted copy is due if the current copy and the chunks after it are together this many times
+/// as large as the log, or if one of them is `AGE_MS_MAX` old.
 const SIZE_FACTOR_MAX: u64 = 2;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 /// Limit for the superseded chunks that one call stores again under new keys.
@@ -173,8 +173,9 @@ impl Job {
         Ok(())
     }
 
-    /// On a leader, stores some superseded chunks again, under keys that are newer than the compacted copy. It downloads them
-    /// instead of rebuilding them from the log, because earlier points need the records that the cleaner has removed.
+    /// On a leader, stores some superseded chunks again with a `written` time after the compacted copy's, so that the copy no
+    /// longer supersedes them. It downloads them instead of rebuilding them from the log, because earlier points need the records
+    /// that the cleaner has removed.
     pub(super) async fn renew_superseded(
         &self,
         partition: &Partition,
@@ -245,7 +246,8 @@ impl Job {
 }
 
 /// Returns true if chunks of two leader epochs contain the same offset at or above `from`, and the catalog uses the earlier
-/// epoch. A replica that fetched a compacted log cannot tell which of the two chunks an unclean election has discarded.
+/// epoch. An unclean election has then discarded one of the two chunks. The catalog may have chosen the wrong one, because a
+/// replica that fetched a compacted log can lack the later epoch in its history.
 fn has_competing_epochs(catalog: &Catalog, from: Offset) -> bool {
     let mut chunks = catalog.chunks().iter().filter(|chunk| chunk.end > from);
     chunks
@@ -264,7 +266,8 @@ fn listed_end(
     if is_leader || !is_or_was_compacted(partition) {
         return end;
     }
-    // A follower can lack epochs whose records were all compacted, and then sees gaps in the chunks that never close. Leaders
-    // upload in order, so it can trust its last valid chunk. If it becomes the leader, a gap makes it upload a compacted copy.
+    // A follower's history lacks the epochs whose records were all compacted before it fetched them. Its catalog ignores the
+    // chunks of those epochs, so `end` would stop at that gap forever. Use the end of the last valid chunk instead, which is safe
+    // because leaders upload in offset order. If this replica becomes the leader, the gap makes it upload a compacted copy.
     catalog.spans().last().map_or(end, |last| last.end.max(end))
 }

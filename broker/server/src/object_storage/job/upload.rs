@@ -23,10 +23,11 @@ use crate::replica::partition::{Partition, TierState};
 const PUT_ATTEMPTS_MAX: usize = 3;
 /// How long a job waits before it is queued again, while uploads exceed their byte rate.
 const THROTTLE_DELAY: Duration = Duration::from_millis(100);
-/// With a backup, records that do not fill a chunk are uploaded after this time. A simulation runs for less than a minute.
+/// With a backup, records that do not fill a chunk are uploaded after this time. It is shorter in the simulation, whose runs last
+/// less than a minute.
 const UNCHUNKED_AGE_MAX: Duration =
     Duration::from_secs(if cfg!(feature = "simulation") { 3 } else { 5 * 60 });
-/// If the last chunk is smaller than this, the next short chunk includes its records and replaces it.
+/// If the last chunk is smaller than this, the next `ChunkKind::Short` chunk includes its records and replaces it.
 const REPLACED_BYTES_MAX: u64 = 1 << 20;
 
 impl Resources {
@@ -63,7 +64,8 @@ impl Job {
             return Ok(Outcome::Done);
         }
         if self.must_list {
-            // The failed PUT can still take effect after this listing, so reset the backoff to list again soon.
+            // An earlier PUT failed, but may have stored its chunk, so list now. It can also take effect after this listing, so
+            // restart the backoff, which makes the next full listing come soon.
             self.full_listings.reset(Duration::ZERO);
             self.list(partition).await?;
         }
@@ -115,9 +117,10 @@ impl Job {
         Ok(Outcome::More)
     }
 
-    /// Builds the chunk that contains `from`. A short chunk also includes a small previous chunk of the same segment and epoch.
+    /// Builds the next chunk to upload, which contains `from`. If a later chunk exists, the new one only fills the gap before it.
     ///
-    /// It does not if the cleaner has compacted that chunk's offsets, because earlier points need the removed records.
+    /// Otherwise, a `Short` chunk also includes and replaces a small previous chunk of the same segment and epoch. A previous
+    /// chunk whose offsets the cleaner has compacted is never replaced, because earlier points need the removed records.
     async fn build_next(
         &self,
         partition: &Arc<Partition>,
@@ -167,8 +170,8 @@ impl Job {
         self.remote.bucket.put(key, parts).await
     }
 
-    /// Returns the first local offset that is not uploaded. For a tiered log, ignores the compacted copy, because reads need
-    /// chunks.
+    /// Returns the first local offset that is not uploaded. Records in the compacted copy count as uploaded, unless the log is
+    /// uploaded for tiering, because remote reads use only chunks.
     pub(super) fn uploaded_end(&self, partition: &Partition) -> Offset {
         let (catalog, state) = (self.entry.catalog(partition), TierState::of(partition));
         let stored = self.entry.baseline().and_then(|it| it.compacted_copy).filter(|_| !state.copies);

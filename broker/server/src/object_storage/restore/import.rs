@@ -1,4 +1,5 @@
-//! The import after a restore: it copies the restored records that no broker has downloaded from the source to the new timeline.
+//! The import after a restore. It copies the restored records from the source to the new timeline. It skips the downloaded
+//! partitions, whose leaders upload their records themselves.
 //!
 //! | module | job |
 //! |---|---|
@@ -91,14 +92,15 @@ impl RemoteStorage {
         self.import.get().filter(|import| import.is_running())
     }
 
-    /// Returns how long a starting node postpones the import and the periodic jobs. Both list all partitions, which would delay
-    /// the first clients of a restored cluster. Reads, journals and the jobs that journals request are not postponed.
+    /// Returns how long a starting node waits before it begins the import and the periodic jobs. The delay is zero unless an
+    /// import is running. The import and the jobs list the chunks of every partition, and those requests would slow down the
+    /// first reads of the restored cluster.
     pub(crate) fn start_delay(&self) -> Duration {
         self.running_import().map_or(Duration::ZERO, |_| self.interval.min(START_DELAY_MAX))
     }
 
-    /// Returns true if the plan shows that the log has no compacted copy and was not compacted. The leader of `epoch` then needs
-    /// no listing to find its baseline.
+    /// Returns true if the leader of `epoch` can start with an empty baseline, without a listing. That is the case for the first
+    /// leader of a restored log that has had a remote part ever since the restore, and was never compacted.
     pub(crate) fn has_restored_baseline(&self, partition: &Partition, epoch: LeaderEpoch) -> bool {
         let Some(importer) = self.import.get().and_then(|import| import.importer.load_full()) else {
             return false;
@@ -107,14 +109,16 @@ impl RemoteStorage {
             && !is_or_was_compacted(partition)
     }
 
-    /// During an import, returns the partition's restored log start offset. Listings may not show the chunks from there on yet.
+    /// During an import, returns the partition's restored log start offset. The first listed chunk can begin above that offset,
+    /// because the import may not have built the earlier chunks yet.
     pub(crate) async fn import_start(&self, key: Key) -> Result<Option<Offset>, BucketError> {
         let Some(import) = self.running_import() else { return Ok(None) };
         let importer = import.importer().await.map_err(bucket_error)?;
         Ok(importer.source.remote_cut(key).map(|cut| cut.log_start))
     }
 
-    /// Runs `own`, a listing of the partition in this timeline, and adds the inherited chunks. `own` must not have started yet.
+    /// Returns the chunks that `own` lists in this timeline, and during an import also the inherited chunks. `own` must not have
+    /// started yet: if the import ended during that listing, the result could lack chunks.
     pub(crate) async fn with_inherited(
         &self,
         key: Key,
@@ -180,15 +184,15 @@ impl Import {
 }
 
 impl Importer {
-    /// Returns true for the first leader after the restore, if its remote part still ends at the restored end. The log has then
-    /// had a remote part ever since the restore, and such a log gets no compacted copy.
+    /// Returns true if the partition cannot have a compacted copy in this timeline: `epoch` is the first after the restore, and
+    /// the remote part still ends at the restored end. The log has then always had a remote part, and such a log gets no copy.
     fn excludes_compacted_copies(&self, key: Key, epoch: LeaderEpoch, remote: Range<Offset>) -> bool {
         self.source.plan().epoch.0.checked_add(1) == Some(epoch.0)
             && !remote.is_empty()
             && self.source.remote_cut(key).is_some_and(|cut| cut.restored_end() == remote.end)
     }
 
-    /// Reads from the source first, because the copy in the new timeline may be missing or incomplete.
+    /// Reads a byte range of a chunk. Tries the source first, because the copy in the new timeline may be missing or incomplete.
     async fn get(&self, key: Key, chunk: Chunk, range: Range<u64>) -> Result<Bytes, BucketError> {
         let (mut holders, mut failure) = (self.source.holders(key, chunk), None);
         holders.push(&self.own);

@@ -1,10 +1,10 @@
 //! Seeding: a broker of a restored cluster creates the logs of its replicas, before recovery opens them.
 //!
-//! | partition | a replica that may become the leader | another replica |
-//! |---|---|---|
-//! | downloaded: compacted, internal or mirrored | gets all records | gets no log, and fetches from the leader |
-//! | not in the plan | gets an empty log at offset 0 from recovery | the same |
-//! | any other | gets an empty log at the restored end; the records are its remote part | the same |
+//! | The partition | Result |
+//! |---|---|
+//! | is compacted, internal or mirrored | A replica that may become the leader downloads the records. The others fetch them. |
+//! | is not in the plan | No replica is seeded. Recovery creates empty logs at offset 0. |
+//! | is any other | Each replica gets an empty log at the restored end. The restored records are its remote part. |
 //!
 //! A replica that has a log or an assigned log directory is not seeded. A restart therefore needs no bucket, and old records from
 //! the backup never replace a lost log. The broker stays fenced while the bucket fails, and it stops if a disk write fails.
@@ -194,7 +194,7 @@ impl Seeding {
         Ok(SeededLog { seed, offsets: log.finish(&added)? })
     }
 
-    /// Returns the time of the restore. It is the same in each attempt.
+    /// Returns the time of the restore, which is the start of the new timeline. It does not change when seeding is retried.
     fn time(&self) -> Timestamp {
         Timeline::of(&self.image).map_or(self.plan.point.time, |timeline| timeline.started())
     }

@@ -72,7 +72,8 @@ impl Cache {
 #[derive(Default)]
 pub(crate) struct Blocks {
     pub(crate) contents: Vec<Bytes>,
-    /// The largest `Load::window_bytes` of the blocks that are read for the first time, or 0. It sets the size of the read-ahead.
+    /// The size from which the read-ahead is computed: the largest `Load::window_bytes` of these blocks. It is 0 if all of them
+    /// have been read before, and no read-ahead starts then.
     pub(crate) window_bytes: usize,
 }
 
@@ -127,8 +128,9 @@ impl ChunkReader {
         Ok(blocks)
     }
 
-    /// Starts to load the blocks of `offsets` that are at most `window_bytes` ahead of a reader. `distance` is the bytes from the
-    /// reader to `offsets`. Returns the distance to the end of `offsets`, or `None` if the read-ahead ends before that.
+    /// Starts to load the blocks of `offsets` that are at most `window_bytes` ahead of a reader. `distance` is the number of
+    /// bytes between the reader's position and the start of `offsets`. Returns that number for the end of `offsets`, so that the
+    /// caller can continue in the next chunk. Returns `None` if the read-ahead stops in this chunk.
     pub(crate) fn read_ahead(
         &self,
         offsets: Range<Offset>,
@@ -200,7 +202,8 @@ impl ChunkReader {
         parts
     }
 
-    /// Starts a GET, unless a limit prevents it. `footer` is `None` if the GET is for the footer.
+    /// Starts a GET, and returns a future that resolves when it ends. Returns `None` if a limit prevents the GET. `footer` is
+    /// `None` if the GET is for the footer itself.
     fn start(&self, table: &mut Table, load: Load, footer: Option<Arc<ChunkFooter>>) -> Option<Loading> {
         if self.throttle.as_ref().is_some_and(|throttle| throttle.is_exceeded()) {
             return None;

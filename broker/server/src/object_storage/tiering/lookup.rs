@@ -1,7 +1,8 @@
 //! Offset lookups that include the remote part of a log: by timestamp, and for the end of the uploaded records.
 //!
 //! A search reads the local log first, and only then gets the bounds of the remote part, so it misses no record that is offloaded
-//! in between. The largest timestamp of a chunk or block is only an upper bound: that record can be outside the searched offsets.
+//! in between. A chunk or block with a matching largest timestamp may still have no match, because the record with that timestamp
+//! can be outside the searched offsets. The search then continues with the other blocks.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -54,7 +55,8 @@ impl Lookups<'_> {
     pub(crate) async fn by_time(&self, goal: Goal, end: Offset) -> Result<Lookup, ErrorCode> {
         let local = self.partition.on_reader_thread(move |partition| match goal {
             Goal::Since(timestamp) => partition.offset_for_timestamp(timestamp, end),
-            // Do not stop at `end`, because remote records are compared with the largest timestamp of the whole local log.
+            // Search beyond `end` too. If the record with the largest timestamp is there, the lookup must find nothing, and not a
+            // remote record with a lower timestamp.
             Goal::MaxTimestamp => partition.offset_of_max_timestamp(Offset(i64::MAX)),
         });
         let search = Search { goal, best: local.await? };
@@ -82,7 +84,7 @@ impl Lookups<'_> {
         })
     }
 
-    /// Like [`Self::latest_tiered`], for the first offset that is not uploaded yet.
+    /// Finds the first offset that is not uploaded yet. `may_wait` works as in [`Self::latest_tiered`].
     pub(crate) fn earliest_pending_upload(&self, may_wait: bool) -> Result<Lookup, ErrorCode> {
         self.in_catalog(may_wait, |partition, catalog| {
             let earliest = partition.earliest();
@@ -104,7 +106,8 @@ impl Lookups<'_> {
         may_wait: bool,
         find: fn(&Partition, &Catalog) -> Option<ListedOffset>,
     ) -> Result<Lookup, ErrorCode> {
-        // `may_wait` is false only for followers. They also need the chunks of a restored topic that is not tiered.
+        // Clients get a result only for a tiered topic. Followers, for which `may_wait` is false, also get one for a restored
+        // topic, because its remote part is in chunks too.
         let state = TierState::of(self.partition);
         let Some(remote) = self.remote.filter(|_| state.is_tiered || (!may_wait && state.keeps_remote))
         else {
@@ -157,7 +160,8 @@ struct Candidate {
 }
 
 impl Search {
-    /// Scans the block whose largest timestamp is the best match, and then repeats that for the offsets before and after it.
+    /// Returns the best match in `offsets` or in the local log. It scans the block whose largest timestamp matches best, and then
+    /// repeats that for the offsets before and after this block.
     async fn run(
         mut self,
         remote: &Arc<RemoteStorage>,

@@ -138,7 +138,8 @@ impl RemoteStorage {
         })
     }
 
-    /// Decides whether a reader that cannot read `offset` waits or fails.
+    /// Handles a read of `offset` that found no data. Returns a future after which the reader tries again. Fails with
+    /// KAFKA_STORAGE_ERROR if the chunk is still missing or damaged after a new listing.
     pub(crate) fn handle_miss(
         self: &Arc<Self>,
         partition: &Arc<Partition>,

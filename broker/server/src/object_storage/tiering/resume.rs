@@ -1,7 +1,8 @@
 //! Chooses the offset at which a follower continues after OFFSET_MOVED_TO_TIERED_STORAGE (KIP-405, KIP-1023).
 //!
-//! The follower cannot use its own history to check the chunks. It uses the epochs in the footer of the leader's last chunk,
-//! because two logs with the same leader epoch at one offset are equal below that offset.
+//! The follower's log is too far behind for its own history to show which chunks are valid. It uses the leader epochs in the
+//! footer of the leader's last chunk instead. They match the leader's log, because two logs with the same leader epoch at one
+//! offset are equal below that offset.
 
 use std::sync::Arc;
 
@@ -30,8 +31,8 @@ pub(crate) struct LeaderTier {
 }
 
 impl RemoteStorage {
-    /// Returns the state with which the follower restarts its log. Fails if the follower would discard or skip a record that is
-    /// not in the bucket, but only on its own disk or the leader's.
+    /// Returns the state with which the follower restarts its log after a chunk. The restart discards the follower's local
+    /// records, and skips the leader's records up to that chunk's end. Fails if any of those records is in no chunk.
     pub(crate) async fn find_resume(
         self: &Arc<Self>,
         partition: &Arc<Partition>,

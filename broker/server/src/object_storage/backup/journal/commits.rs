@@ -17,13 +17,15 @@ use crate::runtime::clock::now;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The coordinators that responded in the last tick, each with its leader epoch and the time since which no commit was missed.
+/// The `__transaction_state` partitions whose coordinators responded in the last tick. Each has its leader epoch, and the time
+/// since which the journals list all its commits.
 pub(super) type Responded = BTreeMap<Key, (LeaderEpoch, Timestamp)>;
 
 /// Returns the commits that are in progress or have completed since the last tick, and updates `responded`.
 pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> Vec<DecidedCommit> {
     let mut calls = Vec::new();
-    // Use the applied image: once it shows a leader epoch, no coordinator of an earlier epoch is running.
+    // Use the image that the broker has applied, not the newest committed one. Once it shows a leader epoch, the coordinator of
+    // the earlier epoch has stopped, so a response cannot come from that one.
     if let Some(topic) = sources.quorum.image().topic(TRANSACTIONS_TOPIC) {
         for (partition, state) in topic.partitions().filter(|(_, state)| state.leader == sources.node_id) {
             let (key, epoch) = (Key { topic_id: topic.id, partition }, state.leader_epoch);
@@ -33,7 +35,8 @@ pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> 
     }
     let (before, mut commits) = (std::mem::take(responded), Vec::new());
     for (key, epoch, response) in join_all(calls).await {
-        // A lost response may have listed completed commits, so the known commits begin again at the coordinator's next response.
+        // A lost response may have listed completed commits. Omit the coordinator from `responded`, so that its list of commits
+        // counts as complete only from its next response on.
         let Ok(Ok(report)) = response else { continue };
         let continued = before.get(&key).filter(|(known, _)| *known == epoch && report.is_continuous);
         responded.insert(key, continued.copied().unwrap_or((epoch, now())));

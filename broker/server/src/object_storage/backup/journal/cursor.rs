@@ -1,12 +1,13 @@
 //! Reads one partition's committed batches for journals, and tracks its transactions. Each byte is read and checksummed once.
 //!
-//! A cursor starts at the end of the partition's coverage. It then skips no batch, even if chunks already contain it, because a
-//! restore finds recent markers only in the footers of journals. It starts again at the end of the coverage in these cases:
+//! A *cursor* is the offset up to which journals contain a partition. It starts at the end of the partition's coverage. From
+//! there it copies every batch, even one that a chunk already contains, because a restore finds recent markers only in the
+//! footers of journals. It starts again at the end of the coverage in these cases:
 //!
 //! - A read failed, or the log was reopened.
 //! - Retention or the cleaner removed records that the cursor has not read.
 //! - The partition missed a tick, and the coverage is ahead of the cursor.
-//! - The end of the coverage has fallen.
+//! - The end of the coverage has moved back, for example because a chunk was lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -30,7 +31,7 @@ use crate::runtime::clock::now;
 
 /// Limit for one read, so that the bytes are still in the CPU's cache when they are checksummed.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// A new or delayed cursor with a larger backlog waits until chunks contain it, instead of copying it into journals.
+/// If a new or delayed cursor has more than this to copy, it waits until chunks contain those batches, and then skips them.
 const BACKLOG_BYTES_MAX: u64 = 2 * CHUNK_BYTES as u64;
 /// Limit for `Place::journals`. At the limit, the two oldest are merged, which can make `journaled_from` earlier than necessary.
 const TRACKED_JOURNALS_MAX: usize = 32;
@@ -65,7 +66,7 @@ pub(super) struct Target {
     pub(super) epoch: LeaderEpoch,
     tick: Tick,
     chunks: Arc<dyn Chunks>,
-    /// Its end is at or above `log_start`.
+    /// The partition's coverage. Its end is raised to `log_start` if it was lower.
     coverage: Coverage,
     log_start: Offset,
     floor: Option<Offset>,
@@ -85,7 +86,7 @@ pub(super) struct Copied {
 #[derive(Default)]
 pub(super) struct Cursor {
     place: Option<Place>,
-    /// While the cursor waits for chunks: the offset up to which chunks could be uploaded at the previous tick.
+    /// Set while the cursor waits for chunks: the partition's `upload_limit` at the previous tick.
     backlog_end: Option<Offset>,
     has_warned: bool,
 }
@@ -94,7 +95,7 @@ struct Place {
     partition: Weak<Partition>,
     offset: Offset,
     since: Timestamp,
-    /// `chunked` and `epochs` are the values in the partition's last journal entry.
+    /// The `chunked` of the partition's last journal entry. `epochs` has the leader epochs at that entry.
     chunked: Offset,
     epochs: Vec<(LeaderEpoch, Offset)>,
     open: BTreeMap<ProducerId, OpenTransaction>,
@@ -105,7 +106,7 @@ struct Place {
 }
 
 impl Target {
-    /// Returns `None` unless the replica is the leader, and knows both its high watermark and its coverage.
+    /// Returns the partition's current state, or `None` unless the replica leads and knows its high watermark and its coverage.
     pub(super) fn take(
         partition: Arc<Partition>,
         tick: Tick,
@@ -113,12 +114,12 @@ impl Target {
         changed: &Arc<ChangedPartitions>,
     ) -> Option<Self> {
         let epoch = partition.watch_next_change(changed).leader_epoch;
-        // Read these two first, so that they cannot be above the high watermark and the log start that are read later.
+        // Read the coverage and the floor first. They then cannot exceed the high watermark and the log start, which only rise.
         let (mut coverage, floor) = (chunks.covered(&partition)?, partition.lowest_start_offset());
         let high_watermark = partition.high_watermark();
         let (mut epochs, after) = (partition.history().epochs, partition.progress());
         epochs.retain(|(_, start)| *start <= high_watermark);
-        // Read the log start after the epochs, because epochs are removed when the log start rises.
+        // Read the log start after the epochs. A rising log start removes epochs, so in this order they still include its epoch.
         let log_start = partition.log_start_offset();
         coverage.end = coverage.end.max(log_start);
         let is_ready = after.leader_epoch == epoch
@@ -139,7 +140,8 @@ impl Target {
         })
     }
 
-    /// Returns true if the cleaner may have reached `offset`. It stops at the end of the coverage, which can rise during a tick.
+    /// Returns true if the cleaner may have compacted `offset`. The cleaner stops at the end of the coverage. That end can rise
+    /// during a tick, so this function reads it again.
     fn may_be_cleaned_at(&self, offset: Offset) -> bool {
         self.partition.config().cleanup_compact
             && self.chunks.covered(&self.partition).is_none_or(|now| now.end > offset)
@@ -147,7 +149,8 @@ impl Target {
 }
 
 impl Cursor {
-    /// Copies batches until `target` is reached or `bytes_left` is 0. Returns `None` if the partition must wait a tick. Blocks.
+    /// Copies batches until `target` is reached or `bytes_left` is 0, and returns them with their journal entry. Returns `None`
+    /// if the read fails or the cursor waits for chunks. The next tick then tries again. Blocks.
     pub(super) fn copy(&mut self, target: &mut Target, bytes_left: &mut usize) -> Option<Copied> {
         let copied = self.try_copy(target, bytes_left);
         target.is_begun = true;
@@ -174,8 +177,9 @@ impl Cursor {
         self.place.insert(place).copy(target, bytes_left).map(Some)
     }
 
-    /// Returns true if more than [`BACKLOG_BYTES_MAX`] of uncopied batches can be uploaded as chunks instead. While the cursor
-    /// waits, batches since the previous tick are not counted, so that the wait also ends in a busy partition.
+    /// Returns true if the cursor should wait for chunks, because they could take more than [`BACKLOG_BYTES_MAX`] of its uncopied
+    /// batches. During the wait, the batches that arrived since the previous tick are not counted. Otherwise the wait would never
+    /// end in a busy partition.
     fn has_backlog(&mut self, target: &Target) -> Result<bool, ErrorCode> {
         let partition = &target.partition;
         let limit = upload_limit(partition, &partition.log(), ChunkKind::Full);
@@ -193,8 +197,9 @@ impl Place {
         let (partition, offset) = (&target.partition, target.coverage.end);
         let has_transactions = offset > Offset::ZERO && partition.with_state(may_have_transactions);
         let open = if has_transactions { open_transactions_at(partition, offset)? } else { Vec::new() };
-        // A restore must find recent markers and recent records of internal topics in journals, because it changes or omits them.
-        // If the cursor may skip some, `since` prevents a point that needs them.
+        // A restore can change recent markers, and omit recent records of internal topics, so it must find them in journals. The
+        // cursor skips everything below `offset`. If that can include such records, set `since` to the current time, so that no
+        // point relies on the journals for an earlier time.
         let skips_events =
             has_transactions || offset > Offset::ZERO && topic_name::is_internal(partition.topic());
         Ok(Self {
@@ -228,7 +233,8 @@ impl Place {
             if self.offset <= from || self.offset > end {
                 return Err(ErrorCode::CorruptMessage);
             }
-            // Offsets are missing. The cleaner may have removed a record because of a newer one that this tick does not include.
+            // Some offsets have no record. The cleaner may have removed one because its key has a newer record beyond this tick's
+            // high watermark. The point would then have neither record, so fail and restart the cursor.
             if count < self.offset - from && target.may_be_cleaned_at(from) {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
@@ -282,7 +288,8 @@ impl Place {
         let record = batch.records()?.next().transpose()?;
         let is_commit = match record.as_ref().map(control_record_type) {
             Some(Some(ControlRecordType::Commit)) => true,
-            // The cleaner empties a marker only after all records of its transaction are gone.
+            // A control batch without a record is a marker that the cleaner has emptied. The transaction's records are gone by
+            // then, so it is safe to treat it as an abort.
             Some(Some(ControlRecordType::Abort)) | None => false,
             Some(_) => return Ok(None),
         };
@@ -369,7 +376,8 @@ fn open_transactions_at(partition: &Partition, offset: Offset) -> Result<Vec<Ope
     Ok(open.collect())
 }
 
-/// Copies the first batches of `offsets`, at least one if there is any. Fails unless this replica leads in `epoch`. Blocks.
+/// Returns the first batches of `offsets`, up to `bytes_max` but at least one. Fails unless the replica leads in `epoch`, both
+/// before and after the read. Blocks.
 fn copy_batches(
     partition: &Partition,
     offsets: Range<Offset>,

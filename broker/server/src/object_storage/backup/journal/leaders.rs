@@ -52,7 +52,7 @@ struct Table {
     image: Arc<MetadataImage>,
     /// The partitions that this broker leads in `image`.
     led: BTreeMap<Key, LeaderEpoch>,
-    /// During a copy, a cursor moves from here into a [`DirJob`]. It is lost if that log directory stalls.
+    /// A cursor moves into a [`DirJob`] while its batches are read. If that log directory stalls, a new cursor replaces it.
     cursors: BTreeMap<Key, Cursor>,
     responded: Responded,
     /// The partitions that this broker leads, and that still need an entry with the claim `Covered`.
@@ -98,7 +98,8 @@ impl Leaders {
     ) -> anyhow::Result<Arc<MetadataImage>> {
         let begun = self.with_table(move |table| {
             table.warn_if_delayed(tick.time);
-            // Also apply the image before reading the high watermarks, or each new partition would be `Pending` for one tick.
+            // Apply the image twice. Without the first call, a new partition would not be in `targets`, and would be `Pending`
+            // for one tick. The second call reads the image after the high watermarks, as a restore requires.
             table.follow(image());
             let targets = table.targets(tick, &responded);
             table.follow(image());

@@ -1,7 +1,8 @@
 //! Uploads the journals of a run concurrently, with a limit on their memory.
 //!
 //! A missing journal makes the later ones useless, so a PUT is retried with the same key and bytes until the broker stops. After
-//! a failure, the newer journals wait until the oldest one is stored, because each attempt can hash and send a whole journal.
+//! a failure, only the oldest journal is retried, and the newer ones wait until it is stored. This limits the CPU time and
+//! traffic during an outage, because each attempt can hash and send a whole journal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,7 @@ pub(super) struct Upload {
     pub(super) parts: Vec<Bytes>,
     /// The time of the tick, if this is the tick's last journal.
     pub(super) ends_tick: Option<Timestamp>,
-    /// Like `ends_tick`, but `None` if a partition is `Pending`.
+    /// The time of the tick, if this is the tick's last journal and no partition is `Pending`.
     pub(super) covered: Option<Timestamp>,
 }
 

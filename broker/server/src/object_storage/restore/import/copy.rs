@@ -62,8 +62,9 @@ impl Importer {
         (self.source.remote_cut(key).map(|cut| cut.journal.node), key)
     }
 
-    /// Imports each partition from its offset in `starts`. Returns true if nothing was missing, because only a listing proves
-    /// that a copy is complete. If an object is damaged, imports the other partitions first, and then fails.
+    /// Imports each partition from its offset in `starts`. Returns true if the listings showed that nothing was missing. After it
+    /// has stored anything, it returns false, and the caller must call again to verify the new objects. If an object is damaged,
+    /// imports the other partitions first, and then fails.
     pub(super) async fn store_missing(&self, mut starts: Vec<(Key, Offset)>) -> Result<bool, BucketError> {
         starts.sort_by_cached_key(|(key, _)| self.journal_order(*key));
         let (mut is_complete, mut damage) = (true, None);
@@ -93,8 +94,9 @@ impl Importer {
         damage.map_or(Ok(is_complete), Err)
     }
 
-    /// Copies an inherited chunk to the new timeline. Skips it if it was deleted, which the source's leader can do to a replaced
-    /// chunk until it sees the pin. The next pass then finds the replacing chunk, or reports the missing offsets.
+    /// Copies an inherited chunk to the new timeline. Does nothing if the chunk no longer exists: the source's leader deletes
+    /// replaced chunks until it sees the pin. The import's next listing finds the replacing chunk, or reports the missing
+    /// offsets.
     pub(super) async fn copy(&self, key: Key, chunk: Chunk, holder: &Backup) -> Result<(), BucketError> {
         let copied = self.copy_object(key, chunk, holder).await;
         let prefix = holder.timeline.partition_prefix(key);

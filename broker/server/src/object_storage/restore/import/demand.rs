@@ -49,7 +49,8 @@ impl Demands {
 }
 
 impl RemoteStorage {
-    /// Requests chunks for the first remote offset from `offset` on that has none. Returns `None` if the read should not wait.
+    /// During an import, requests a rebuild of the first gap at or after `offset`, and returns a future that the read can wait
+    /// for. Returns `None` if there is no import or no gap, or if a rebuild of this gap has already failed.
     pub(in crate::object_storage) fn request_rebuild(
         &self,
         partition: &Arc<Partition>,

@@ -4,8 +4,9 @@
 //! 2. Wait until each partition has had a leader, and the new timeline has a point. Until then, the source is needed.
 //! 3. Write the `imported` object, remove the pins, and commit `FinishImport` to the metadata log.
 //!
-//! Records that were deleted after the restore are imported too, because earlier points contain them. They are omitted only if
-//! the source is damaged, so that the administrator can end such an import by deleting the affected records or topics.
+//! Records that were deleted after the restore are imported too, because earlier points of the new timeline contain them. If the
+//! source is damaged, the import omits the deleted records. The administrator can therefore end an import that damage blocks, by
+//! deleting the affected records or topics.
 
 use std::time::Duration;
 
@@ -167,7 +168,8 @@ impl Importer {
         self.source.plan().point.partitions.iter().map(|(key, cut)| (*key, cut.log_start)).collect()
     }
 
-    /// Like [`Self::all_starts`], but omits the records and topics that neither the cluster nor any point from `point` on needs.
+    /// Returns each partition with the offset from which it is still needed: its floor at `point`, or else its restored log
+    /// start. Omits the topics that are neither in `image` nor in `point`.
     fn retained_starts(&self, image: &MetadataImage, point: Option<&Point>) -> Vec<(Key, Offset)> {
         let retained = self.all_starts().into_iter().filter_map(|(key, start)| {
             match point.and_then(|point| point.partitions.get(&key)) {

@@ -22,7 +22,7 @@ use super::Importer;
 use crate::object_storage::tiering::cache::damaged;
 use crate::runtime::task;
 
-/// Limit for the memory of the chunks that one rebuild is filling. The same limit applies to those that it is uploading.
+/// Limit for the memory of the chunks that one rebuild is filling. The chunks that it is uploading can use as much again.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// Limit for the concurrent PUTs of one rebuild.
 const PUTS_MAX: usize = 32;
@@ -51,8 +51,9 @@ struct Draft {
 }
 
 impl Importer {
-    /// Builds and uploads chunks for `extents`, and passes each chunk to `report` with its extent's index. Reports a damaged
-    /// object in the same way, and continues with the other extents. Sorting the extents by [`Self::journal_order`] saves GETs.
+    /// Builds and uploads chunks for `extents`. Calls `report` with the extent's index and each stored chunk, or with the error
+    /// if an object is damaged. Damage does not stop the other extents. Sorting the extents by [`Self::journal_order`] saves
+    /// GETs.
     pub(super) async fn rebuild(
         &self,
         extents: &[Extent],

@@ -1,10 +1,11 @@
 //! Restores a partition of `__consumer_offsets` or `__share_group_state`.
 //!
-//! The restored state ends one margin before the point. If an application produces and then commits its offsets, the point thus
-//! has its output for every restored offset. Later data batches at the end of the log are omitted, but transaction markers stay.
+//! The restored state ends one margin before the point. So if an application produces records and then commits its offsets, the
+//! point has the records for every restored offset. The restore omits the *late* data batches at the end of the log, whose
+//! timestamps are after that time. It keeps the transaction markers between them.
 //!
-//! A batch with a later timestamp stays if that timestamp must come from a wrong clock: if a batch with an earlier timestamp
-//! follows it, if it is in a compacted copy, or if it is far after the point.
+//! A late batch is kept if its timestamp must come from a wrong clock. That is the case if a data batch that is not late follows
+//! it, if it is in a compacted copy, or if it is the first late batch and more than [`LATE_MS_MAX`] late.
 
 use milena_core::fetcher::Key;
 use milena_core::group::{Coordinator, GroupSettings, TopicPartition};
@@ -16,7 +17,8 @@ use milena_protocol::{Offset, Timestamp};
 
 use crate::coordinator::Kind;
 
-/// The first omitted batch is at most this much later than the restored state. A later timestamp shows a wrong clock.
+/// A batch whose timestamp is more than this after the end of the restored state comes from a wrong clock. It does not begin the
+/// omitted part of the log.
 const LATE_MS_MAX: i64 = 60_000;
 /// Limit for the batches that are buffered because they may be omitted. Above it, the buffered batches stay in the log.
 const BUFFERED_BYTES_MAX: usize = 64 << 20;
@@ -32,7 +34,8 @@ pub(super) struct CoordinatorCut {
     until: Timestamp,
     /// The restore keeps all batches below this offset.
     kept_end: Offset,
-    /// The batches after `until`. They are omitted, unless a data batch with an earlier timestamp follows.
+    /// The batches from the first data batch with a timestamp after `until` on. If the log ends here, the restore omits their
+    /// data. If a data batch with a timestamp up to `until` follows, the restore keeps them all.
     buffered: Vec<RecordBatch>,
     buffered_bytes: usize,
 }
@@ -82,7 +85,8 @@ impl CoordinatorCut {
         self.replay(markers)
     }
 
-    /// Returns batches to append. They remove all group members, and lower each offset that is beyond the restored records.
+    /// Returns the batches to append to the restored log. They remove all group members. They also lower each committed offset or
+    /// share state that is beyond the restored end of its partition.
     pub(super) fn into_added(
         self,
         point: &Point,

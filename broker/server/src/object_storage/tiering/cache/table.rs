@@ -1,8 +1,9 @@
 //! The entries of the read cache, and the rules for admission and eviction.
 //!
-//! The least recently used entry is evicted first. A new entry is not evicted before its first use, for at most [`PIN_TIME`], so
-//! readers that compete for the cache still progress. A GET for a waiting reader may start while any space is free, so that small
-//! entries cannot block a large one. The cache can therefore exceed its capacity by one GET.
+//! The least recently used entry is evicted first. A new entry is protected from eviction until its first use, for at most
+//! [`PIN_TIME`], so that readers that compete for the cache still progress. A GET for a waiting reader may start if any space is
+//! free, even too little for it. Otherwise small GETs could delay a large one forever. The cache can therefore exceed its
+//! capacity by one GET.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -124,7 +125,8 @@ impl Table {
         window_bytes
     }
 
-    /// Reserves space for a GET, if the limits allow it. Afterwards, the caller must call [`Self::finish`] and cancel the token.
+    /// Reserves space for a GET, and returns the token on which readers wait for it. Returns `None` if a limit prevents the GET.
+    /// When the GET has ended, the caller must call [`Self::finish`] and cancel the token.
     pub(super) fn admit(&mut self, load: &Load, now: Instant) -> Option<CancellationToken> {
         let mut footer = load.footer.clone();
         let needed = load.parts.iter().map(|(_, bytes)| ENTRY_BYTES + bytes).sum::<usize>()

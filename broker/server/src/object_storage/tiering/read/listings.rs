@@ -1,5 +1,6 @@
-//! Remembers the listings that reads have requested. A read keeps no state between its attempts, so it learns here whether its
-//! missing or damaged chunk has already caused a listing.
+//! Remembers the listings that reads have requested. If a read finds a chunk missing or damaged, it first requests a new listing,
+//! and fails only if the chunk is still unreadable afterwards. A read keeps no state between its attempts, so this table tells it
+//! whether that listing is still running or has finished.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
