@@ -76,18 +76,19 @@ check: ## the inner loop: formatting, clippy, repository rules and unit tests
 
 # With Helm's longest release name, the names of Services and Jobs must stay within Kubernetes' limit of 63 characters.
 # Go gets the same options here, in test-unit and for the test client, so that its libraries are compiled once for the three.
-.PHONY: lint
-lint: ## all linters, the repository rules, and the licences of the dependencies
+.PHONY: lint lint-rust lint-other
+lint: lint-rust lint-other ## all linters, the repository rules, and the licences of the dependencies
+	$(TEST) --test tidy --test reference
+lint-rust:
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo fmt --all --check --manifest-path tests/sim/Cargo.toml
 	cargo clippy --locked --manifest-path tests/sim/Cargo.toml --workspace --all-targets -- -D warnings
-	$(TEST) --test tidy --test reference
+lint-other:
 	hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	hack/python.sh
 	hack/tool.sh cargo-deny --locked --log-level error check licenses bans sources
 	hack/tool.sh actionlint
-	hack/tool.sh cargo-nextest --version
 	helm lint --strict --quiet charts/milena
 	helm template charts/milena --set monitoring.alerts.enabled=true | grep 'expr: absent(milena_operator_leader == 1)$$'
 	! helm template milena charts/milena --set uninstallGuard.enabled=false | grep '^kind: Job'
@@ -101,14 +102,21 @@ FIXED_PORTS := test-broker test-operator test-operator-long
 lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))' '$(FIXED_PORTS)'
 FIRST_TEST_LANE := test-unit test-sim test-cluster test-monitoring
 .PHONY: test
-test: setup kafka binaries ## the tests that every commit must pass; they need no pods
-	@tests/clients/install.sh
+test: setup ## the tests that every commit must pass; they need no pods
+	$(call lanes,setup) 'binaries test-programs' test-tools
+	$(call lanes,setup kafka binaries) '$(FIRST_TEST_LANE)' '$(filter-out $(FIRST_TEST_LANE),$(TESTS))'
+
+.PHONY: test-programs test-tools
+test-programs:
+	$(TEST) --no-run
+test-tools: kafka
 	@hack/tool.sh cargo-nextest --version > /dev/null
-	$(call lanes,$^) '$(FIRST_TEST_LANE)' '$(filter-out $(FIRST_TEST_LANE),$(TESTS))'
+	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
+	@for suite in clients console monitoring; do tests/$$suite/install.sh; done
 
 .PHONY: test-unit
 test-unit: binaries ## unit tests, repository rules, public surface, golden vectors
-	MILENA_MODEL_CASES=300 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test surface --test fuzz -E 'not ($(SLOW))'
+	MILENA_MODEL_CASES=300 $(KEEP_FREED_MEMORY) $(NEXTEST) --lib --bins --test tidy --test reference --test surface --test fuzz -E 'not ($(SLOW))'
 	$(NEXTEST) --exclude milena-tests --test '*'
 	$(TEST) --test golden
 	$(TEST) --doc
@@ -132,7 +140,7 @@ test-broker: kafka binaries ## crashes and hostile bytes against a broker proces
 test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
 	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS))'
-	$(NEXTEST) --test disks --test-threads=1
+	$(NEXTEST) --test disks --test-threads=1 -E 'not ($(SLOW))'
 	$(NEXTEST) --test checker -E 'not test(/^mirror::/)'
 
 .PHONY: test-kafka
@@ -141,7 +149,7 @@ test-kafka: kafka kafka-3.9 kafka-4.1 binaries ## clusters, quorums and data dir
 	$(NEXTEST) --test broker --test cluster --test quorum --test-threads=2 -E '$(WITH_KAFKA)'
 
 .PHONY: test-object-storage
-test-object-storage: kafka binaries ## tiered storage with real clients; tiering and backups on SeaweedFS, with faults
+test-object-storage: kafka binaries ## tiered storage with real clients; tiering and backups on SeaweedFS, unless SKIP_S3=1
 	@tests/clients/install.sh
 	weed=$$(hack/weed.sh); $(NEXTEST) --test cluster --test-threads=2 -E '$(TIERED_CLIENTS)' $${weed:+-E '$(WITH_S3)'}
 
@@ -203,9 +211,9 @@ test-clients: kafka binaries ## real clients of six families against a broker pr
 	$(NEXTEST) --test clients --test tools --test-threads=2 -E 'not ($(SLOW))'
 
 .PHONY: test-slow
-test-slow: kafka binaries ## every form of security file, and slow tests of the tools
+test-slow: kafka binaries ## every way to lose a disk, every form of security file, and slow tests of the tools
 	@tests/clients/install.sh
-	$(NEXTEST) --test tools --test broker --test-threads=1 -E '$(SLOW)'
+	$(NEXTEST) --test tools --test broker --test disks --test-threads=1 -E '$(SLOW)'
 
 .PHONY: test-console
 test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHOTS=dir saves every page, PICTURE=file the manual's picture
@@ -418,27 +426,24 @@ bench-start: ## start-up time and idle memory of the broker
 	cargo build --release --locked -p milena-broker -p milena-bench
 	$(BENCH_WITHOUT_KAFKA) --rows "start idle" --fill 0
 
-# Two lanes of about the same length. The tests with pods wait most of the time, so the tests that compile run beside them.
-# `kubernetes-check` compares the whole machine, so it runs alone.
+# Downloads run beside the compilation. Then two lanes of about the same length follow: the tests with pods mostly wait, so the tests
+# that compute run beside them. `kubernetes-check` compares the whole machine, so it runs alone.
 # Incremental compilation only slows down a build that happens once.
-PREPARED := setup compile kubernetes quick-images
-FIRST_LANE := e2e demo kubernetes-down test-cluster test-clients
-SECOND_LANE := kafka $(filter-out $(FIRST_LANE),$(TESTS))
+PREPARED := setup kafka compile binaries kubernetes quick-images
+FIRST_LANE := e2e demo kubernetes-down test-cluster test-clients test-docs test-packages
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
-# Only `ci-full` includes the end-to-end tests that start an Apache Kafka server or use a bucket, and the slowest ones.
-LONG_E2E := apache_kafka object_storage:: controllers_move_to volumes_move_to keys_and_cas_rotate \
-	moves_to_tls keep_working_during_a_roll scale_up_and_down ephemeral_storage dedicated_controllers_and
-CI_E2E_FILTER := $(if $(filter ci-full,$(MAKECMDGOALS)),,$(addprefix --skip ,$(LONG_E2E)))
-ci: setup lint $(PREPARED) ## lint, test, e2e and demo; quick checks first
-	$(TEST) --test e2e --no-run
-	E2E_FILTER='$(CI_E2E_FILTER)' $(call lanes,$(PREPARED) binaries) '$(FIRST_LANE)' '$(SECOND_LANE)'
+ci: export E2E_FILTER := $(if $(filter ci-full,$(MAKECMDGOALS)),,--skip slow::)
+ci: setup ## lint, test, e2e and demo; quick checks first
+	$(call lanes,setup) 'lint-rust binaries' 'lint-other test-tools'
+	$(call lanes,setup binaries) test-programs 'kubernetes quick-images'
+	$(call lanes,$(PREPARED)) '$(FIRST_LANE)' '$(filter-out $(FIRST_LANE),$(TESTS))'
 	$(MAKE) kubernetes-check
 
-# One lane runs debug binaries and often waits. The other computes with release builds, which have their own Cargo lock, and
-# binds no port. The checker starts two clusters and many clients, so it runs alone.
+# One lane runs debug binaries and often waits. The other computes with optimised builds, and binds no port.
+# The checker starts two clusters and many clients, so it runs alone.
 WAITING_LANE := test-operator-long test-slow test-ecosystem test-streams test-kafka test-object-storage
-COMPUTING_LANE := sim test-sim-searches model
+COMPUTING_LANE := model sim test-sim-searches
 .PHONY: ci-full
 ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
 	SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(COMPUTING_LANE)'

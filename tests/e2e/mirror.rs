@@ -66,9 +66,12 @@ fn kill_operator_in(fixture: &Fixture, states: &[&str]) -> Result<()> {
     operator::killed_after(Duration::ZERO, || Ok(()))
 }
 
-#[test]
-fn mirror_of_apache_kafka_is_promoted_although_the_operator_dies_in_each_state() -> Result<()> {
-    Fixture::new("mirror")?.check(|fixture| {
+mod slow {
+    use super::*;
+
+    #[test]
+    fn mirror_of_apache_kafka_is_promoted_although_the_operator_dies_in_each_state() -> Result<()> {
+        Fixture::new("mirror")?.check(|fixture| {
         let (kafka, ca) = (fixture.cluster(true)?, TestCa::new("source CA")?);
         let (source, address) = start_source(fixture, &ca)?;
         let bootstrap = source.bootstrap();
@@ -100,4 +103,5 @@ fn mirror_of_apache_kafka_is_promoted_although_the_operator_dies_in_each_state()
         fixture.namespace.kubectl(&["delete", MIRROR, "--timeout=90s"])?;
         kafka.has_exactly(TOPIC, &[("before", 100), ("during", 100), ("after", 100)])
     })
+    }
 }

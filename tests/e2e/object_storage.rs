@@ -188,9 +188,12 @@ fn check_payments(kafka: &Kafka, saved: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn one_manifest_restores_the_cluster_after_three_losses_of_all_volumes() -> Result<()> {
-    Fixture::new("restore")?.check(|fixture| {
+mod slow {
+    use super::*;
+
+    #[test]
+    fn one_manifest_restores_the_cluster_after_three_losses_of_all_volumes() -> Result<()> {
+        Fixture::new("restore")?.check(|fixture| {
         let Some(_bucket) = Bucket::create()? else { return Ok(()) };
         let mut timeline = deploy(fixture, "")?;
         for command in [
@@ -226,55 +229,56 @@ fn one_manifest_restores_the_cluster_after_three_losses_of_all_volumes() -> Resu
         ensure!(acls.contains("User:bob") && !acls.contains("User:alice"), "the KafkaUser did not adopt its ACL: {acls}");
         Ok(())
     })
-}
+    }
 
-#[test]
-fn conditions_report_wrong_credentials_and_an_outage_while_producers_continue() -> Result<()> {
-    Fixture::new("outage")?.check(|fixture| {
-        let Some(bucket) = Bucket::create()? else { return Ok(()) };
-        set_secret_key(fixture, "wrong")?;
-        fixture.apply_cluster_with(&format!("brokers: 1, {COMMON}, objectStorage: {OBJECT_STORAGE}"))?;
-        await_reason(fixture, "Restored", "RestorePending")?;
-        ensure!(
-            fixture.ready_brokers()?.is_empty(),
-            "the cluster started although it cannot read the bucket"
-        );
-        set_secret_key(fixture, "right")?;
-        await_reason(fixture, "BackupCurrent", "Current")?;
-        fixture.topic(TOPIC, 3)?;
-        let kafka = fixture.kafka()?;
-        let produce_in = |reason: &str| {
-            await_reason(fixture, "BackupCurrent", reason)?;
-            fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-            kafka.produce(TOPIC, reason, 100)
-        };
+    #[test]
+    fn conditions_report_wrong_credentials_and_an_outage_while_producers_continue() -> Result<()> {
+        Fixture::new("outage")?.check(|fixture| {
+            let Some(bucket) = Bucket::create()? else { return Ok(()) };
+            set_secret_key(fixture, "wrong")?;
+            fixture.apply_cluster_with(&format!("brokers: 1, {COMMON}, objectStorage: {OBJECT_STORAGE}"))?;
+            await_reason(fixture, "Restored", "RestorePending")?;
+            ensure!(
+                fixture.ready_brokers()?.is_empty(),
+                "the cluster started although it cannot read the bucket"
+            );
+            set_secret_key(fixture, "right")?;
+            await_reason(fixture, "BackupCurrent", "Current")?;
+            fixture.topic(TOPIC, 3)?;
+            let kafka = fixture.kafka()?;
+            let produce_in = |reason: &str| {
+                await_reason(fixture, "BackupCurrent", reason)?;
+                fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
+                kafka.produce(TOPIC, reason, 100)
+            };
 
-        set_secret_key(fixture, "wrong")?;
-        produce_in("Denied")?;
-        set_secret_key(fixture, "right")?;
-        produce_in("Current")?;
-        bucket.stop()?;
-        produce_in("Unreachable")?;
-        bucket.start()?;
-        await_reason(fixture, "BackupCurrent", "Current")?;
-        kafka.has_exactly(TOPIC, &[("Denied", 100), ("Current", 100), ("Unreachable", 100)])
-    })
-}
+            set_secret_key(fixture, "wrong")?;
+            produce_in("Denied")?;
+            set_secret_key(fixture, "right")?;
+            produce_in("Current")?;
+            bucket.stop()?;
+            produce_in("Unreachable")?;
+            bucket.start()?;
+            await_reason(fixture, "BackupCurrent", "Current")?;
+            kafka.has_exactly(TOPIC, &[("Denied", 100), ("Current", 100), ("Unreachable", 100)])
+        })
+    }
 
-#[test]
-fn condition_reports_a_full_bucket_while_producers_continue() -> Result<()> {
-    Fixture::new("full")?.check(|fixture| {
-        let storage = "objectStorage: {url: 'file:///bucket'}, podTemplate: {\
+    #[test]
+    fn condition_reports_a_full_bucket_while_producers_continue() -> Result<()> {
+        Fixture::new("full")?.check(|fixture| {
+            let storage = "objectStorage: {url: 'file:///bucket'}, podTemplate: {\
             volumes: [{name: bucket, emptyDir: {medium: Memory, sizeLimit: 1Mi}}], \
             volumeMounts: [{name: bucket, mountPath: /bucket}]}";
-        fixture.apply_cluster_with(&format!("brokers: 1, {COMMON}, {storage}"))?;
-        fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-        fixture.topic(TOPIC, 3)?;
-        let kafka = fixture.kafka()?;
-        kafka.produce(TOPIC, "before", 90_000)?;
-        await_reason(fixture, "BackupCurrent", "Full")?;
-        fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-        kafka.produce(TOPIC, "after", 100)?;
-        kafka.has_exactly(TOPIC, &[("before", 90_000), ("after", 100)])
-    })
+            fixture.apply_cluster_with(&format!("brokers: 1, {COMMON}, {storage}"))?;
+            fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
+            fixture.topic(TOPIC, 3)?;
+            let kafka = fixture.kafka()?;
+            kafka.produce(TOPIC, "before", 90_000)?;
+            await_reason(fixture, "BackupCurrent", "Full")?;
+            fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
+            kafka.produce(TOPIC, "after", 100)?;
+            kafka.has_exactly(TOPIC, &[("before", 90_000), ("after", 100)])
+        })
+    }
 }

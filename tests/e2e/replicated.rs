@@ -131,29 +131,6 @@ fn one_broker_scales_up_to_three() -> Result<()> {
     })
 }
 
-#[test]
-fn brokers_scale_up_and_down_under_load() -> Result<()> {
-    Fixture::new("resize")?.check(|fixture| {
-        fixture.apply_cluster_with(SPEC)?;
-        fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-        fixture.topic(TOPIC, 6)?;
-        let kafka = fixture.kafka()?;
-        under_load(&kafka, TOPIC, || {
-            for brokers in [5, 3, 1, 3] {
-                if brokers == 1 {
-                    fixture.topic_with(TOPIC, "partitions: 6, replicationFactor: 1")?;
-                }
-                let spec =
-                    format!("brokers: {brokers}, rebalance: true, moveRate: 100Mi, deleteClaims: true");
-                with_operator_killed(&format!("{brokers} brokers"), Duration::from_secs(8), || {
-                    become_ready(fixture, &spec, brokers)
-                })?;
-            }
-            Ok(())
-        })
-    })
-}
-
 /// Applies `spec`, and waits until the cluster is ready and balanced.
 fn become_ready(fixture: &Fixture, spec: &str, brokers: usize) -> Result<()> {
     fixture.apply_cluster_with(spec)?;
@@ -161,72 +138,6 @@ fn become_ready(fixture: &Fixture, spec: &str, brokers: usize) -> Result<()> {
     let ready = fixture.ready_brokers()?.len();
     ensure!(ready == brokers, "{ready} brokers are ready");
     if brokers == 1 { Ok(()) } else { await_balance(fixture) }
-}
-
-#[test]
-fn controllers_move_to_dedicated_pods_and_back_under_load() -> Result<()> {
-    Fixture::new("roles")?.check(|fixture| {
-        fixture.apply_cluster_with(SPEC)?;
-        fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-        fixture.topic(TOPIC, 6)?;
-        let kafka = fixture.kafka()?;
-        under_load(&kafka, TOPIC, || {
-            for controllers in [3, 1, 0] {
-                let dedicated =
-                    format!("{SPEC}, controllers: {{replicas: {controllers}, storage: {{size: 1Gi}}}}");
-                let spec = if controllers == 0 { SPEC } else { &dedicated };
-                with_operator_killed(&format!("{controllers} controllers"), Duration::from_secs(15), || {
-                    become_ready(fixture, spec, 3)
-                })?;
-                let pods = ["get", "pods", "-l=app.kubernetes.io/component=controller", "--output=name"];
-                eventually(LIMIT, "the desired number of controllers", || {
-                    let pods = fixture.namespace.kubectl(&pods)?;
-                    ensure!(pods.lines().count() == controllers, "{pods}");
-                    Ok(Some(()))
-                })?;
-            }
-            Ok(())
-        })
-    })
-}
-
-#[test]
-fn volumes_move_to_another_class_under_load() -> Result<()> {
-    Fixture::new("class")?.check(|fixture| {
-        fixture.apply_cluster_with(&format!("storage: {{size: 1Gi, volumes: 2}}, {SPEC}"))?;
-        fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
-        fixture.topic(TOPIC, 6)?;
-        let kafka = fixture.kafka()?;
-        under_load(&kafka, TOPIC, || {
-            let pvcs = [
-                "get",
-                "pvc",
-                "-l=app.kubernetes.io/component=broker",
-                "--output=jsonpath={.items[*].metadata['uid','deletionTimestamp']}",
-            ];
-            let before = fixture.namespace.kubectl(&pvcs)?;
-            fixture.apply_cluster_with(&format!(
-                "storage: {{size: 1Gi, storageClassName: spaer, volumes: 2}}, {SPEC}"
-            ))?;
-            eventually(LIMIT, "the misspelt class is reported", || {
-                let reason =
-                    fixture.namespace.field(CLUSTER, "{.status.conditions[?(@.type=='Degraded')].reason}")?;
-                Ok((reason == "ReplacementNotBound").then_some(()))
-            })?;
-            ensure!(fixture.namespace.kubectl(&pvcs)? == before, "a PVC was deleted");
-            with_operator_killed("another storage class", Duration::from_secs(15), || {
-                let spec = format!("storage: {{size: 1Gi, storageClassName: spare, volumes: 2}}, {SPEC}");
-                fixture.apply_cluster_with(&spec)?;
-                fixture.await_observed(CLUSTER)?;
-                // Each of the three brokers must replicate its data to the new volumes in turn.
-                fixture.namespace.wait(CLUSTER, "Ready", LIMIT * 3)?;
-                let classes = "--output=jsonpath={.items[*].spec.storageClassName}";
-                let classes = fixture.namespace.kubectl(&["get", "persistentvolumeclaims", classes])?;
-                ensure!(classes == ["spare"; 6].join(" "), "{classes}");
-                Ok(())
-            })
-        })
-    })
 }
 
 /// Waits until the replicas are balanced.
@@ -324,4 +235,100 @@ fn brokers_with_ephemeral_storage_recover_from_each_other() -> Result<()> {
         let kafka = fixture.kafka()?;
         under_load(&kafka, TOPIC, || roll(fixture, &format!("{spec}, config: {{num.partitions: 2}}")))
     })
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn brokers_scale_up_and_down_under_load() -> Result<()> {
+        Fixture::new("resize")?.check(|fixture| {
+            fixture.apply_cluster_with(SPEC)?;
+            fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
+            fixture.topic(TOPIC, 6)?;
+            let kafka = fixture.kafka()?;
+            under_load(&kafka, TOPIC, || {
+                for brokers in [5, 3, 1, 3] {
+                    if brokers == 1 {
+                        fixture.topic_with(TOPIC, "partitions: 6, replicationFactor: 1")?;
+                    }
+                    let spec =
+                        format!("brokers: {brokers}, rebalance: true, moveRate: 100Mi, deleteClaims: true");
+                    with_operator_killed(&format!("{brokers} brokers"), Duration::from_secs(8), || {
+                        become_ready(fixture, &spec, brokers)
+                    })?;
+                }
+                Ok(())
+            })
+        })
+    }
+
+    #[test]
+    fn controllers_move_to_dedicated_pods_and_back_under_load() -> Result<()> {
+        Fixture::new("roles")?.check(|fixture| {
+            fixture.apply_cluster_with(SPEC)?;
+            fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
+            fixture.topic(TOPIC, 6)?;
+            let kafka = fixture.kafka()?;
+            under_load(&kafka, TOPIC, || {
+                for controllers in [3, 1, 0] {
+                    let dedicated =
+                        format!("{SPEC}, controllers: {{replicas: {controllers}, storage: {{size: 1Gi}}}}");
+                    let spec = if controllers == 0 { SPEC } else { &dedicated };
+                    with_operator_killed(
+                        &format!("{controllers} controllers"),
+                        Duration::from_secs(15),
+                        || become_ready(fixture, spec, 3),
+                    )?;
+                    let pods = ["get", "pods", "-l=app.kubernetes.io/component=controller", "--output=name"];
+                    eventually(LIMIT, "the desired number of controllers", || {
+                        let pods = fixture.namespace.kubectl(&pods)?;
+                        ensure!(pods.lines().count() == controllers, "{pods}");
+                        Ok(Some(()))
+                    })?;
+                }
+                Ok(())
+            })
+        })
+    }
+
+    #[test]
+    fn volumes_move_to_another_class_under_load() -> Result<()> {
+        Fixture::new("class")?.check(|fixture| {
+            fixture.apply_cluster_with(&format!("storage: {{size: 1Gi, volumes: 2}}, {SPEC}"))?;
+            fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
+            fixture.topic(TOPIC, 6)?;
+            let kafka = fixture.kafka()?;
+            under_load(&kafka, TOPIC, || {
+                let pvcs = [
+                    "get",
+                    "pvc",
+                    "-l=app.kubernetes.io/component=broker",
+                    "--output=jsonpath={.items[*].metadata['uid','deletionTimestamp']}",
+                ];
+                let before = fixture.namespace.kubectl(&pvcs)?;
+                fixture.apply_cluster_with(&format!(
+                    "storage: {{size: 1Gi, storageClassName: spaer, volumes: 2}}, {SPEC}"
+                ))?;
+                eventually(LIMIT, "the misspelt class is reported", || {
+                    let reason = fixture
+                        .namespace
+                        .field(CLUSTER, "{.status.conditions[?(@.type=='Degraded')].reason}")?;
+                    Ok((reason == "ReplacementNotBound").then_some(()))
+                })?;
+                ensure!(fixture.namespace.kubectl(&pvcs)? == before, "a PVC was deleted");
+                with_operator_killed("another storage class", Duration::from_secs(15), || {
+                    let spec = format!("storage: {{size: 1Gi, storageClassName: spare, volumes: 2}}, {SPEC}");
+                    fixture.apply_cluster_with(&spec)?;
+                    fixture.await_observed(CLUSTER)?;
+                    // Each of the three brokers must replicate its data to the new volumes in turn.
+                    fixture.namespace.wait(CLUSTER, "Ready", LIMIT * 3)?;
+                    let classes = "--output=jsonpath={.items[*].spec.storageClassName}";
+                    let classes = fixture.namespace.kubectl(&["get", "persistentvolumeclaims", classes])?;
+                    ensure!(classes == ["spare"; 6].join(" "), "{classes}");
+                    Ok(())
+                })
+            })
+        })
+    }
 }

@@ -61,46 +61,50 @@ fn with_certificate(kafka: Kafka) -> Kafka {
     ])
 }
 
-#[test]
-fn keys_and_cas_rotate_under_load_without_a_restart() -> Result<()> {
-    Fixture::without_client("closed")?.check(|fixture| {
-        fixture.apply_cluster_with(SECURED)?;
-        await_ready(fixture)?;
-        fixture.topic(TOPIC, 6)?;
-        alice(fixture)?;
-        fixture.start_client_with(&["demo-ca-cert", "alice"])?;
-        // Commands run in a broker pod have super user permissions.
-        let command = ["exec", "demo-broker-0", "--", "/usr/bin/milena", "topic", "list"];
-        let listed = fixture.namespace.kubectl(&command)?;
-        ensure!(listed.contains(TOPIC), "{listed}");
-        let open = fixture.kafka()?.metadata();
-        ensure!(open.is_err(), "a client without a certificate was let in");
+mod slow {
+    use super::*;
 
-        let before = fixture.ready_brokers()?;
-        under_load(&with_certificate(fixture.kafka()?), TOPIC, || {
-            for generation in 1..=CA_ROTATIONS {
-                let ca = file(fixture, "demo-ca", "ca.crt")?;
-                fixture.apply_cluster_with(&format!("{SECURED}, clusterCa: {{generation: {generation}}}"))?;
-                eventually(LIMIT * 2, &format!("CA {generation} is signing"), || {
-                    Ok((file(fixture, "demo-ca", "ca.crt")? != ca).then_some(()))
+    #[test]
+    fn keys_and_cas_rotate_under_load_without_a_restart() -> Result<()> {
+        Fixture::without_client("closed")?.check(|fixture| {
+            fixture.apply_cluster_with(SECURED)?;
+            await_ready(fixture)?;
+            fixture.topic(TOPIC, 6)?;
+            alice(fixture)?;
+            fixture.start_client_with(&["demo-ca-cert", "alice"])?;
+            // Commands run in a broker pod have super user permissions.
+            let command = ["exec", "demo-broker-0", "--", "/usr/bin/milena", "topic", "list"];
+            let listed = fixture.namespace.kubectl(&command)?;
+            ensure!(listed.contains(TOPIC), "{listed}");
+            let open = fixture.kafka()?.metadata();
+            ensure!(open.is_err(), "a client without a certificate was let in");
+
+            let before = fixture.ready_brokers()?;
+            under_load(&with_certificate(fixture.kafka()?), TOPIC, || {
+                for generation in 1..=CA_ROTATIONS {
+                    let ca = file(fixture, "demo-ca", "ca.crt")?;
+                    fixture
+                        .apply_cluster_with(&format!("{SECURED}, clusterCa: {{generation: {generation}}}"))?;
+                    eventually(LIMIT * 2, &format!("CA {generation} is signing"), || {
+                        Ok((file(fixture, "demo-ca", "ca.crt")? != ca).then_some(()))
+                    })?;
+                }
+                let node = file(fixture, "demo-broker", "tls.crt")?;
+                fixture.namespace.kubectl(&["delete", "secret", "demo-broker"])?;
+                eventually(LIMIT, "nodes have new keys", || {
+                    Ok((file(fixture, "demo-broker", "tls.crt")? != node).then_some(()))
                 })?;
-            }
-            let node = file(fixture, "demo-broker", "tls.crt")?;
-            fixture.namespace.kubectl(&["delete", "secret", "demo-broker"])?;
-            eventually(LIMIT, "nodes have new keys", || {
-                Ok((file(fixture, "demo-broker", "tls.crt")? != node).then_some(()))
+                // The final check of the records starts new clients, which need a current certificate.
+                renew_alice(fixture, CA_ROTATIONS)
             })?;
-            // The final check of the records starts new clients, which need a current certificate.
-            renew_alice(fixture, CA_ROTATIONS)
-        })?;
-        ensure!(fixture.ready_brokers()? == before, "a pod has restarted");
-        Ok(())
-    })
-}
+            ensure!(fixture.ready_brokers()? == before, "a pod has restarted");
+            Ok(())
+        })
+    }
 
-#[test]
-fn a_cluster_moves_to_tls_and_back_under_load() -> Result<()> {
-    Fixture::new("moved")?.check(|fixture| {
+    #[test]
+    fn a_cluster_moves_to_tls_and_back_under_load() -> Result<()> {
+        Fixture::new("moved")?.check(|fixture| {
         let spec = |tls: bool| format!("brokers: 3, deleteClaims: true, nodeTls: {tls}");
         fixture.apply_cluster_with(&spec(false))?;
         await_ready(fixture)?;
@@ -120,4 +124,5 @@ fn a_cluster_moves_to_tls_and_back_under_load() -> Result<()> {
             Ok(())
         })
     })
+    }
 }
