@@ -110,6 +110,22 @@ fn partition_is_small_has_private_fields_and_names_no_feature() {
     assert!(!fields.as_str().contains("\n    pub"), "the fields of Partition must be private");
 }
 
+/// A change of a partition's log needs the partition's locks and its handling of failures.
+#[test]
+fn other_modules_only_read_the_log_of_a_partition() {
+    let changes = "abandon|advance|append|begin|checkpoint|clean|clear|close|confirm|delete|finish|flush|mark|offload|\
+        repair|resume|retire|roll|set_|swap|sweep|truncate|write";
+    let change = Regex::new(&format!(r"(\blog\.|\.log\(\)\.|\bLog::)({changes})")).expect("a valid pattern");
+    let mut files = product_code(SERVER);
+    files.retain(|(module, path, code)| {
+        let uses_log = code.contains(".log()") || code.contains(".read_log(");
+        uses_log && module != "quorum" && !path.contains("replica/partition")
+    });
+    assert!(!files.is_empty(), "the accessors have other names");
+    let broken = files.into_iter().filter(|(_, _, code)| change.is_match(code));
+    assert_none(&Vec::from_iter(broken.map(|(_, path, _)| format!("{path} changes a log"))));
+}
+
 #[test]
 fn planning_stages_of_the_operator_hold_no_client() {
     let does_io = Regex::new(r"\b(async|Client|Api|Admin|Operator)\b").expect("a valid pattern");
