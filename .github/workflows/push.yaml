@@ -17,6 +17,14 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/milena/target
+            ~/.cache/milena/tools
+            ~/.cache/milena/kafka
+          key: ${{ runner.os }}-${{ hashFiles('**/Cargo.lock', '**/Cargo.toml', '**/pom.xml', 'hack/tool.sh') }}
+          restore-keys: ${{ runner.os }}-
       - uses: ./.github/actions/make
         with:
           targets: ci
