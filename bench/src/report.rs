@@ -84,6 +84,12 @@ impl Line {
     fn meets_goal(&self) -> Option<[bool; 2]> {
         let ends = |base: Column| self.ratio(base).map(|it| it.interval.unwrap_or([it.estimate; 2]));
         Some(match self.goal {
+            // One round can be off by far more than the tolerance of these goals.
+            Goal::AtMostTimesBaseline(_) | Goal::AtLeastTimesBaseline(_)
+                if self.ratio(|it| it.kafka)?.interval.is_none() =>
+            {
+                [true, false]
+            }
             // A count that must be zero must be zero in every round.
             Goal::AtMost(limit) if limit <= 0.0 => [self.spread(|it| it.milena)?.max <= limit; 2],
             Goal::AtMost(limit) => [self.spread(|it| it.milena)?.median <= limit; 2],
@@ -212,6 +218,7 @@ mod tests {
     #[test]
     fn a_goal_is_decided_only_by_the_whole_interval() {
         assert!(line(CPU, Goal::None, 10.0, &[9.0, 11.0, 10.0]).ends_with("| unclear |"));
+        assert!(line(CPU, Goal::None, 10.0, &[20.0]).ends_with("| unclear |"));
         let slower = line(CPU, Goal::None, 10.0, &[10.9, 11.0, 11.1]);
         assert!(slower.contains("| 1.100 (1.075 to 1.125) |") && slower.ends_with("| **no** |"), "{slower}");
     }
@@ -232,7 +239,7 @@ mod tests {
 
     #[test]
     fn only_rates_and_cpu_times_are_compared_with_the_baseline() {
-        let labeled = |label: &str| line(label, Goal::AtMostTimesKafka(0.5), 10.0, &[8.0]);
+        let labeled = |label: &str| line(label, Goal::AtMostTimesKafka(0.5), 10.0, &[8.0, 8.0]);
         assert!(labeled("a: MB/s (floor: sendfile)").ends_with("| >= 0.95 x baseline | **no** |"));
         assert!(labeled(CPU).ends_with("| <= 1.05 x baseline | yes |"));
         assert!(labeled("20k/s of 1 KB: p99 ms").ends_with("|  |  |"));
