@@ -176,12 +176,10 @@ SIM := nice cargo run --quiet --release --locked --manifest-path tests/sim/Cargo
 sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many
 	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1))
 
-# The dev profile keeps the assertions, and shares the other dependencies with the tests.
-MODEL_PROFILE := $(foreach crate,protocol core storage backup broker,--config profile.dev.package.milena-$(crate).opt-level=1)
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
-		nice $(TEST) $(MODEL_PROFILE) --lib replica::registry::tests::model
+		CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true nice cargo test --release --locked -p milena-broker --lib replica::registry::tests::model
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"
@@ -440,12 +438,15 @@ ci: setup ## lint, test, e2e and demo; quick checks first
 	$(call lanes,$(PREPARED)) '$(FIRST_LANE)' '$(filter-out $(FIRST_LANE),$(TESTS))'
 	$(MAKE) kubernetes-check
 
-# One lane runs debug binaries and often waits. The other computes with optimised builds, and binds no port.
-# The checker starts two clusters and many clients, so it runs alone.
+# One lane runs debug binaries and often waits. The other computes with release builds, which have their own Cargo lock, and
+# binds no port. The checker starts two clusters and many clients, so it runs alone.
 WAITING_LANE := test-operator-long test-slow test-ecosystem test-streams test-kafka test-object-storage
-COMPUTING_LANE := model sim test-sim-searches
+COMPUTING_LANE := sim test-sim-searches model
+.PHONY: s3-server
+s3-server:
+	@hack/weed.sh
 .PHONY: ci-full
-ci-full: ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
+ci-full: s3-server ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
 	SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(COMPUTING_LANE)'
 	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
 

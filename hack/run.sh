@@ -21,7 +21,7 @@ TEXT
 
 # Only the broker reacts to Ctrl-C, so that its clean shutdown is shown and awaited.
 trap : INT
-"$1" broker 2>&1 | {
+RUST_LOG=${RUST_LOG:-info},milena_broker::startup=info "$1" broker 2>&1 | {
   trap '' INT
   while IFS= read -r line; do
     printf '%s\n' "$line"

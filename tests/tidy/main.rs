@@ -17,6 +17,7 @@ mod words;
 const FILE_LINES_MAX: usize = 500;
 /// Generated from Kafka's schemas, so the size limit does not apply.
 const GENERATED: &str = "broker/protocol/src/messages";
+const MODEL: &str = "broker/server/src/replica/registry/tests/model";
 /// Names that say nothing about what a file holds.
 const BANNED_FILE_STEMS: [&str; 5] = ["common", "util", "utils", "helpers", "manager"];
 
@@ -195,6 +196,24 @@ fn string_is_not_an_error_type() {
         broken.extend(found.map(|it| format!("{}: use an error type in {}", path.display(), it.as_str())));
     }
     assert_none(&broken);
+}
+
+/// In other places, the Makefile would run a slow test in `ci`, or never.
+#[test]
+fn slow_tests_are_where_ci_full_runs_them() {
+    let places = [
+        "tests/broker",
+        "tests/disks",
+        "tests/e2e",
+        "tests/operator",
+        "tests/sim/tests",
+        "tests/tools",
+        MODEL,
+    ];
+    let mut files = tracked(&["rs"]);
+    files.retain(|path| !places.iter().any(|place| path.starts_with(place)));
+    files.retain(|path| read(path).lines().any(|line| ["mod slow {", "mod slow;"].contains(&line.trim())));
+    assert_none(&Vec::from_iter(files.iter().map(|path| format!("{} has a module `slow`", path.display()))));
 }
 
 /// Single-node tests cannot detect a request that is not forwarded.

@@ -9,6 +9,10 @@ inputs:
 runs:
   using: composite
   steps:
+    # It installs the S3 server, and tools that would otherwise be compiled.
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
     - shell: bash
       env:
         TARGETS: ${{ inputs.targets }}
