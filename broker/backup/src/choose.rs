@@ -3,15 +3,17 @@
 //!
 //! | The timeline | Result |
 //! |---|---|
-//! | has no journals, and an older one has journals from after its start | skipped: left by an abandoned attempt to restore |
-//! | has journals, and an older one has journals from after its start | error: two clusters shared the URL |
-//! | has more than a minute of journals after its last point, or that many and no point | error: too many records would be lost |
-//! | has newer data with a time before its last point, and `restore.time` is not set | error: a clock was set back |
+//! | has no journals, and overlaps an older timeline | skipped: it is from an abandoned attempt to restore |
+//! | has journals, and overlaps an older timeline | error: two clusters shared the URL |
+//! | has over a minute of journals after its last point, or in total if it has no point | error: too many records would be lost |
+//! | has a journal dated before its last point but written after it | error without `restore.time`: a clock was set back |
 //! | has a point | its newest point is restored |
 //! | has no point, but a horizon or a finished import | error: it was in use, so older timelines are outdated |
-//! | has no journals, but metadata and later objects | error: its journals were deleted |
+//! | has no journals, although its other objects show that the backup ran | error: its journals were deleted |
 //! | began with a restore | that restore is repeated, with the same source and point |
 //! | otherwise | skipped |
+//!
+//! Two timelines *overlap* if the older one still received journals after the newer one began.
 
 use std::sync::Arc;
 
@@ -26,14 +28,14 @@ use super::{
     Backup, BackupError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
 };
 
-/// An older timeline may have journals up to this long, plus two margins, after a newer one began, because clocks can differ.
+/// Clocks differ, so two timelines can seem to overlap. An overlap of this duration plus twice the margin can be tolerated.
 const OVERLAP_MS_MAX: i64 = 1000;
 
 /// The time of the newest journal of each timeline that has one.
 type Activity = Vec<(Timeline, Timestamp)>;
 
 /// Returns the plan and the metadata of the restore, or `None` if no timeline has a backup. `backups` are the timelines of
-/// `bucket`, oldest first. The caller must raise the plan's leader epoch and producer id above those that clients can know.
+/// `bucket`, oldest first. The caller must raise the plan's leader epoch and producer id, because clients may know higher ones.
 pub(super) async fn choose(
     bucket: &Arc<dyn Bucket>,
     mut backups: Vec<Backup>,
@@ -172,8 +174,8 @@ async fn check_discarded(
     )))
 }
 
-/// For a timeline without a usable point: fails if it has a horizon or a finished import. Either shows that a cluster has used
-/// it, so restoring an older timeline instead would silently lose that cluster's records.
+/// Fails if the timeline has a horizon or a finished import, which shows that a cluster has used it. Called when no point was
+/// found. Continuing with an older timeline would silently lose that cluster's records.
 async fn check_never_had_points(search: &Search) -> Result<(), BackupError> {
     if search.horizon.is_some() || search.backup.is_imported().await? {
         return Err(search.backup.rejected(

@@ -1,8 +1,8 @@
 //! Deletes a timeline, for `milena backup delete`.
 //!
-//! The `start` object is deleted first, so that no restore uses a partly deleted timeline. The pins are then checked again. A
-//! concurrent restore stores its pin before it reads `start`, so either the restore fails or this check sees its pin. An
-//! interrupted deletion can be repeated.
+//! The `start` object is deleted first, so that no restore uses a partly deleted timeline. The pins are then checked again,
+//! because a restore may have just begun. A restore stores its pin and then reads `start`. So either it finds no `start` and
+//! fails, or the check sees its pin. An interrupted deletion can be repeated.
 
 use milena_protocol::Timestamp;
 
@@ -10,7 +10,7 @@ use super::index::Order;
 use super::search::Search;
 use super::{Backup, BackupError, EARLIEST, LATEST, REQUESTS_MAX, concurrently, format_time};
 
-/// A timeline counts as in use for this long after its start, or after the time at which its next journal was due.
+/// A timeline counts as in use until its next journal is overdue by this time. Without journals, the time counts from its start.
 const LIVE_MS: i64 = 60_000;
 const OBJECTS_PER_LISTING: usize = 10_000;
 
@@ -62,8 +62,8 @@ impl Backup {
         for other in Self::all(&self.bucket).await? {
             other.unpin(&self.timeline).await?;
         }
-        // Delete the chunks before the journals. If an interruption left only chunks, `check_unused` would take them for a
-        // running cluster with tiered storage and no backup, and reject the next attempt.
+        // Delete the chunks first and the journals second. Chunks without journals look like a running cluster that has only
+        // tiered storage. If an interruption left that state, `check_unused` would reject the next attempt.
         self.delete_below(&self.timeline.chunks_prefix()).await?;
         self.delete_below(&self.timeline.prefix()).await
     }
@@ -109,8 +109,8 @@ impl Backup {
     }
 }
 
-/// Returns the times of the last three ticks, newest first. The caller estimates the backup interval from the longer of the two
-/// gaps between them, because a long interval has an extra tick shortly before its end.
+/// Returns the times of the last three ticks, newest first. The caller uses the longer gap between them as the backup interval.
+/// One gap would not be enough: a long interval has an extra tick shortly before its end, so every second gap is short.
 async fn last_ticks(search: &mut Search) -> Result<Vec<Timestamp>, BackupError> {
     let mut times: Vec<Timestamp> = Vec::new();
     for _ in 0..3 {

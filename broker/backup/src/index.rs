@@ -1,5 +1,5 @@
-//! Finds and reads the journals of one node. Their keys are grouped by hour and minute, so a lookup is as fast in a long timeline
-//! as in a short one. An `Index` lists each prefix only once, so it does not see journals that are stored later.
+//! Finds and reads the journals of one node. Their keys are grouped by hour and minute, so a lookup lists only a few of them.
+//! An `Index` caches its listings, so it can miss journals that are stored later.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,11 +14,11 @@ use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-/// The journals per minute at the default backup interval. It only decides how many minutes are listed at once.
+/// The number of journals per minute at the default backup interval. Used to estimate how many minutes to list at once.
 const JOURNALS_PER_MINUTE: usize = 120;
-/// [`Index::load`] loads this many journals from before its range of times. They usually include a full tick.
+/// [`Index::load`] also loads this many journals that are older than the requested times. One is usually from a full tick.
 const DEPTH: usize = 24;
-/// Limit for the loaded journals. It applies separately to those before, within and after the requested range of times.
+/// Limit for each of three groups of loaded journals: those before, within and after the requested times.
 const DEPTH_MAX: usize = 8192;
 
 /// A journal and the size of its object.
@@ -43,13 +43,14 @@ pub(super) struct Index {
     pub(super) node: NodeId,
     /// The loaded footers. [`Self::load`] replaces them, and [`Self::load_older`] adds to them.
     pub(super) footers: BTreeMap<JournalName, Arc<Journal>>,
-    /// Whether a damaged journal counts as missing.
+    /// Whether to skip a journal with a damaged footer, instead of returning an error.
     pub(super) skips_damage: bool,
     backup: Backup,
     segments: BTreeMap<String, Vec<String>>,
     minutes: BTreeMap<String, Vec<Listed>>,
-    /// `footers` has the last `depth` journals up to this time.
+    /// Journals up to this time are *older* than the range that was last passed to [`Self::load`].
     older_until: Timestamp,
+    /// How many of the older journals to load, counted from the newest one.
     depth: usize,
 }
 
@@ -94,7 +95,8 @@ impl Index {
         Ok(found)
     }
 
-    /// Loads the footers that points in `first..=last` usually need, and drops all others. Reads no journal later than `limit`.
+    /// Loads the footers that are usually needed to find points in `first..=last`, and drops all others. This includes some
+    /// later journals, up to the time `limit`.
     pub(super) async fn load(
         &mut self,
         first: Timestamp,
@@ -118,7 +120,7 @@ impl Index {
         Ok(())
     }
 
-    /// Loads the next older footers. Returns false if there are none, or if [`DEPTH_MAX`] of them are already loaded.
+    /// Loads more of the older footers. Returns false if no more exist, or if [`DEPTH_MAX`] of them are already loaded.
     pub(super) async fn load_older(&mut self) -> Result<bool, BackupError> {
         let depth = (2 * self.depth).min(DEPTH_MAX);
         let listed = self.scan(EARLIEST..=self.older_until, Order::NewestFirst, depth).await?;
@@ -147,7 +149,8 @@ impl Index {
 
     async fn footer(&self, (name, size_bytes): Listed) -> Result<Option<Journal>, BackupError> {
         match self.backup.journal(name, size_bytes).await {
-            // Garbage collection can have deleted a listed journal, but only before the horizon. Any other loss is damage.
+            // Garbage collection may have deleted the journal since the listing, if it is older than the horizon. A missing
+            // journal at or after the horizon is damage.
             Err(BackupError::Bucket(BucketError::NotFound)) => match self.backup.horizon().await? {
                 Some(horizon) if name.time < horizon => Ok(None),
                 _ => Err(super::damaged(&self.backup.timeline.journal_key(name), "the object is missing")),
@@ -157,7 +160,7 @@ impl Index {
         }
     }
 
-    /// Returns the prefixes of the hours or minutes below `prefix` that overlap `times`.
+    /// Lists the hours or minutes below `prefix`, and returns the prefixes of those that overlap `times`.
     async fn children(
         &mut self,
         prefix: &str,

@@ -1,6 +1,6 @@
 //! Reads backups without a broker: finds the points of a timeline, plans a restore, and downloads the restored records.
 //!
-//! A restore enters at [`prepare()`], and then reads records through [`Source`]. `docs/development/style.md` defines the terms.
+//! A restore first calls [`prepare()`], and then reads records through [`Source`]. `docs/development/style.md` defines the terms.
 //! This crate spawns no task, and never treats a failed request as a missing object.
 
 mod choose;
@@ -39,7 +39,7 @@ use milena_bucket::{Bucket, BucketError, Object};
 const LISTED_MAX: usize = 2 << 20;
 /// Limit for the timelines of a bucket, and for the nodes of a timeline.
 const PREFIXES_MAX: usize = 10_000;
-/// Limit for the concurrent requests for one node or timeline.
+/// Limit for the concurrent requests while one node's or one timeline's objects are read or deleted.
 const REQUESTS_MAX: usize = 32;
 /// Limit for the nodes or timelines that are read concurrently.
 const READERS_MAX: usize = 8;
@@ -111,7 +111,7 @@ impl Backup {
         below_limit(journals, LISTED_MAX, &self.timeline.journals_prefix())
     }
 
-    /// Lists a node's oldest journals with a time below `before`, in ascending order.
+    /// Lists up to `count_max` journals of a node that are older than `before`, starting with the oldest.
     pub async fn oldest_journals(
         &self,
         node: NodeId,
@@ -155,8 +155,8 @@ impl Backup {
         Search::open(self.clone(), None).await?.point_at(time).await
     }
 
-    /// Returns the newest point between the horizon and `until`. The last minute of journals is searched completely. Earlier
-    /// times are only sampled, so the result can be older than the newest point, or `None`.
+    /// Searches for the newest point between the horizon and `until`. It tests all journal times of the last minute, but only a
+    /// sample of the earlier ones. So it can miss a point, and return an older one or `None`.
     pub async fn last_point(&self, until: Option<Timestamp>) -> Result<Option<Point>, BackupError> {
         Search::open(self.clone(), until).await?.last_point().await
     }

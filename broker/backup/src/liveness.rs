@@ -1,4 +1,4 @@
-//! Prevents a restore while the old brokers still run, which happens if only the controllers have lost their metadata log.
+//! Prevents a restore while the old brokers still run. Controllers attempt a restore when they have lost their metadata log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, RestoreSettings,
 /// The time that the upload of a journal is expected to take.
 const UPLOAD_MS: i64 = 500;
 
-/// Fails if the old cluster is still running: the newest timeline with journals in the bucket of `own` has `cluster_id`, and
-/// still receives journals. If that timeline has a recent journal, this call waits until the next one is overdue. Does nothing if
-/// the `restore.*` keys select a backup explicitly.
+/// Fails if the old cluster still writes journals. Does nothing if the `restore.*` keys select a backup explicitly.
 ///
-/// The caller sets `extra_wait` after a failed attempt to restore, because a bucket failure can also have stopped the uploads of
-/// running brokers. This call then checks that the bucket accepts a write, and waits `extra_wait` longer. It waits even if there
-/// is no recent journal.
+/// Examines the newest timeline that has journals, if it belongs to `cluster_id`. If one of its journals is recent, this call
+/// waits until the next one is overdue. It fails if a new journal appears in that time.
+///
+/// The caller sets `extra_wait` after a failed attempt to restore. The bucket may have been down, so running brokers may have no
+/// recent journal. This call then checks that the bucket accepts a write, waits in any case, and adds `extra_wait` to the wait.
 pub async fn check_stopped(
     own: &Backup,
     settings: &RestoreSettings,
@@ -41,7 +41,7 @@ pub async fn check_stopped(
     let mut starts: Vec<_> = nodes.iter().map(|&node| (node, from)).collect();
     if !extra_wait.is_zero() {
         check_listing(own, &format!("{}-retry", own.timeline)).await?;
-        // List from before each node's newest journal. A delayed journal has the time of its tick in its key, which can be old.
+        // A delayed upload keeps the old time of its tick. So start the listing shortly before each node's newest journal.
         for (node, start) in &mut starts {
             let newest =
                 Index::new(backup.clone(), *node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
@@ -59,7 +59,8 @@ pub async fn check_stopped(
     {
         return Ok(());
     }
-    // Wait until the next journal is due. The clocks can be wrong, so wait at least `UPLOAD_MS`, or a whole shorter interval.
+    // Wait until the next journal is due. Clocks can be wrong, so limit this estimate: at most one interval, and at least
+    // `UPLOAD_MS` if the interval is that long.
     let due_ms =
         interval_ms.saturating_sub(now.ms_since(newest)).clamp(UPLOAD_MS.min(interval_ms), interval_ms);
     let wait = clamp::millis(due_ms.saturating_add(UPLOAD_MS)) + extra_wait;

@@ -1,4 +1,4 @@
-//! For `restore.partial`: extends each partition with the chunks that its leader stored after its last usable journal entry.
+//! For `restore.partial`: finds chunks with newer records than the usable journals have, and extends the cuts to include them.
 
 use milena_core::config::Properties;
 use milena_core::fetcher::Key;
@@ -14,11 +14,11 @@ use milena_storage::pack::ChunkFooter;
 use super::source::{check_footer, list_chunks};
 use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently, damaged};
 
-/// The placeholder for a partition that is restored from chunks alone.
+/// The value of `journal` in a cut that does not come from a journal.
 const NO_JOURNAL: JournalName = JournalName { node: NodeId::NONE, time: EARLIEST, run: 0, sequence: 0 };
 
-/// `origin` is the plan of this timeline's unfinished import. Adds the partitions that `origin` has and `point` lacks, except
-/// downloaded and deleted ones. Their cuts come from `origin`, because the import may not have copied all their chunks.
+/// Adds missing partitions to `point`, for a timeline whose import is unfinished. `origin` is the plan of that import. The cuts
+/// come from `origin`, because this timeline may still lack some of their chunks. Skips downloaded and deleted partitions.
 pub(super) fn inherit(point: &mut Point, image: &MetadataImage, origin: &Plan) {
     for (key, restored) in &origin.point.partitions {
         if restored.is_downloaded || image.topic_by_id(key.topic_id).is_none() {
@@ -69,11 +69,11 @@ pub(super) async fn extend(
     Ok(())
 }
 
-/// Returns whether `point` lacks records that the timeline got from `origin`, the restore that began it.
+/// Returns whether `point` lacks records that were restored when the timeline began. `origin` is the plan of that restore.
 pub(super) fn lacks_restored_records(point: &Point, image: &MetadataImage, origin: &Plan) -> bool {
     origin.point.partitions.iter().any(|(key, restored)| {
         let is_short = point.partitions.get(key).map_or(restored.end > Offset::ZERO, |cut| {
-            // If a journal shows a shorter log that is not empty, the backup lost nothing: an unclean election truncated the log.
+            // A shorter cut is no loss if it comes from a journal and is not empty. Then an unclean election truncated the log.
             cut.end < restored.end && (cut.end == Offset::ZERO || cut.journal == NO_JOURNAL)
         });
         is_short && image.topic_by_id(key.topic_id).is_some()
@@ -94,7 +94,7 @@ async fn cut_from_chunks(
     if let Some(compacted_copy) = compacted_copy {
         let compacted_copy_prefix = backup.timeline.compacted_copy_prefix(key, compacted_copy.id);
         let cleaned = list_chunks(&backup.bucket, &compacted_copy_prefix).await?;
-        // Ignore the chunks that the compacted copy replaces, because they would hide a missing object of the copy.
+        // Ignore the chunks that the compacted copy supersedes. They could fill a gap in the copy, and so hide that loss.
         let base = cleaned.iter().map(|chunk| chunk.base).min().unwrap_or(Offset::ZERO);
         chunks.retain(|chunk| chunk.base < base || chunk.end > compacted_copy.end);
         chunks.extend(&cleaned);
@@ -119,8 +119,8 @@ async fn cut_from_chunks(
         .iter()
         .rev()
         .fold(cut.end, |start, span| if span.end == start { span.base } else { start });
-    // If the chunks have a gap, the restored log must start after it, because a log cannot have a gap. That would discard the
-    // records of `claimed`, the cut from the journals, so keep that cut if it has any.
+    // A log cannot have a gap, so it must start at `start`, after the last gap in the chunks. That would lose the records that
+    // the journals' cut (`claimed`) has before the gap. So prefer `claimed` if it has any records.
     if start > cut.log_start && claimed.is_some_and(|claimed| claimed.end > cut.log_start) {
         return Ok(None);
     }
@@ -133,7 +133,8 @@ fn newest(chunks: &[Chunk]) -> Option<Chunk> {
     chunks.iter().copied().max_by_key(|chunk| (chunk.epoch, chunk.end))
 }
 
-/// Returns true if `chunk` extends `cut`. A chunk of an older epoch does not: an unclean election has discarded its records.
+/// Returns whether `chunk` extends `cut`. If the chunk's epoch is older than the cut's last epoch, it does not: an unclean
+/// election has discarded its further records.
 fn continues(chunk: &Chunk, cut: &PartitionCut) -> bool {
     chunk.end > cut.end && cut.epochs.last().is_none_or(|(epoch, _)| *epoch <= chunk.epoch)
 }
@@ -151,8 +152,8 @@ async fn newest_compacted_copy(
     Ok(complete.filter(|compacted_copy| compacted_copy.id <= limit).max())
 }
 
-/// Returns the partition's state at the end of `last`. A chunk ends at or below the last stable offset, so its footer shows the
-/// outcome of each transaction that is open at its end.
+/// Returns the cut at the end of the chunk `last`. Transactions can be open there, but their outcome is known, because a chunk
+/// never passes the last stable offset. The footer lists the aborted ones, so the others were committed.
 fn cut_at(last: Chunk, footer: &ChunkFooter) -> PartitionCut {
     let aborted = footer.aborted_in(last.base..last.end);
     let open = footer.info.producers.iter().filter(|producer| producer.transaction_start >= Offset::ZERO);

@@ -1,7 +1,7 @@
 //! Pins, which stop all deletion in a timeline while another timeline needs its objects.
 //!
-//! Garbage collection stores a horizon and then lists the pins. A restore stores a pin and then reads the horizon. So garbage
-//! collection sees the pin, or the restore sees the horizon.
+//! Garbage collection first stores a horizon and then lists the pins. A restore first stores a pin and then reads the horizon.
+//! If both run at the same time, at least one of them therefore sees the other's object.
 
 use bytes::Bytes;
 use milena_core::remote::Timeline;
@@ -11,8 +11,8 @@ use super::{Backup, BackupError, LATEST, REQUESTS_MAX, concurrently};
 
 /// A pin expires this long after its last renewal.
 const PIN_LIFETIME_MS: i64 = 7 * 24 * 3_600_000;
-/// A renewal deletes only the pin objects that are older than this. A concurrent listing can miss the new object, and must then
-/// still find an old one.
+/// A renewal stores a new pin object, and deletes the previous ones only if they are older than this. A concurrent listing can
+/// miss the new object, so a previous one should remain.
 const PIN_OVERLAP_MS: i64 = 3_600_000;
 
 impl Backup {
@@ -26,13 +26,13 @@ impl Backup {
         Ok(pins.into_iter().find(|(_, renewed)| now.ms_since(*renewed) < PIN_LIFETIME_MS).map(|it| it.0))
     }
 
-    /// Creates or renews the pin of the timeline `by`.
+    /// Pins this timeline for the importing timeline `by`, or renews that pin.
     pub async fn pin(&self, by: &Timeline, now: Timestamp) -> Result<(), BackupError> {
         self.bucket.put(&self.timeline.pin_key(by, now), vec![Bytes::new()]).await?;
         self.remove_pins(by, now.plus_ms(-PIN_OVERLAP_MS)).await
     }
 
-    /// Removes the pin of the timeline `by`.
+    /// Removes the pin that the timeline `by` has stored in this timeline.
     pub async fn unpin(&self, by: &Timeline) -> Result<(), BackupError> {
         self.remove_pins(by, LATEST).await
     }

@@ -1,5 +1,5 @@
-//! Detects two cases in which the newest journals are not a timeline's newest data: a clock was set back, or journals were
-//! deleted. Both checks use the metadata objects, because each run stores one directly before its first journal.
+//! Detects two faults that would make a restore silently miss the newest data: a clock was set back, or journals were deleted.
+//! Each run stores a metadata object just before its first journal. Both checks use these objects to find when brokers ran.
 
 use futures::future::try_join;
 use milena_bucket::BucketError;
@@ -11,16 +11,16 @@ use super::search::DISCARDED_MS_MAX;
 use super::source::retried;
 use super::{Backup, BackupError, EARLIEST, REQUESTS_MAX, concurrently, format_time};
 
-/// Limit for the metadata objects at whose times [`check_clock`] reads a journal.
+/// [`check_clock`] samples at most this many metadata objects.
 const SAMPLED_METADATA_MAX: usize = 16;
 const SAMPLED_CHUNKS_MAX: usize = 1000;
-/// Limit for the journals with the same node and time that [`metadata_offset`] reads.
+/// [`metadata_offset`] reads at most this many journals of one tick.
 const JOURNALS_PER_TIME_MAX: usize = 4;
 /// With a working bucket, a broker stores its first journal within this time after its first metadata object.
 const FIRST_JOURNAL_MS: i64 = 1000;
 
-/// Fails if a broker restarted with a clock that was set back, so that `point` is not its newest data. The evidence is a journal
-/// with a time long before the point, but with a higher metadata offset than the journal at the point.
+/// Fails if a broker restarted with its clock set back, so that its newest journals are dated before `point`. Metadata offsets
+/// only rise, so they show the true order. The check fails if a much earlier date has a higher metadata offset than `point`.
 pub(super) async fn check_clock(backup: &Backup, point: &Point) -> Result<(), BackupError> {
     let node = point.metadata.0;
     let mut times = metadata_times(backup, &format!("{}{node}/", backup.timeline.metadata_prefix())).await?;
@@ -42,7 +42,7 @@ pub(super) async fn check_clock(backup: &Backup, point: &Point) -> Result<(), Ba
     )))
 }
 
-/// Fails if the timeline has no journals, although its cluster had backups and kept storing other objects.
+/// Fails if the timeline has no journals, although its other objects show that the backup ran long enough to write some.
 pub(super) async fn check_journals_exist(backup: &Backup, is_restored: bool) -> Result<(), BackupError> {
     let (journals, chunks) = (backup.timeline.journals_prefix(), backup.timeline.chunks_prefix());
     let mut times = metadata_times(backup, &backup.timeline.metadata_prefix()).await?;
@@ -56,8 +56,9 @@ pub(super) async fn check_journals_exist(backup: &Backup, is_restored: bool) -> 
             .iter()
             .filter_map(|it| Some(Chunk::parse(it.name.rsplit('/').next()?, it.size_bytes)?.written)),
     );
-    // Objects from long after the first metadata object show that the cluster ran, and so wrote journals. Allow a longer time if
-    // no chunk proves that it had new records: there are no chunks, or they can come from an import.
+    // An object written long after the first metadata object shows that the cluster kept running. If it also had new records,
+    // it soon wrote a journal. Chunks prove new records, except after a restore, which imports chunks. Without that proof,
+    // use the longer limit.
     let span_ms_max = if is_restored || objects.is_empty() { DISCARDED_MS_MAX } else { FIRST_JOURNAL_MS };
     if times.iter().all(|time| time.ms_since(first) <= span_ms_max) {
         return Ok(());

@@ -14,7 +14,7 @@ use super::choose::{check_horizon, choose};
 use super::search::Search;
 use super::{Backup, BackupError, READERS_MAX, Source, concurrently, damaged};
 
-/// A restore skips this many leader epochs and producer ids, because clients can know values that are in no journal.
+/// A restore skips this many leader epochs and producer ids. Clients may have seen newer ones than the backup has.
 const SKIPPED_EPOCHS: i32 = 1000;
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
 /// A restore fails above these values, because the restored cluster could run out of epochs or producer ids.
@@ -56,7 +56,8 @@ impl Used {
 
 /// One attempt to restore: the new timeline, and the timelines from which it reads.
 ///
-/// Each attempt needs a new timeline, because a failed PUT of an earlier attempt can still take effect, with another plan.
+/// Each attempt needs a new timeline. A PUT of a `start` object can fail and still take effect later. In a reused timeline, it
+/// would overwrite the plan of the next attempt.
 #[derive(Debug, Clone)]
 pub struct Attempt {
     /// The new timeline.
@@ -70,12 +71,12 @@ impl Attempt {
     pub async fn begin(&self, plan: &Plan, cluster_id: &str) -> Result<(), BackupError> {
         let (Self { own, sources }, now) = (self, self.own.timeline.started());
         let encoded = plan.encode();
-        // Check that all brokers will be able to decode the plan, because its values come from the bucket.
+        // The plan has values from the bucket, which can be invalid. Check now that the brokers will be able to decode it.
         Plan::decode(encoded.clone()).map_err(|error| damaged(&plan.source.prefix(), error))?;
         let start = pack::encode_restored_start(cluster_id, &encoded)
             .map_err(|error| own.rejected(format!("cannot store its plan: {error}")))?;
         concurrently(READERS_MAX, sources.iter().map(|source| source.pin(&own.timeline, now))).await?;
-        // Check the sources again, because garbage collection or `milena backup delete` can have begun before the pins existed.
+        // Check the sources again. Garbage collection or `milena backup delete` may have started before the pins were stored.
         let mut time = plan.point.time;
         for source in sources {
             let ((), origin) = try_join(check_horizon(source, time), source.plan()).await?;
@@ -84,18 +85,18 @@ impl Attempt {
         Ok(own.bucket.put(&own.timeline.start_key(), vec![start]).await?)
     }
 
-    /// Deletes the pins and the `start` object that [`Self::begin`] wrote. The caller ensures that no cluster uses the timeline.
+    /// Deletes the pins and the `start` object that [`Self::begin`] wrote. Call it only if no cluster uses the new timeline.
     pub async fn discard(&self) -> Result<(), BackupError> {
         let Backup { bucket, timeline } = &self.own;
         let removals: Vec<_> = self.sources.iter().map(|source| source.unpin(timeline)).collect();
-        // The buckets can differ, so one failure must not cancel the other requests.
+        // The requests can go to different buckets. If one bucket fails, the others must still be cleaned up.
         let (deleted, unpinned) = join(bucket.delete(&timeline.start_key()), join_all(removals)).await;
         deleted?;
         unpinned.into_iter().collect()
     }
 }
 
-/// Plans the restore into the new timeline `own`. Leaves no object in the bucket. Returns `None` if there is no backup.
+/// Plans the restore into the new timeline `own`. Returns `None` if there is no backup. Writes at most a temporary test object.
 pub async fn prepare(
     own: &Backup,
     opener: &Opener,
@@ -113,8 +114,8 @@ pub async fn prepare(
     Ok(Some((Attempt { own: own.clone(), sources }, plan, image)))
 }
 
-/// Plans a restore for a cluster whose bucket is `own`, and writes nothing. Returns `None` if there is no backup and the
-/// settings do not name one.
+/// Plans a restore for a cluster whose bucket is `own`, and writes nothing. If no backup is found, returns `None`, or an error if
+/// `settings` ask for a specific backup.
 pub async fn plan_restore(
     own: &Arc<dyn Bucket>,
     opener: &Opener,
@@ -147,8 +148,8 @@ pub async fn plan_restore(
     Ok(Some((plan, image)))
 }
 
-/// Returns the highest leader epoch and producer id in the timelines, from the newest one back to the first that has journals.
-/// Skips damaged objects, because they must not prevent the restore of another point.
+/// Returns the highest leader epoch and producer id in `backups`. Reads the newest timeline first, and stops after one that has
+/// journals. Skips damaged objects, because the restored point may not need them.
 async fn used_by(mut backups: Vec<Backup>) -> Result<Used, BackupError> {
     let mut used = Used::default();
     while let Some(backup) = backups.pop() {
@@ -170,8 +171,8 @@ async fn used_by(mut backups: Vec<Backup>) -> Result<Used, BackupError> {
     Ok(used)
 }
 
-/// Stores a test object with `name`, and fails unless a listing shows it. This detects a server that is not an object store,
-/// whose responses can look like an empty bucket and so like "no backup". Concurrent calls need different names.
+/// Stores a test object, and fails unless a listing shows it. A server that is not an object store can look like an empty bucket,
+/// and the cluster would then start without its data. Concurrent calls must use different values of `name`.
 pub(super) async fn check_listing(own: &Backup, name: &str) -> Result<(), BackupError> {
     let key = format!("{PROBES_PREFIX}{name}");
     own.bucket.put(&key, vec![Bytes::new()]).await?;

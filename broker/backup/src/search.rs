@@ -1,8 +1,10 @@
 //! Searches a timeline for points. `milena_core::remote::Window` decides whether a given time is a point.
 //!
-//! A *probe* tests the times of a few adjacent journals. The search for the newest point first tests all times of the last
-//! minute. If none is a point, it probes at doubling distances from both ends of the timeline. Once a probe finds a point, a
-//! binary search looks for a newer one between that point and the last probe that failed.
+//! A *probe* takes a few consecutive journal times, and tests whether one is a point. The newest point is searched in steps:
+//!
+//! 1. Test all journal times of the last minute.
+//! 2. If none is a point, probe earlier times, newest first. They lie 1, 2, 4, ... seconds from each end of the untested range.
+//! 3. When a probe finds a point, do a binary search for a newer one, up to the last probe that failed.
 
 use std::iter;
 use std::ops::RangeInclusive;
@@ -16,7 +18,7 @@ use milena_protocol::{NodeId, Timestamp};
 use super::index::{Index, Order};
 use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently, format_time};
 
-/// A restore fails if it would discard more than this duration of journals, unless the user has chosen that.
+/// A restore discards the journals after its point. If they span more than this time, the user must choose that explicitly.
 pub(super) const DISCARDED_MS_MAX: i64 = 60_000;
 const TIMES_PER_PROBE: usize = 8;
 const FIRST_DISTANCE_MS: i64 = 1000;
@@ -33,7 +35,7 @@ pub(super) struct Search {
     pub(super) horizon: Option<Timestamp>,
     /// The search ignores journals after this time.
     pub(super) limit: Timestamp,
-    /// The reason why the last rejected time is not a point, for error messages.
+    /// Why the last unsuccessful test found no point. Used in error messages.
     pub(super) reason: String,
     indexes: Vec<Index>,
     image: Option<((NodeId, Timestamp), MetadataImage)>,
@@ -94,12 +96,12 @@ impl Search {
         }
     }
 
-    /// Returns the lowest value of `restore.time` that selects the point at `point`. It can be later than `point`, because a
-    /// restore ignores the journals after `restore.time`, and the point needs a tick of each broker at or after its own time.
+    /// Returns the lowest value of `restore.time` that selects `point`. The value can be later than `point`: a point needs each
+    /// broker's first tick at or after it, and a restore sees only the ticks up to `restore.time`.
     pub(super) async fn restore_time(&mut self, point: Timestamp) -> Result<Timestamp, BackupError> {
         self.load(point, point).await?;
-        // Never return a time before the timeline's start, which would select an older timeline. A journal can have such a time,
-        // because a broker's clock can be behind the controller's.
+        // A journal can be dated before its timeline's start, if the broker's clock is behind the controller's. Never return such
+        // a time, because it would select an older timeline.
         let started = self.backup.timeline.started();
         let mut limits: Vec<Timestamp> = self
             .footers()
@@ -117,11 +119,11 @@ impl Search {
         Ok(highest)
     }
 
-    /// For `restore.partial`: returns each partition at its newest `Covered` claim, or at the last point if that is newer.
+    /// For `restore.partial`: cuts each partition at its newest `Covered` claim, or at the last point, whichever is newer.
     pub(super) async fn partial(&mut self) -> Result<Option<Point>, BackupError> {
         self.load_newest().await?;
         let newest = self.evaluate(None, self.limit).await?;
-        // Also use the last point: for a partition that has been `Pending` for long, the newest journals have no `Covered` claim.
+        // If a partition has been `Pending` for long, the newest journals have no `Covered` claim for it. The last point may.
         let (mut newest, complete) = match (newest, self.last_point().await?) {
             (Some(newest), Some(complete)) => (newest, complete),
             (newest, complete) => return Ok(newest.or(complete)),
@@ -203,7 +205,7 @@ impl Search {
         Ok(Probe::Missed(last))
     }
 
-    /// Returns up to `count_max` distinct times of journals in `range`, in `order`. No time between them is omitted.
+    /// Returns the first distinct journal times in `range`, sorted by `order`. Returns at most `count_max`, and can stop earlier.
     pub(super) async fn times(
         &mut self,
         range: RangeInclusive<Timestamp>,
@@ -215,7 +217,7 @@ impl Search {
         let mut times: Vec<Timestamp> = listings.iter().flatten().map(|it| it.0.time).collect();
         order.sort(&mut times);
         times.dedup();
-        // A listing with `count_max` entries may be incomplete, so the result must end at that listing's last time.
+        // A node's listing stops after `count_max` entries, and can omit further times. So the result must stop there too.
         let ends_listing = |time: &Timestamp| {
             listings.iter().any(|it| it.get(count_max - 1).is_some_and(|it| it.0.time == *time))
         };
@@ -231,7 +233,8 @@ impl Search {
         Ok(())
     }
 
-    /// Returns the point at `time`. Without a time, returns the state for `restore.partial`. Loads older footers as needed.
+    /// Returns the point at `time`, if there is one. If `time` is `None`, returns the newest cuts, for `restore.partial`. Loads
+    /// older footers as needed.
     async fn evaluate(
         &mut self,
         time: Option<Timestamp>,
@@ -252,8 +255,8 @@ impl Search {
         Ok(None)
     }
 
-    /// Returns a window with the footers up to `limit`. First loads all footers that affect the margin at `time`, so that the
-    /// margin does not depend on which footers earlier calls have loaded.
+    /// Collects the footers up to `limit` in a `Window`. The margin at `time` is computed from older footers too, so this loads
+    /// them first. Otherwise the margin would depend on what earlier calls happened to load.
     async fn window(&mut self, time: Option<Timestamp>, limit: Timestamp) -> Result<Window, BackupError> {
         loop {
             let mut window = Window::default();
@@ -288,7 +291,7 @@ impl Search {
     }
 }
 
-/// Returns the times to probe, newest first: `oldest`, `newest`, and the times at doubling distances from each of them.
+/// Returns the times to probe, newest first: `oldest`, `newest`, and the times 1, 2, 4, ... seconds inwards from each of them.
 fn sample_times(oldest: Timestamp, newest: Timestamp) -> Vec<Timestamp> {
     let distances = iter::successors(Some(FIRST_DISTANCE_MS), |ms| ms.checked_mul(2))
         .take_while(|ms| *ms < newest.ms_since(oldest));

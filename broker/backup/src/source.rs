@@ -5,8 +5,8 @@
 //! | `layout` | finds the compacted copy, chunks and journals that hold a range of offsets |
 //! | `download` | reads and verifies them, and changes or adds transaction markers as the plan says |
 //!
-//! If the source is itself a restored timeline with an unfinished import, its older records are read from its own source, the
-//! ancestor. An offset that no object covers is an error, and is never skipped.
+//! The source can itself come from a restore. If its import is unfinished, the older records are read from the ancestor.
+//! If no object contains a restored offset, the read fails. It never skips the offset.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -66,8 +66,8 @@ pub struct Extent {
 }
 
 impl Source {
-    /// Opens the source of `plan` and its ancestors. `holder` is the bucket that stores `plan`. It also has the source, unless
-    /// the plan names another URL.
+    /// Opens the source of `plan` and its ancestors. `holder` is the bucket that stores `plan`. The source is in the same bucket,
+    /// unless the plan names another URL.
     ///
     /// # Errors
     /// Fails if the `start` object of one of these timelines cannot be read.
@@ -105,9 +105,10 @@ impl Source {
         self.levels.iter().map(|level| level.backup.clone()).collect()
     }
 
-    /// Streams the verified batches of the restored logs, with the changed and added markers. The batches of one partition are
-    /// in order, and the first can begin below the log start. Partitions are interleaved. A partition without batches yields
-    /// no item. The stream ends after its first error.
+    /// Streams the verified batches of the partitions `keys`, with transaction markers changed and added as the plan says.
+    ///
+    /// Partitions are interleaved, but each one's batches are in order. Its first batch can begin below the log start. A
+    /// partition without batches yields no item. The stream ends after its first error.
     pub fn read(
         self: &Arc<Self>,
         keys: Vec<Key>,
@@ -148,8 +149,7 @@ impl Source {
         self.locate(&extents).await?.into_iter().collect()
     }
 
-    /// Returns the cut of a partition whose restored records become its remote part. Returns `None` if the partition is
-    /// downloaded, or is not in the plan.
+    /// Returns the cut of a partition that gets a remote part. Returns `None` if the partition is downloaded or not in the plan.
     pub fn remote_cut(&self, key: Key) -> Option<&PartitionCut> {
         self.levels[0].remote_cut(key)
     }
@@ -159,7 +159,7 @@ impl Source {
         let mut found = BTreeMap::new();
         for (backup, end) in self.inherited_ends(key) {
             for chunk in list_chunks(&backup.bucket, &backup.timeline.partition_prefix(key)).await? {
-                // If several timelines have the chunk, keep the oldest timeline's. An import's copy of it can be incomplete.
+                // If several timelines have the chunk, use the oldest timeline. Newer ones have copies, which can be incomplete.
                 if chunk.end <= end && self.is_in_history(key, chunk) {
                     found.insert(Chunk { size_bytes: 0, ..chunk }, (chunk, backup));
                 }
@@ -174,9 +174,10 @@ impl Source {
         ends.filter(|(_, end)| chunk.end <= *end && self.is_in_history(key, chunk)).map(|it| it.0).collect()
     }
 
-    /// Returns the source and its ancestors, each with the highest offset at which an inherited chunk of it may end. That offset
-    /// is at most the cut's `chunked`. A chunk beyond it can have been written after the point, and its footer can then have a
-    /// higher log start offset than the restored log.
+    /// Returns the source and its ancestors, each with an offset. Only chunks that end at or below that offset are inherited.
+    ///
+    /// The offset is at most `chunked` of the cut, because later chunks may have been written after the point. Their footers
+    /// could then have a log start offset that is too high for the restored log.
     fn inherited_ends(&self, key: Key) -> Vec<(&Backup, Offset)> {
         let mut end = Offset(i64::MAX);
         let ends = self.levels.iter().map_while(|level| {
@@ -230,7 +231,7 @@ where
     stream::iter(futures.collect::<Vec<F>>()).buffered(count_max).boxed()
 }
 
-/// Returns true for an error that concerns one object, so that work on other partitions can continue.
+/// Returns whether the error concerns only one object. Work on other partitions can then continue.
 pub fn is_damage(error: &BucketError) -> bool {
     matches!(error, BucketError::NotFound | BucketError::Damaged(_))
 }

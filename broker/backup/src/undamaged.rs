@@ -37,8 +37,8 @@ impl Backup {
     }
 }
 
-/// Returns the result for the latest `restore.time` at which the search reads no damaged object. It steps back from `newest` by
-/// doubling distances until it finds such a time, and then does a binary search.
+/// Finds the latest `restore.time` that needs no damaged object, and returns its result. Steps back from `newest`, doubling the
+/// step, until a time needs none. Then does a binary search within the last step.
 async fn last_undamaged(search: &mut Search, newest: Timestamp) -> Result<Trial, BackupError> {
     let mut best = try_time(search, LATEST).await?;
     let (mut time, mut damaged, mut distance_ms) = (newest, newest, FIRST_DISTANCE_MS);

@@ -1,9 +1,9 @@
 //! The format of the objects in a bucket: record batches, followed by a footer that describes them.
 //!
-//! `footer` encodes the footer of any object as sections, and `field` encodes the values in them. The other modules each define
-//! kinds of objects. `docs/development/object-format.md` has all layouts. This module does no I/O.
+//! `footer` divides a footer into sections, `field` encodes the values in them, and `block` groups batches. `start`, `chunk` and
+//! `payload` define the kinds of objects. `docs/development/object-format.md` has all layouts. This module does no I/O.
 //!
-//! Invariant: the bytes of an object never cause a panic, or an allocation for a length that has not been verified.
+//! Invariant: a damaged object never causes a panic. A stored length is checked before memory is allocated for it.
 
 mod block;
 mod chunk;

@@ -1,7 +1,7 @@
 //! Downloads and verifies the restored batches of many partitions, from the objects that `layout` has found.
 //!
-//! Each chunk needs one GET. Batches that are close together in a journal share one GET. The GETs run concurrently, but their
-//! results are used in an order in which each partition's offsets ascend.
+//! Each chunk needs one GET. Batches that are close together in a journal share one GET. The GETs run concurrently, but each
+//! partition's batches are returned in offset order.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -24,20 +24,20 @@ use milena_storage::pack::{self, ChunkFooter, PackError};
 use super::layout::{Data, Layout, Part, abort};
 use super::{GETS_MAX, is_damage, list_chunks, retried};
 
-/// No further GET starts while the running GETs have this total size.
+/// No further GET starts while the running GETs have at least this total size.
 const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
 /// Limit for the size of a GET that reads the batches of several partitions from one journal.
 const SHARED_BYTES_MAX: u64 = 4 << 20;
 /// Two ranges of a journal share a GET only if at most this many unneeded bytes lie between them.
 const UNUSED_BYTES_MAX: u64 = 256 << 10;
-/// A larger GET is rejected as damage. A valid object could exceed this size only if a single batch did.
+/// A larger GET is rejected as damage. Only a single batch of about this size could make a valid object so large.
 const GET_BYTES_MAX: u64 = 1 << 30;
 
 /// The restored batches of one partition from one chunk or journal, or the markers that the plan adds.
 pub struct Piece {
     /// The batches, in offset order.
     pub batches: Vec<RecordBatch>,
-    /// The offset after this piece. It is above the end of the last batch if compaction has removed records.
+    /// The offset after this piece. If compaction has removed the last records, the last batch ends below it.
     pub end: Offset,
     /// The aborted transactions from the chunk's footer. Empty unless the piece comes from a chunk.
     pub aborted: Vec<AbortedTransaction>,
@@ -69,7 +69,7 @@ struct Download {
     reverted: Vec<BTreeSet<Offset>>,
 }
 
-/// Yields the pieces of all layouts, each with its layout's index. After an error, ignore the later pieces with that index.
+/// Yields the pieces of all layouts, each with its layout's index. After an error, ignore the remaining pieces of that layout.
 pub fn download(layouts: Vec<Layout>) -> BoxStream<'static, Item> {
     let (mut parts, mut reverted) = (Vec::new(), Vec::new());
     for (index, layout) in layouts.into_iter().enumerate() {
@@ -142,8 +142,8 @@ impl Get {
         (self, body)
     }
 
-    /// If this GET's chunk has been deleted, returns the bytes of the chunk that replaced it. Otherwise returns `None`. The
-    /// source cluster can still be running, and its leaders delete replaced chunks until they see the restore's pin.
+    /// If this GET's chunk has been replaced and deleted, reads the new chunk instead. Otherwise returns `None`. This can happen
+    /// while the source cluster still runs: its leaders delete replaced chunks until they see the restore's pin.
     async fn read_replacement(&mut self) -> Result<Option<Bytes>, BucketError> {
         let Some((_, part)) = self.parts.first_mut() else { return Ok(None) };
         let Data::Chunk { prefix, chunk, .. } = &mut part.data else { return Ok(None) };
@@ -213,7 +213,7 @@ impl Part {
                 return Err(PackError::Damaged("the offsets of the batches do not ascend"));
             }
             end = next;
-            // A batch can span the offsets of two objects. Return it only once, from the object that is read for its last offset.
+            // Two objects can contain the same batch. To return it only once, use the part whose range has its last offset.
             if self.offsets.start < next && next <= self.offsets.end {
                 let batch = if reverted.contains(&base) { as_abort(&batch) } else { Some(batch) };
                 piece

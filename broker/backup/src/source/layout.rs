@@ -1,7 +1,7 @@
 //! Finds the objects that contain a range of restored offsets. Reads only listings and the footers of journals.
 //!
-//! A restored log is read in this order: from the ancestors or the compacted copy, then from chunks, then from journals. The
-//! markers that the plan adds come last. One call reads each footer only once for all partitions.
+//! The oldest records of a restored log come from the ancestors or the compacted copy. Chunks follow, then journals, and last the
+//! markers that the plan adds. A journal has many partitions, so one call reads its footer once and uses it for all of them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ pub struct Layout {
     pub(super) parts: Vec<Part>,
     /// The offsets of the commit markers that become abort markers.
     pub(super) reverted: BTreeSet<Offset>,
-    /// The aborted transactions that are known without reading a chunk. The chunks' footers can list more.
+    /// The aborted transactions from the journals and the plan. The footers of the chunks can list more.
     pub aborted: Vec<AbortedTransaction>,
 }
 
@@ -42,8 +42,8 @@ pub(super) struct Part {
 }
 
 pub(super) enum Data {
-    /// `cut_end` is the partition's end at the point. The chunk's footer can list aborts whose markers are at or after that
-    /// offset. They are ignored, because those transactions are open at the point, and the plan decides their outcome.
+    /// `cut_end` is the partition's end offset at the point. Aborts in the footer are ignored if their marker is at or above it.
+    /// Those transactions were still open at the point, so the plan decides their outcome.
     Chunk {
         prefix: Arc<str>,
         key: Key,
@@ -61,15 +61,15 @@ pub(super) enum Data {
 
 /// The part of a requested offset range that is read from one timeline: the source, or one of its ancestors.
 struct Share<'a> {
-    /// The index of the requested range in the argument of [`Source::locate`].
+    /// The index of the range in the `extents` of [`Source::locate`].
     index: usize,
     key: Key,
     cut: &'a PartitionCut,
     offsets: Range<Offset>,
 }
 
-/// The state of the search for one partition's batches in journals. The search goes backwards from the partition's end, so that
-/// the newest journal is used if several have an offset.
+/// The progress of finding one partition's batches in journals. The search goes backwards from the partition's end. So if several
+/// journals have an offset, the newest one is used.
 struct Tail {
     /// The offsets for which no journal has been found yet.
     uncovered: Range<Offset>,
@@ -108,7 +108,8 @@ impl Source {
             .collect())
     }
 
-    /// Removes the offsets that the timeline at `depth` stores from `remaining`, and returns them. The rest is in its ancestors.
+    /// Splits each range in `remaining`, and returns the part that the timeline at `depth` stores. The rest stays in
+    /// `remaining`, and is read from the ancestors.
     fn take_shares(&self, depth: usize, remaining: &mut [Extent]) -> Vec<Share<'_>> {
         let mut shares = Vec::new();
         for (index, Extent { key, offsets }) in remaining.iter_mut().enumerate() {
@@ -116,7 +117,7 @@ impl Source {
             let Some(cut) = cut.filter(|_| offsets.start < offsets.end) else { continue };
             let ancestor_end =
                 self.levels.get(depth + 1).filter(|_| cut.compacted_copy.is_none()).and_then(|ancestor| {
-                    // After an unclean election, a later epoch can have overwritten the last offsets that came from the ancestor.
+                    // An unclean election may have overwritten the ancestor's last offsets. So stop where a later epoch begins.
                     let later = cut.epochs.iter().find(|(epoch, _)| *epoch > ancestor.plan.epoch);
                     Some(ancestor.remote_cut(*key)?.restored_end().min(later.map_or(cut.end, |it| it.1)))
                 });
@@ -171,14 +172,14 @@ impl Search<'_> {
         Ok(parts)
     }
 
-    /// Returns the batches that the journals have for each of `shares`. A damaged journal is skipped, which leaves a gap in the
-    /// offsets, and its error is stored in `damage`.
+    /// Finds the batches of each of `shares` in the journals. Skips a damaged journal, and stores its error in `damage`. That can
+    /// leave a gap in the offsets.
     async fn journals(&self, damage: &mut Option<BucketError>) -> Result<Vec<Tail>, BucketError> {
         let mut tails = Vec::new();
         let mut by_key: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
         let mut runs: BTreeMap<(NodeId, u64), (Timestamp, Timestamp)> = BTreeMap::new();
         for Share { key, cut, offsets, .. } in &self.shares {
-            // Search up to the partition's end, because transactions in the requested offsets can have later markers.
+            // Search up to the partition's end, because a transaction's abort marker can come after the requested offsets.
             let uncovered = offsets.start.max(cut.chunked)..cut.end;
             if !overlap(&uncovered, offsets).is_empty() && cut.journaled_from.0 >= 0 {
                 let (from, until) = (cut.journaled_from, cut.journal.time);
@@ -258,7 +259,7 @@ impl Search<'_> {
             .reverted
             .extend(cut.reverted.iter().map(|it| it.marker).filter(|marker| *marker < share.offsets.end));
         layout.aborted.extend(cut.reverted.iter().filter_map(|it| abort(it.producer, it.first, it.marker)));
-        // Use the coordinator epoch -1, so that the partition does not reject later markers of any coordinator as outdated.
+        // -1 is below every coordinator epoch, so the partition still accepts later markers from any coordinator.
         let value = EndTxnMarker { coordinator_epoch: -1 }.to_versioned_bytes(0);
         let mut markers = Vec::new();
         for (&(open, is_commit), count) in cut.added.iter().zip(0_i64..) {
@@ -307,8 +308,8 @@ impl Layout {
     }
 }
 
-/// Returns the entry for an aborted transaction in a chunk's footer, or `None` if the transaction has no records. The entry's
-/// last stable offset is 0, because readers of chunks ignore that field.
+/// Builds an `AbortedTransaction` for a chunk's footer. Returns `None` if the transaction has no records. Readers of chunks
+/// ignore `last_stable_offset`, so it is 0.
 pub(super) fn abort(producer_id: ProducerId, first: Offset, marker: Offset) -> Option<AbortedTransaction> {
     let last_stable_offset = Offset::ZERO;
     (first < marker).then_some(AbortedTransaction {

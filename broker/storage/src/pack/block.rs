@@ -10,7 +10,7 @@ use super::field::struct_field;
 use super::{PackError, require};
 use crate::producers::crc_of;
 
-/// A block ends with the batch that makes it reach this size.
+/// Batches are added to a block until it has at least this size.
 pub const BLOCK_BYTES: usize = 256 << 10;
 
 /// One or more consecutive, complete batches.
@@ -22,7 +22,7 @@ pub struct Block {
     pub position: u64,
     /// Total size of the batches.
     pub size_bytes: u32,
-    /// The largest timestamp of the batches, and at least -1.
+    /// The largest timestamp of the batches, or -1 if none has a timestamp.
     pub max_timestamp: Timestamp,
     /// CRC-32C of all bytes. Unlike the CRC in a batch, it covers the base offset and the leader epoch.
     pub crc: u32,

@@ -1,5 +1,5 @@
-//! The footer of a chunk. It has the aborted transactions that a `read_committed` consumer needs for the chunk's records, and the
-//! epochs and producer state that a new replica needs to continue after the chunk.
+//! The footer of a chunk. It lists the aborted transactions, for `read_committed` consumers. It also has the leader epochs and
+//! the producer state, so that a new replica can start its log at the end of the chunk.
 
 use std::ops::Range;
 
@@ -25,9 +25,9 @@ pub struct ChunkInfo {
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
-    /// The first offset. It can be inside the first batch, or before it if the log has unused offsets there.
+    /// The first offset. It can be inside the first batch. It can also be below that batch, if the log has a gap there.
     pub base: Offset,
-    /// The offset after the chunk. It is above the end of the last batch if the log has unused offsets there.
+    /// The offset after the chunk. The last batch can end below it, if the log has a gap there.
     pub end: Offset,
     /// The leader's log start offset when it built the chunk.
     pub log_start: Offset,
@@ -44,7 +44,7 @@ pub struct ChunkInfo {
 pub struct ChunkFooter {
     /// The offsets, leader epochs and transaction state.
     pub info: ChunkInfo,
-    /// The blocks, in order and without gaps from position 0. Empty if the chunk's offsets have no batches.
+    /// The blocks, in order. They fill the object from its first byte up to the footer. Empty if the chunk has no batches.
     pub blocks: Vec<Block>,
 }
 
@@ -105,7 +105,7 @@ impl ChunkFooter {
         (index < self.blocks.len()).then_some(index)
     }
 
-    /// Returns the largest timestamp of the batches, and at least -1.
+    /// Returns the largest timestamp of the batches, or -1 if none has a timestamp.
     pub fn max_timestamp(&self) -> Timestamp {
         self.blocks.iter().map(|block| block.max_timestamp).fold(Timestamp::NONE, Timestamp::max)
     }

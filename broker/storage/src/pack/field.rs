@@ -1,4 +1,4 @@
-//! Encodes the values in a footer. Numbers are big-endian, a struct is its fields in order, and a list begins with a `u32` count.
+//! Encodes the values in a footer. Numbers are big-endian. A struct stores its fields in order. A list begins with a `u32` count.
 
 use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, ProducerId, Timestamp, TopicId, Uuid};
 

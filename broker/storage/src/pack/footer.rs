@@ -3,7 +3,7 @@
 //! | part | size | field |
 //! |---|---|---|
 //! | footer | 1 | kind |
-//! | | 6 + n each | sections: tag 2, length 4, contents n |
+//! | | 6 + n each | sections: a tag (2 bytes), the length n (4 bytes), and the contents |
 //! | trailer | 4 | length of the footer |
 //! | | 4 | CRC-32C of the footer |
 //! | | 2 | version, 1 |
@@ -64,7 +64,7 @@ impl Trailer {
 /// Returns the size of the footer with its trailer. `tail` is the end of the object, at least [`TRAILER_BYTES`] long.
 ///
 /// # Errors
-/// `Damaged` without a trailer, `UnknownVersion` and `TooLarge`.
+/// `Damaged` if there is no trailer, `UnknownVersion`, or `TooLarge`.
 pub fn footer_bytes(tail: &[u8]) -> Result<usize, PackError> {
     Trailer::split(tail).map(|(_, trailer)| trailer.length as usize + TRAILER_BYTES)
 }
@@ -125,7 +125,8 @@ impl<'a> Section<'a> {
     }
 }
 
-/// Checks the footer at the end of `tail`, and returns one section for each of `tags`. All other tags count as unknown.
+/// Checks the footer at the end of `tail`, and returns one section for each of `tags`. Fails if the footer has any other tag
+/// below [`SKIPPABLE_TAG_MIN`].
 pub(super) fn read_sections<const N: usize>(
     tail: &[u8],
     kind: Kind,
