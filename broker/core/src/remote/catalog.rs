@@ -1,12 +1,12 @@
 //! Decides which listed chunks of a partition a replica may read, and which can be deleted.
 //!
-//! Only one leader writes in a leader epoch. So if two logs have the same epoch, they have equal records in it, up to the offset
-//! at which it ends in the shorter log. The key of a chunk is therefore enough to classify the chunk:
+//! Only one leader writes in a leader epoch. So two logs with the same epoch have the same records in it, although one log can
+//! end the epoch earlier. The key of a chunk is therefore enough to classify the chunk:
 //!
 //! - A chunk is *valid* if the replica's history has its epoch.
 //! - It is *clipped* if it extends beyond that epoch's end or the high watermark. The replica ignores the records beyond.
-//! - It is *replaced* if a valid, unclipped chunk of the same epoch contains all its offsets. Of two chunks with equal offsets,
-//!   all replicas treat the one with the smaller name as replaced, so two leaders never delete both.
+//! - It is *replaced* if a valid, unclipped chunk of the same epoch contains all its offsets. If two chunks have equal offsets,
+//!   the one with the smaller name is replaced. All replicas thus choose the same one, and the other is not deleted too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -109,23 +109,24 @@ impl Catalog {
         end
     }
 
-    /// Returns the chunk after which a new replica starts to fetch: the first that ends at or after `from`, otherwise the last.
-    /// Skips clipped chunks, because their producer state includes batches that are not in the replica's history.
+    /// Returns the chunk after which a new replica starts to fetch. That is the first chunk that ends at or after `from`, or the
+    /// last chunk if none does. Skips clipped chunks, because their producer state includes batches that the history lacks.
     pub fn resume_point(&self, from: Offset) -> Option<Chunk> {
         let (before, after) = self.spans.split_at(self.spans.partition_point(|span| span.end < from));
         after.iter().chain(before.iter().rev()).find(|span| !span.is_clipped()).map(|span| span.chunk)
     }
 
-    /// Returns a safe log start offset for a replica that has lost its own, and knows only that it is within `remote`. The result
-    /// is the lowest offset of `remote` that any listed chunk contains, valid or not, or else the end of `remote`. It therefore
-    /// makes no chunk in `remote` expire. The catalog must come from a full listing.
+    /// Returns a log start offset for a replica that has lost its own. The lost offset must be within `remote`.
+    ///
+    /// The result is the first offset in `remote` that a chunk contains, or `remote.end` if there is none. Invalid chunks count
+    /// too, so the new log start causes no chunk in `remote` to be deleted. The catalog must come from a full listing.
     pub fn confirmed_start(&self, remote: Range<Offset>) -> Offset {
         let first = self.chunks.iter().find(|chunk| chunk.end > remote.start);
         first.map_or(remote.end, |chunk| chunk.base.max(remote.start).min(remote.end))
     }
 
-    /// Returns the new log start offset after retention, within the remote part `remote`. Retention stops at an offset that no
-    /// chunk has. As in Apache Kafka, a chunk expires by size only if the log without it still has `retention.bytes`.
+    /// Applies retention to the remote part `remote`, and returns the new log start offset. Stops at a gap between spans.
+    /// As in Apache Kafka, a chunk expires by size only if the rest of the log still has at least `retention.bytes`.
     pub fn retained_start(
         &self,
         remote: Range<Offset>,
@@ -157,9 +158,8 @@ impl Catalog {
         start
     }
 
-    /// Returns the chunks that can be deleted, in ascending order: the replaced ones, and those that end at or below `floor`. A
-    /// chunk with an epoch above `leader_epoch` is not deleted because of `floor`: a later leader can have written new records at
-    /// those offsets.
+    /// Returns the chunks that can be deleted, in ascending order: the replaced ones, and those that end at or below `floor`.
+    /// `floor` applies only to epochs up to `leader_epoch`, because a later leader can have written new records below `floor`.
     pub fn garbage(&self, floor: Option<Offset>, leader_epoch: LeaderEpoch) -> Vec<Chunk> {
         let is_expired =
             |chunk: &Chunk| chunk.epoch <= leader_epoch && floor.is_some_and(|floor| chunk.end <= floor);
@@ -182,8 +182,8 @@ impl Catalog {
 }
 
 impl History {
-    /// Returns the part of `chunk` that is in this history, if any. Only the end of the chunk's epoch limits that part. The start
-    /// of the epoch does not, because retention and compaction make that offset differ between replicas.
+    /// Returns the part of `chunk` that is in this history, if any. That part ends no later than the chunk's epoch. The epoch's
+    /// first offset is not checked, because retention and compaction make it differ between replicas.
     fn valid_part(&self, chunk: Chunk) -> Option<Span> {
         let index = self.epochs.binary_search_by_key(&chunk.epoch, |(epoch, _)| *epoch).ok()?;
         let epoch_end = self.epochs.get(index + 1).map_or(self.end, |(_, start)| *start);

@@ -1,13 +1,14 @@
 //! Decides whether a restore commits or aborts each transaction. The outcome is the same in all partitions.
 //!
-//! Let T be the time of the point, and m its margin. A transaction commits if its coordinator decided to commit it by T - 2m. All
-//! its records were then replicated before T on every clock, so the point has them. A marker's timestamp is the time of the
-//! decision, so the restore turns commit markers after T - 2m into abort markers. A transaction without a marker commits only if
-//! a journal lists the coordinator's decision.
+//! Let T be the time of the point, and m its margin. The restore commits a transaction if its coordinator decided to commit it
+//! by T - 2m. The records were replicated before that decision, and so before T on every clock. The point therefore has them all.
 //!
-//! With transaction version 1, consecutive transactions of a producer have the same producer epoch, so the epoch does not show
-//! which one a decision belongs to. This module uses times instead, and the fact that a producer cannot begin a transaction
-//! before all markers of its previous one are replicated.
+//! - A commit marker has the time of the decision as its timestamp. If that is after T - 2m, it becomes an abort marker.
+//! - A transaction without a marker commits only if a journal lists the coordinator's decision.
+//!
+//! A decision must be matched to its transaction. The producer epoch cannot do that: with transaction version 1, consecutive
+//! transactions share it. This module compares times instead. That works because a producer cannot begin a transaction until
+//! all markers of its previous one are replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +24,11 @@ struct Decision {
     partitions: BTreeSet<Key>,
     /// True if all markers were replicated at least one margin before the point. The point then contains all of them.
     is_complete: bool,
-    /// True if a journal at or after the point's time lists the commit as unfinished, and its broker is still the coordinator.
+    /// True if the commit was still unfinished at the point. Only the current coordinator's journals at or after T can show this.
     is_pending: bool,
 }
 
-/// The transactions that a point commits: those decided at least two margins before it. A partition can lack their markers.
+/// The commit decisions up to T - 2m. The restore commits these transactions, even in partitions that lack the marker.
 #[derive(Debug)]
 pub(super) struct CommittedTransactions {
     time: Timestamp,
@@ -40,9 +41,9 @@ impl CommittedTransactions {
         Self { time, margin_ms, decisions: BTreeMap::new() }
     }
 
-    /// Adds the commit decisions that one broker's journals list. `has_deposed_coordinator` means that the broker has lost the
-    /// leadership of a `__transaction_state` partition. Its unfinished commits then do not set `is_pending`, because the new
-    /// coordinator may have finished them.
+    /// Adds the commit decisions from one broker's chain. `has_deposed_coordinator` means that the broker has lost the leadership
+    /// of a `__transaction_state` partition. Such a broker never sets `is_pending`: the new coordinator may have finished a
+    /// commit that this broker lists as unfinished.
     pub(super) fn add_commits(&mut self, chain: &Chain<'_>, has_deposed_coordinator: bool) {
         let (earliest, deadline) = (self.earliest(), self.deadline());
         for journal in chain.journals.iter().filter(|it| it.taken.max(it.name.time) >= earliest) {
@@ -57,9 +58,9 @@ impl CommittedTransactions {
         }
     }
 
-    /// Returns the cut of the track's partition. It lists the commit markers after T - 2m, which become abort markers, and a new
-    /// marker for each open transaction. Markers below `mirror_end` stay unchanged, because a mirror copied them from another
-    /// cluster. Fails with the reason if the journals do not show the outcome of a transaction.
+    /// Returns the cut of the track's partition. Commit markers after T - 2m become abort markers, and each open transaction gets
+    /// a new marker. Markers below `mirror_end` stay unchanged, because a mirror copied them from another cluster. Fails if the
+    /// journals do not show the outcome of a transaction.
     pub(super) fn apply(&self, track: &Track<'_>, mirror_end: Offset) -> Result<PartitionCut, &'static str> {
         let (mut partition, mut seen) = (track.unchanged(), BTreeSet::new());
         for (ended, taken) in
@@ -68,8 +69,8 @@ impl CommittedTransactions {
             if ended.time <= self.deadline() {
                 seen.insert((ended.producer, ended.time));
             } else if ended.time.ms_since(taken) > self.margin_ms {
-                // The marker's timestamp is later than the journal that contains it, so a clock was wrong. Other partitions can
-                // have this transaction's marker in journals that are too old to be loaded, and would not abort it.
+                // The marker is newer than the journal that contains it, so a clock was wrong. In other partitions, this
+                // transaction's markers can be in older journals that are not loaded. The restore would abort it only here.
                 return Err("has a transaction marker with a future timestamp");
             } else if (partition.log_start..partition.end).contains(&ended.marker) {
                 partition.reverted.push(ended);
@@ -83,8 +84,8 @@ impl CommittedTransactions {
         Ok(partition)
     }
 
-    /// Returns true if `open` is the transaction that its producer last committed, and false if the restore must abort it.
-    /// Returns `None` if the journals do not show whether it is that transaction or the producer's next one.
+    /// Returns whether the restore commits `open`. It does so only if the producer's last commit decision belongs to `open`.
+    /// Returns `None` if the journals do not show whether the decision belongs to `open` or to the transaction before it.
     fn commits(
         &self,
         open: &OpenTransaction,

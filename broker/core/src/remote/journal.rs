@@ -1,7 +1,7 @@
 //! The footer of a journal. It describes the batches that one broker's leaders committed in one backup interval.
 //!
 //! A restore reads a partition from its compacted copy, then from the chunks below `chunked`, and then from the journals of one
-//! run. All times are from the clock of the journal's broker. Only the time of a commit decision is from the coordinator's clock.
+//! run. Commit decisions and markers have times from the coordinator's clock. All other times are from the writing broker.
 
 use milena_protocol::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -52,9 +52,9 @@ pub struct Journal {
     pub is_partial: bool,
     /// When this journal was built, all journals of the run with a sequence below this value were in the bucket.
     pub stored_below: u64,
-    /// Identifies the object with the broker's copy of the cluster metadata: the time in its key.
+    /// The time in the key of a metadata object. That object is this broker's copy of the cluster metadata.
     pub metadata: Timestamp,
-    /// The offset in the metadata log up to which the broker had applied the records.
+    /// How far the broker had applied the metadata log.
     pub metadata_offset: Offset,
     /// The first producer id that the controller has not assigned.
     pub next_producer_id: i64,
@@ -116,12 +116,12 @@ pub struct Entry {
     pub floor: Option<Offset>,
     /// The compacted copy that a restore reads instead of the chunks below its end.
     pub compacted_copy: Option<CompactedCopy>,
-    /// A restore reads the records below this offset from the compacted copy and the chunks, and the others from journals.
+    /// A restore reads the records from this offset on from journals. Earlier records are in the compacted copy or in chunks.
     pub chunked: Offset,
-    /// The time of the run's oldest journal with batches at or above `chunked`, or -1.
+    /// The time of the oldest journal that a restore reads for this partition's batches, or -1 if it reads none.
     pub journaled_from: Timestamp,
-    /// The journals are complete only after this time, or always if it is 0. They list every later transaction marker, and the
-    /// compacted copy was made no later. For `__transaction_state`, they list every later commit decision.
+    /// The journals list every transaction marker after this time. For `__transaction_state`, they list every commit decision
+    /// after it. 0 means that they omit none. If there is a compacted copy, it was complete by this time.
     pub since: Timestamp,
     /// The leader epochs with their first offsets. A full tick always lists them. Other ticks can leave the list empty if it has
     /// not changed since the partition's previous entry.
@@ -140,7 +140,7 @@ pub struct Entry {
     pub open: Vec<OpenTransaction>,
     /// All transaction markers in `base..end`.
     pub ended: Vec<EndedTransaction>,
-    /// Whether the leader compacts the log. The stored metadata is not enough, because a broker's own default can enable that.
+    /// Whether the leader compacts the log. The stored metadata may not show this, because it omits per-broker defaults.
     pub is_compacted: bool,
 }
 

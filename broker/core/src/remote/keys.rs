@@ -141,7 +141,7 @@ impl Timeline {
         format!("{self}/pins/")
     }
 
-    /// Returns the key of the pin with which the timeline `by` stops deletions in this timeline.
+    /// Returns the key of a pin in this timeline. `by` is the timeline that imports this one.
     pub fn pin_key(&self, by: &Self, renewed: Timestamp) -> String {
         format!("{}{by}-{:013}", self.pins_prefix(), renewed.0)
     }

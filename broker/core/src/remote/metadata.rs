@@ -19,7 +19,7 @@ mod restored;
 
 pub use restored::{Restoration, restored_records};
 
-/// The cluster-wide configuration key that exists until the import ends. Its value is the leader epoch that the restore set.
+/// A cluster-wide configuration key that exists until the import ends. Its value is [`Restoration::epoch`].
 pub const IMPORTING_KEY: &str = "object.storage.importing";
 /// The configuration key that marks a topic as restored. Its value is the time of the restore in milliseconds.
 pub const RESTORED_KEY: &str = "object.storage.restored";
@@ -71,17 +71,19 @@ pub fn is_importing(image: &MetadataImage) -> bool {
     importing_value(image).is_some()
 }
 
-/// Returns true if a restored partition has not had a leader yet. Until then, only its first replica is sure to get all restored
-/// records when its broker seeds the log.
+/// Returns true if a restored partition has not had a leader yet. In that state, only the first replica is sure to be seeded with
+/// all restored records.
 pub fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) -> bool {
     partition.leader == NodeId::NONE
         && importing_value(image).and_then(|epoch| epoch.parse().ok()).map(LeaderEpoch)
             == Some(partition.leader_epoch)
 }
 
-/// Returns records that set [`TIMELINE_KEY`] and [`IMPORTING_KEY`] again to their current values. The controller appends them
-/// when a broker registers, because that broker can still have its metadata log from before a restore. If the cluster id and the
-/// epochs match, Raft continues that old log, and the broker never receives the restore's own records.
+/// Returns records that repeat the current values of [`TIMELINE_KEY`] and [`IMPORTING_KEY`]. The controller appends them when a
+/// broker registers.
+///
+/// The broker can still have a metadata log from before a restore. If the cluster id and the epochs match, Raft only appends to
+/// that old log. Without the repeated records, the broker would then never learn of the restore.
 pub(crate) fn timeline_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let cluster = ConfigResource::new(ResourceType::Broker, "");
     let Some(values) = image.config(&cluster) else { return Vec::new() };
@@ -143,7 +145,7 @@ pub fn decode_metadata(mut bytes: Bytes) -> Result<MetadataImage, MetadataError>
         let length = bytes.try_get_u32().ok().and_then(|length| usize::try_from(length).ok());
         let length = length.filter(|length| *length <= bytes.len()).ok_or(MetadataError::Truncated)?;
         let record = MetadataRecord::from_bytes(bytes.split_to(length))?;
-        // Filter again, because an older writer stores all record types and keys that it does not know, even non-durable ones.
+        // Filter again. An older version may have stored non-durable records, because it keeps the types and keys unknown to it.
         if let Some(record) = durable_part(record) {
             image.replay(image.next_offset(), &record)?;
         }

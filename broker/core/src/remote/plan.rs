@@ -31,13 +31,13 @@ pub struct Point {
     pub time: Timestamp,
     /// An upper bound of the difference between the clocks of any two brokers.
     pub margin_ms: i64,
-    /// Identifies the object with the cluster metadata: the broker and the time in its key.
+    /// The broker and the time in the key of the point's metadata object.
     pub metadata: (NodeId, Timestamp),
     /// The first producer id that the controller had not assigned.
     pub next_producer_id: i64,
     /// The time of the oldest journal that is needed to compute or read the point.
     pub needs_from: Timestamp,
-    /// The partitions. Those of `__transaction_state` are empty at offset 0.
+    /// The cut of each partition. `__transaction_state` is restored empty, at offset 0.
     pub partitions: BTreeMap<Key, PartitionCut>,
 }
 
@@ -50,23 +50,23 @@ pub struct PartitionCut {
     pub log_start: Offset,
     /// The lowest log start offset of all assigned replicas, if the leader knew it.
     pub floor: Option<Offset>,
-    /// The offset after the last one that comes from the source.
+    /// The end offset of the source's records. It excludes the markers that the restore adds.
     pub end: Offset,
     /// The leader epochs that start below `end`, with their first offsets.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// The compacted copy that a restore reads instead of the chunks below its end.
     pub compacted_copy: Option<CompactedCopy>,
-    /// The records below this offset are in the compacted copy and the chunks, and the others in journals. At most `end`.
+    /// Journals have the records from this offset on. Earlier records are in the compacted copy or in chunks. At most `end`.
     pub chunked: Offset,
     /// The last journal with an entry for the partition.
     pub journal: JournalName,
-    /// The time of the first journal with batches at or above `chunked`, in the run of `journal`. -1 if there is none.
+    /// The time of the oldest journal that a restore reads for batches, or -1 if it reads none. It is in the run of `journal`.
     pub journaled_from: Timestamp,
     /// True if the leader downloads the log before it serves requests. Otherwise the records become the log's remote part.
     pub is_downloaded: bool,
     /// The commit markers that become abort markers, sorted by offset.
     pub reverted: Vec<EndedTransaction>,
-    /// The open transactions, in the order in which the restore appends their markers at `end`. `true` means a commit marker.
+    /// The open transactions. The restore appends a marker for each at `end`, in this order. `true` means a commit marker.
     pub added: Vec<(OpenTransaction, bool)>,
 }
 
@@ -76,8 +76,8 @@ impl PartitionCut {
         self.end + self.added.len() as i64
     }
 
-    /// Returns the offset below which the restore changes no transaction. That is the first offset of the earliest transaction
-    /// whose marker it changes or adds, or else `end`. The result can be below the log start.
+    /// Returns the first offset of the earliest transaction that gets a new or changed marker. That offset can be below the log
+    /// start. Returns `end` if there is no such transaction.
     pub fn unchanged_end(&self) -> Offset {
         let reverted = self.reverted.iter().map(|it| it.first);
         reverted.chain(self.added.iter().map(|(it, _)| it.first)).fold(self.end, Offset::min)

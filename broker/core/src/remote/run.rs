@@ -24,9 +24,12 @@ impl Run {
         self.heads().find(|it| it.name.time >= time).filter(|_| !began_later)
     }
 
-    /// Returns the consecutive journals that end with `head`. They reach back to a full tick before `before`, or to the run's
-    /// start. They also include every journal that was still being uploaded when `head` was built, to prove that none is lost. If
-    /// a needed journal is not loaded, the error is the name of the journal after it.
+    /// Returns the chain that ends with `head`. It extends back to the start of the run, or until both conditions hold:
+    ///
+    /// - It has a full tick that was taken earlier than the time `before`.
+    /// - It has every journal that was still being uploaded when `head` was built. This proves that none of them was lost.
+    ///
+    /// If a needed journal is not loaded, the error names the journal that follows it.
     pub(super) fn chain<'a>(
         &'a self,
         head: &'a Journal,
@@ -51,7 +54,7 @@ impl Run {
     }
 }
 
-/// Consecutive, complete ticks of one run. At least one is a full tick, and all journals before them are known to be stored.
+/// Consecutive, complete ticks of one run, including a full tick. The run's earlier journals are known to have been uploaded.
 #[derive(Debug)]
 pub(super) struct Chain<'a> {
     /// The last journal.
@@ -59,7 +62,7 @@ pub(super) struct Chain<'a> {
     pub(super) journals: Vec<&'a Journal>,
     /// The chain lists every transaction marker and commit after this time. Earlier ones can be in older journals.
     known_from: Timestamp,
-    /// The time of the oldest journal that was read to find these journals.
+    /// The time of the oldest journal that [`Run::chain`] read. That can be the journal just before the chain.
     pub(super) needs_from: Timestamp,
 }
 
@@ -99,8 +102,8 @@ pub(super) struct Track<'a> {
 }
 
 impl Track<'_> {
-    /// Returns the track up to its last `Covered` claim. Returns `None` if it has no such claim, or if the log has records but no
-    /// remaining entry lists their leader epochs.
+    /// Drops the entries after the last `Covered` claim. Returns `None` if there is no such claim. Also returns `None` if the log
+    /// has records, but the remaining entries list no leader epochs.
     pub(super) fn last_covered(mut self) -> Option<Self> {
         let index = self.entries.iter().rposition(|(_, entry)| entry.claim == Claim::Covered)?;
         self.entries.truncate(index + 1);
@@ -118,8 +121,8 @@ impl Track<'_> {
     pub(super) fn markers(&self) -> Vec<(EndedTransaction, Timestamp)> {
         let mut markers: Vec<(EndedTransaction, Timestamp)> = Vec::new();
         for (journal, entry) in &self.entries {
-            // A broker that becomes the leader again can store the same offsets a second time, with other batches if it has
-            // truncated its log. So drop the markers that earlier journals list from this entry's base on.
+            // A broker can lose the leadership, truncate its log, and lead again. It then stores other batches at the same
+            // offsets. So this entry overrides all earlier markers at or above its base.
             if entry.claim == Claim::Covered || entry.base < entry.end {
                 markers.truncate(markers.partition_point(|(it, _)| it.marker < entry.base));
             }

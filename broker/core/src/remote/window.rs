@@ -1,10 +1,10 @@
 //! Decides from the footers of journals whether a time T is a point. m is the margin.
 //!
-//! 1. A broker's *head* is the last journal of its first tick at or after T. Each broker that is unfenced in the head with the
-//!    newest metadata must have a head.
+//! 1. Each unfenced broker must have a *head*: the last journal of its first tick at or after T. The head with the newest
+//!    metadata says which brokers are unfenced.
 //! 2. The journals before each head must reach back, without a gap, to a full tick before T - 3m.
-//! 3. For each partition, the claim with the highest leader epoch must be `Covered`, and the journals must list all its
-//!    transaction markers since T - 3m.
+//! 3. For each partition, the claim with the highest leader epoch must be `Covered`. The journals must also list all of the
+//!    partition's transaction markers since T - 3m.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +45,7 @@ pub struct Window {
 
 /// The journals from which one point is computed.
 struct Selection<'a> {
-    /// Of the brokers' journals at the point's time, the one with the newest metadata.
+    /// The head with the newest metadata.
     newest: &'a Journal,
     chains: BTreeMap<NodeId, Chain<'a>>,
     margin_ms: i64,
@@ -60,13 +60,13 @@ impl Window {
         self.runs.entry((name.node, name.run)).or_default().0.insert(name.sequence, journal);
     }
 
-    /// Returns the broker and the time that identify the metadata object of the point at `time`. [`Self::cut`] needs that object.
+    /// Returns the broker and the time in the key of a metadata object. [`Self::cut`] needs that object for the same `time`.
     pub fn metadata_at(&self, time: Timestamp) -> Result<(NodeId, Timestamp), NoPoint> {
         self.select(time).map(|it| (it.newest.name.node, it.newest.metadata))
     }
 
-    /// Returns the time of the oldest journal whose clock measurements affect the margin at `time`. The caller must insert all
-    /// journals from the returned time on.
+    /// Returns how far back the caller must insert the journals of all brokers. Their clock measurements determine the margin of
+    /// the point at `time`.
     pub fn clocks_from(&self, time: Timestamp) -> Result<Timestamp, NoPoint> {
         self.select(time).map(|it| it.from)
     }
@@ -106,8 +106,8 @@ impl Window {
         self.journals().max_by_key(|it| metadata_order(it)).map(|it| (it.name.node, it.metadata))
     }
 
-    /// For `restore.partial`: returns each partition at its newest `Covered` claim, and omits those without one. No marker is
-    /// changed, and open transactions are aborted, so a transaction can be committed in only some of its partitions.
+    /// Returns the point for `restore.partial`. Each partition ends at its newest `Covered` claim, or is omitted if it has none.
+    /// Existing markers stay, and open transactions are aborted. So a transaction can commit in one partition but not in another.
     pub fn partial(&self, image: &MetadataImage) -> Result<Point, NoPoint> {
         let newest = self.journals().max_by_key(|it| metadata_order(it));
         let newest = newest.ok_or_else(|| NoPoint::Uncovered("there are no journals".to_owned()))?;
@@ -189,13 +189,14 @@ impl Window {
         Err(NoPoint::Uncovered(format!("the clocks of the brokers differ by about {margin_ms} ms")))
     }
 
-    /// Returns the head of each broker that the point at `time` uses. It starts with the brokers that have the earliest head. It
-    /// then adds each broker that is unfenced in the newest metadata of the heads chosen so far. So a broker that was fenced at
-    /// `time` does not change the point when it later writes journals again.
+    /// Returns the heads for the point at `time`, by broker. Begins with the earliest heads. Then repeats one step: take the
+    /// newest metadata among the chosen heads, and add the head of a broker that is unfenced in it.
+    ///
+    /// Other brokers are ignored. Otherwise a fenced broker would change a past point when it returns and writes journals again.
     fn heads(&self, time: Timestamp) -> BTreeMap<NodeId, (&Run, &Journal)> {
         let mut candidates: Vec<_> =
             self.runs.values().filter_map(|run| Some((run, run.head_at(time)?))).collect();
-        // After a restart with an earlier clock, two runs of a broker have the same times. Prefer the one with newer metadata.
+        // If a broker restarts with its clock set back, two runs can have heads with equal times. Prefer the newer metadata.
         candidates.sort_by_key(|(_, head)| (head.name.time, Reverse(head.metadata_offset)));
         let mut heads = BTreeMap::new();
         let Some(&(_, earliest)) = candidates.first() else { return heads };
@@ -275,8 +276,8 @@ fn check_claim(
         Claim::Covered if track.entry.since > since_max.max(Timestamp(0)) => {
             Err("has just changed its leader or compacted copy")
         }
-        // This leader's metadata shows an unfenced broker that has no usable journals. If that metadata is outdated, the other
-        // broker may have become the leader, and accepted records that the backup lacks, before it was fenced.
+        // The leader saw another broker as unfenced, but that broker has no chain. The leader's metadata may have been outdated,
+        // and the other broker may have already led the partition. The backup would then lack the records that it accepted.
         Claim::Covered if track.head.brokers.iter().any(|node| !chains.contains_key(node)) => {
             Err("may have had a newer leader that has no journal")
         }
@@ -301,8 +302,11 @@ fn coordinators(
     (current, deposed)
 }
 
-/// Returns the margin that the journals require. It is the sum of [`MARGIN_MS_MIN`], the largest difference between the clocks of
-/// unfenced brokers, and the longest time by which a commit's timestamp is ahead of the clock of the broker that lists it.
+/// Returns the margin that the journals require. It is the sum of:
+///
+/// - [`MARGIN_MS_MIN`]
+/// - the largest difference between the clocks of unfenced brokers
+/// - the furthest that a commit decision lies in the future, as seen by the broker that lists it
 fn needed_margin_ms<'a>(journals: impl Iterator<Item = &'a Journal>) -> i64 {
     let mut clocks: BTreeMap<LeaderEpoch, (BTreeSet<NodeId>, BTreeSet<i64>)> = BTreeMap::new();
     let mut ahead_ms = 0_i64;

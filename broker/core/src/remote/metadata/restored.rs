@@ -91,8 +91,8 @@ fn check(topic: &TopicImage) -> Result<(), MetadataError> {
     Err(MetadataError::InvalidPartitions(topic.name.clone()))
 }
 
-/// Returns the replicas of each partition of `topic`. They are those of the backup, unless one of them is not in `brokers`. The
-/// whole topic is then placed again. That placement ignores racks, because no broker has registered its rack yet.
+/// Returns the replicas of each partition of `topic`. If the topic has a replica outside a non-empty `brokers`, all its
+/// partitions are placed again. The placement ignores racks, because no broker has registered its rack yet.
 fn replica_lists(
     topic: &TopicImage,
     brokers: &BTreeSet<NodeId>,

@@ -99,8 +99,8 @@ impl RemoteStorage {
         self.running_import().map_or(Duration::ZERO, |_| self.interval.min(START_DELAY_MAX))
     }
 
-    /// Returns true if the leader of `epoch` can start with an empty baseline, without a listing. That is the case for the first
-    /// leader of a restored log that has had a remote part ever since the restore, and was never compacted.
+    /// Returns true if the leader of `epoch` can start with an empty baseline, without a listing. It must be the first leader
+    /// after the restore. The log must still have its restored remote part, and must never have been compacted.
     pub(crate) fn has_restored_baseline(&self, partition: &Partition, epoch: LeaderEpoch) -> bool {
         let Some(importer) = self.import.get().and_then(|import| import.importer.load_full()) else {
             return false;
@@ -109,16 +109,18 @@ impl RemoteStorage {
             && !is_or_was_compacted(partition)
     }
 
-    /// During an import, returns the partition's restored log start offset. The first listed chunk can begin above that offset,
-    /// because the import may not have built the earlier chunks yet.
+    /// During an import, returns the partition's restored log start offset. A listing cannot show that offset, because the import
+    /// may not have built the first chunks yet.
     pub(crate) async fn import_start(&self, key: Key) -> Result<Option<Offset>, BucketError> {
         let Some(import) = self.running_import() else { return Ok(None) };
         let importer = import.importer().await.map_err(bucket_error)?;
         Ok(importer.source.remote_cut(key).map(|cut| cut.log_start))
     }
 
-    /// Returns the chunks that `own` lists in this timeline, and during an import also the inherited chunks. `own` must not have
-    /// started yet: if the import ended during that listing, the result could lack chunks.
+    /// Awaits `own`, a listing of this timeline. During an import, adds the inherited chunks.
+    ///
+    /// Do not start `own` before this call. An earlier listing could miss a chunk that the import copies a moment later. If the
+    /// import then ended, that chunk would not be added as inherited either.
     pub(crate) async fn with_inherited(
         &self,
         key: Key,
@@ -184,8 +186,8 @@ impl Import {
 }
 
 impl Importer {
-    /// Returns true if the partition cannot have a compacted copy in this timeline: `epoch` is the first after the restore, and
-    /// the remote part still ends at the restored end. The log has then always had a remote part, and such a log gets no copy.
+    /// Returns true if the partition cannot have a compacted copy in this timeline. No copy is made while a log has a remote
+    /// part. The log has always had one if `epoch` is the first after the restore, and `remote` still ends at the restored end.
     fn excludes_compacted_copies(&self, key: Key, epoch: LeaderEpoch, remote: Range<Offset>) -> bool {
         self.source.plan().epoch.0.checked_add(1) == Some(epoch.0)
             && !remote.is_empty()

@@ -6,8 +6,10 @@
 //! | is not in the plan | No replica is seeded. Recovery creates empty logs at offset 0. |
 //! | is any other | Each replica gets an empty log at the restored end. The restored records are its remote part. |
 //!
-//! A replica that has a log or an assigned log directory is not seeded. A restart therefore needs no bucket, and old records from
-//! the backup never replace a lost log. The broker stays fenced while the bucket fails, and it stops if a disk write fails.
+//! A replica is not seeded if it already has a log, so a restart needs no bucket. Nor is it seeded if it has an assigned log
+//! directory: its log was then lost, and old records from the backup must not replace it.
+//!
+//! If the bucket fails, a broker that may have to lead stays fenced and retries. If a disk write fails, the broker stops.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +43,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 type Batches = BoxStream<'static, Result<(Key, Vec<RecordBatch>), BackupError>>;
 
-/// Seeds this broker's replicas if the cluster was restored. Returns the image with which recovery must run.
+/// Seeds this broker's replicas if the cluster was restored. Returns the metadata image that log recovery must use.
 pub(crate) async fn seed(
     partitions: &Partitions,
     remote: Option<&RemoteStorage>,
@@ -136,7 +138,7 @@ impl Seeding {
         task::spawn_blocking(move || self.partitions.install_seeded(&self.image, &logs)).await?
     }
 
-    /// Returns true for a partition that `restore.partial` did not find, and false for one that was created after the restore.
+    /// For a partition that the plan lacks: true if `restore.partial` found no backup, false if it was created after the restore.
     fn is_omitted(&self, seed: &Seed) -> bool {
         let partition = self.image.partition(&seed.name.topic, seed.key.partition);
         seed.may_lead

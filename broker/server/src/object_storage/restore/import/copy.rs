@@ -25,7 +25,7 @@ const COPIES_MAX: usize = 8;
 /// The state of one partition's import.
 #[derive(Default)]
 pub(super) struct Status<'a> {
-    /// The chunks that contain restored offsets, both in the new timeline and inherited from the source.
+    /// The chunks with restored offsets. Each is in the new timeline, or is inherited from the source.
     pub(super) chunks: Vec<Chunk>,
     /// The restored offsets that are in none of `chunks`. The import must build new chunks for them.
     pub(super) gaps: Vec<Extent>,
@@ -62,9 +62,9 @@ impl Importer {
         (self.source.remote_cut(key).map(|cut| cut.journal.node), key)
     }
 
-    /// Imports each partition from its offset in `starts`. Returns true if the listings showed that nothing was missing. After it
-    /// has stored anything, it returns false, and the caller must call again to verify the new objects. If an object is damaged,
-    /// imports the other partitions first, and then fails.
+    /// Imports each partition from its offset in `starts`. Returns true if nothing was missing. Returns false if it had to store
+    /// objects, and the caller must then call again to verify them. A damaged object fails the call, but only after the other
+    /// partitions are imported.
     pub(super) async fn store_missing(&self, mut starts: Vec<(Key, Offset)>) -> Result<bool, BucketError> {
         starts.sort_by_cached_key(|(key, _)| self.journal_order(*key));
         let (mut is_complete, mut damage) = (true, None);
@@ -94,9 +94,9 @@ impl Importer {
         damage.map_or(Ok(is_complete), Err)
     }
 
-    /// Copies an inherited chunk to the new timeline. Does nothing if the chunk no longer exists: the source's leader deletes
-    /// replaced chunks until it sees the pin. The import's next listing finds the replacing chunk, or reports the missing
-    /// offsets.
+    /// Copies an inherited chunk to the new timeline. It is not an error if the chunk no longer exists, because the source's
+    /// leader deletes replaced chunks until it sees the pin. The import's next listing then finds the replacement, or reports the
+    /// missing offsets.
     pub(super) async fn copy(&self, key: Key, chunk: Chunk, holder: &Backup) -> Result<(), BucketError> {
         let copied = self.copy_object(key, chunk, holder).await;
         let prefix = holder.timeline.partition_prefix(key);

@@ -1,7 +1,7 @@
-//! Builds the chunks that reads are waiting for, before the active controller's import reaches them.
+//! Builds a chunk as soon as a read needs it, so that the read does not wait for the active controller's import.
 //!
-//! A *gap* is a range of restored offsets that is in no chunk yet. One rebuild runs at a time, for all gaps that were requested
-//! during the previous one. It is safe to drop a request, because a waiting read repeats it.
+//! A *gap* is a range of restored offsets that is in no chunk yet. One rebuild runs at a time. Requests that arrive meanwhile are
+//! served together by the next one. It is safe to drop a request, because a waiting read repeats it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -36,9 +36,9 @@ pub(super) struct Demands {
 
 #[derive(Default)]
 struct State {
-    /// The first missing offset that a read needs, for at most [`PARTITIONS_MAX`] partitions.
+    /// For each partition, the missing offset that a read needs. Has at most [`PARTITIONS_MAX`] entries.
     wanted: BTreeMap<Key, (Weak<Partition>, Offset)>,
-    /// For each partition, the last offsets that could not be rebuilt, and the time of the next attempt.
+    /// For each partition, the offsets of its most recent failed rebuild, and the time of the next attempt.
     failed: BTreeMap<Key, (Range<Offset>, Instant)>,
 }
 

@@ -1,12 +1,12 @@
 //! The active controller's part of an import. Every step can be repeated, also by another controller.
 //!
-//! 1. Store all restored records in the new timeline, until a listing shows them. Renew the pins meanwhile.
+//! 1. Store all restored records in the new timeline. Repeat until a listing shows them all, and renew the pins meanwhile.
 //! 2. Wait until each partition has had a leader, and the new timeline has a point. Until then, the source is needed.
 //! 3. Write the `imported` object, remove the pins, and commit `FinishImport` to the metadata log.
 //!
-//! Records that were deleted after the restore are imported too, because earlier points of the new timeline contain them. If the
-//! source is damaged, the import omits the deleted records. The administrator can therefore end an import that damage blocks, by
-//! deleting the affected records or topics.
+//! Normally, the import also copies records that were deleted after the restore, because the new timeline's earlier points
+//! contain them. It skips deleted records only if the source is damaged. So if damage blocks an import, the administrator can
+//! delete the affected records or topics to let it finish.
 
 use std::time::Duration;
 
@@ -168,8 +168,10 @@ impl Importer {
         self.source.plan().point.partitions.iter().map(|(key, cut)| (*key, cut.log_start)).collect()
     }
 
-    /// Returns each partition with the offset from which it is still needed: its floor at `point`, or else its restored log
-    /// start. Omits the topics that are neither in `image` nor in `point`.
+    /// Like [`Self::all_starts`], but skips deleted records. `point` is the newest point of the new timeline.
+    ///
+    /// A partition starts at its floor in `point`. If `point` has no floor for it, it starts at its restored log start. A topic
+    /// counts as deleted, and is omitted, if both `image` and `point` lack it.
     fn retained_starts(&self, image: &MetadataImage, point: Option<&Point>) -> Vec<(Key, Offset)> {
         let retained = self.all_starts().into_iter().filter_map(|(key, start)| {
             match point.and_then(|point| point.partitions.get(&key)) {

@@ -22,14 +22,14 @@ use super::Importer;
 use crate::object_storage::tiering::cache::damaged;
 use crate::runtime::task;
 
-/// Limit for the memory of the chunks that one rebuild is filling. The chunks that it is uploading can use as much again.
+/// Memory limit for the chunks that one rebuild is filling. The same limit applies separately to the chunks being uploaded.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// Limit for the concurrent PUTs of one rebuild.
 const PUTS_MAX: usize = 32;
 
 /// Groups the downloaded batches of one offset range into chunks.
 struct Builder {
-    /// The index of the offset range in the argument of [`Importer::rebuild`].
+    /// The index of this builder's range in the `extents` of [`Importer::rebuild`].
     index: usize,
     /// The offsets that are not in a finished chunk yet. Empty after the last chunk or an error.
     remaining: Extent,
@@ -51,9 +51,9 @@ struct Draft {
 }
 
 impl Importer {
-    /// Builds and uploads chunks for `extents`. Calls `report` with the extent's index and each stored chunk, or with the error
-    /// if an object is damaged. Damage does not stop the other extents. Sorting the extents by [`Self::journal_order`] saves
-    /// GETs.
+    /// Builds and uploads chunks for the offset ranges `extents`. Calls `report` for each stored chunk, with the index of its
+    /// range. If a range needs a damaged object, `report` gets the error, and the other ranges continue. Sort `extents` by
+    /// [`Self::journal_order`] to save GETs.
     pub(super) async fn rebuild(
         &self,
         extents: &[Extent],

@@ -1,11 +1,15 @@
 //! Restores a partition of `__consumer_offsets` or `__share_group_state`.
 //!
-//! The restored state ends one margin before the point. So if an application produces records and then commits its offsets, the
-//! point has the records for every restored offset. The restore omits the *late* data batches at the end of the log, whose
-//! timestamps are after that time. It keeps the transaction markers between them.
+//! The restored state ends one margin before the point. Reason: an application can produce records and then commit its offsets.
+//! If that commit is restored, the records must be restored too, even if the brokers' clocks differ.
 //!
-//! A late batch is kept if its timestamp must come from a wrong clock. That is the case if a data batch that is not late follows
-//! it, if it is in a compacted copy, or if it is the first late batch and more than [`LATE_MS_MAX`] late.
+//! A data batch is *late* if its timestamp is after the end of the restored state. The restore omits the late batches at the end
+//! of the log, but keeps the transaction markers between them. In these cases a late timestamp must come from a wrong clock, so
+//! the batch is kept:
+//!
+//! - It is followed by a data batch that is not late.
+//! - It is in a compacted copy.
+//! - It would be the first omitted one, and is late by more than [`LATE_MS_MAX`].
 
 use milena_core::fetcher::Key;
 use milena_core::group::{Coordinator, GroupSettings, TopicPartition};
@@ -17,10 +21,9 @@ use milena_protocol::{Offset, Timestamp};
 
 use crate::coordinator::Kind;
 
-/// A batch whose timestamp is more than this after the end of the restored state comes from a wrong clock. It does not begin the
-/// omitted part of the log.
+/// The first omitted batch is late by at most this much. A larger difference is assumed to come from a wrong clock.
 const LATE_MS_MAX: i64 = 60_000;
-/// Limit for the batches that are buffered because they may be omitted. Above it, the buffered batches stay in the log.
+/// Memory limit for [`CoordinatorCut::buffered`]. If it is exceeded, the restore keeps the buffered batches, even the late ones.
 const BUFFERED_BYTES_MAX: usize = 64 << 20;
 
 enum State {
@@ -34,8 +37,8 @@ pub(super) struct CoordinatorCut {
     until: Timestamp,
     /// The restore keeps all batches below this offset.
     kept_end: Offset,
-    /// The batches from the first data batch with a timestamp after `until` on. If the log ends here, the restore omits their
-    /// data. If a data batch with a timestamp up to `until` follows, the restore keeps them all.
+    /// A late batch and all batches read after it. If the log ends now, the restore omits the data batches among them. If the
+    /// next data batch is not late, the restore keeps them all.
     buffered: Vec<RecordBatch>,
     buffered_bytes: usize,
 }
