@@ -58,7 +58,7 @@ use backup::status;
 use restore::import;
 use tiering::read;
 
-/// The bucket, and this process's knowledge of its contents. Exists only if the node uses a bucket, for tiering or backups.
+/// The bucket, and what this process knows about its contents. Exists only on a node with tiered storage or backups.
 pub(crate) struct RemoteStorage {
     pub(crate) bucket: Arc<dyn Bucket>,
     pub(crate) metrics: Arc<ObjectStorageMetrics>,
@@ -79,7 +79,7 @@ pub(crate) struct RemoteStorage {
     start_trailer: OnceLock<timeline::Trailer>,
     catalogs: catalogs::Catalogs,
     requests: schedule::Requests,
-    /// The partitions whose new leaders must find their baseline before journals can include their records.
+    /// The partitions whose new leader has no baseline yet. Journals cannot include their records until it has one.
     baseline_requests: schedule::Requests,
     /// The topics that had chunks in the last listing of the bucket. Some of them may no longer be tiered.
     stored_topics: ArcSwap<BTreeSet<TopicId>>,
@@ -158,7 +158,7 @@ impl RemoteStorage {
         )
     }
 
-    /// Counts missing or inconsistent contents of the bucket in the metrics, and returns the error for them.
+    /// Counts a *failed check* in the error metric, and returns its error. A check fails if an object is missing or wrong.
     fn failed_check(&self, reason: String) -> BucketError {
         self.metrics.check_failed();
         BucketError::Damaged(reason)

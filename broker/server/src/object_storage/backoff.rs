@@ -32,14 +32,14 @@ impl Backoff {
         *self = Self { delay, ..Self::new(self.first, self.max) };
     }
 
-    /// Resets the delay if there has been no attempt for twice the longest delay.
+    /// Resets the backoff if the last attempt is at least `2 * max` ago.
     pub(super) fn reset_if_unused(&mut self) {
         if self.since.elapsed() / 2 >= self.max {
             self.reset(Duration::ZERO);
         }
     }
 
-    /// Returns false if the current attempt did not have to wait.
+    /// Returns true if the current attempt had a delay, even if that delay is over.
     pub(super) fn has_delay(&self) -> bool {
         !self.delay.is_zero()
     }

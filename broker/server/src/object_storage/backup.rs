@@ -3,7 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`journal`] | uploads the new batches and the metadata of this broker in each backup interval |
-//! | `coverage` | tells `journal` up to which offset chunks and a compacted copy already contain a log |
+//! | `coverage` | tells `journal` the offset at which the compacted copy and the chunks of a log end |
 //! | `compacted_copies` | lists the compacted copies of a partition, and checks them against its log |
 //! | `status` | reports the lag of the backup and the state of a restore |
 //!

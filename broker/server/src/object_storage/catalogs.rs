@@ -1,7 +1,7 @@
 //! Lists the chunks of each partition, and caches them for one leader epoch.
 //!
-//! The cache has the chunks of the newest full listing, and those that this broker has uploaded or listed since. It can be stale,
-//! so a replica lists again before it deletes local segments. A listing never returns a partial result.
+//! The cache has the chunks of the newest full listing. Chunks that this broker uploads or lists later are added. The cache can
+//! be stale, so a replica lists again before it deletes local segments. A listing never returns a partial result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -25,7 +25,7 @@ use crate::runtime::task;
 const LISTS_MAX: usize = 32;
 /// A listing fails above this number of objects.
 const OBJECTS_MAX: usize = 2 * CHUNKS_MAX;
-/// The shortest and the longest pause between two listings that reads of one partition cause.
+/// The shortest and the longest pause between two calls of `run_refresh` for one partition.
 const REFRESH_DELAY_MIN: Duration = Duration::from_secs(1);
 const REFRESH_DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -44,7 +44,7 @@ pub(super) struct Entry {
     refreshes: Mutex<Refreshes>,
     /// `None` unless the replica is a leader with a backup.
     baseline: Mutex<Option<Baseline>>,
-    /// The baseline before the newest compacted copy, while journals still use it. Lock it before the other fields.
+    /// Journals keep using this baseline briefly after a new compacted copy. Lock it before you lock any other field.
     previous_baseline: Mutex<Option<Baseline>>,
 }
 
@@ -63,7 +63,7 @@ struct State {
 struct Cached {
     catalog: Arc<Catalog>,
     history: History,
-    /// The highest end of any chunk. Changes of the high watermark above this offset do not affect the catalog.
+    /// The highest end offset of the chunks. Once the high watermark is past it, a further rise does not change the catalog.
     chunks_end: Offset,
 }
 
@@ -73,9 +73,9 @@ struct Refreshes {
     /// True until `newest` sends its request. Until then, further reads can wait for the same listing.
     is_waiting: bool,
     backoff: Backoff,
-    /// The follower's log end offset when it last looked for a chunk after which to resume.
+    /// The follower's log end offset at the last call of [`Entry::begin_lookup`].
     lookup_end: Option<Offset>,
-    /// The number of times that the follower's log end has risen between two such lookups.
+    /// How often `lookup_end` has risen.
     resumes: u32,
 }
 
@@ -86,8 +86,8 @@ impl RemoteStorage {
         entry.filter(|entry| entry.is_for(partition))?.catalog(partition)
     }
 
-    /// Lists all chunks, and returns the resulting catalog. The listing begins after this call, so it is never an older one. It
-    /// continues even if the future is dropped.
+    /// Lists all chunks, and returns the resulting catalog. It never reuses a listing that has already begun. Dropping the future
+    /// does not cancel the listing.
     pub(crate) fn refresh(self: &Arc<Self>, partition: &Arc<Partition>) -> Reply<Arc<Catalog>> {
         let (entry, partition) = (self.catalogs.entry(partition), partition.clone());
         let listed = self.share_refresh(&entry, &partition);
@@ -140,7 +140,7 @@ impl RemoteStorage {
         listed
     }
 
-    /// Lists and caches all chunks. Unlike [`Self::list_fully`], it always drops the unlisted chunks that were cached before.
+    /// Like [`Self::list_fully`], but also forgets the chunks in `State::added`, which a listing would otherwise keep.
     pub(super) async fn replace_cache(
         &self,
         entry: &Entry,
@@ -150,8 +150,11 @@ impl RemoteStorage {
         self.list_fully(entry, partition).await.map(drop)
     }
 
-    /// Lists, caches and returns the chunks from the local start on. Does a full listing instead if no cached chunk begins at or
-    /// below the local start, or if the shorter listing has a gap or shows that the cache is outdated.
+    /// Lists, caches and returns the *tail*: the chunks from the local start on. Falls back to a full listing in these cases:
+    ///
+    /// - No cached chunk begins at or below the local start.
+    /// - The tail has a gap, or ends earlier than the cache says.
+    /// - On a leader, the tail lacks a cached chunk.
     pub(super) async fn list_tail(
         &self,
         entry: &Entry,
@@ -165,8 +168,8 @@ impl RemoteStorage {
             let chunks = self.list_chunks(partition.key(), Some(&after)).await?;
             let tail = Catalog::new(chunks.clone(), &partition.history());
             let end = tail.covered_end(start);
-            // A leader must not keep a deleted chunk in its cache. It could otherwise decide that this chunk replaces a new one,
-            // and delete the only chunk with those records.
+            // A leader's cache must not keep a deleted chunk. That chunk could seem to replace a new one. The leader would then
+            // delete the new chunk, and no chunk would have those records.
             let is_deleted =
                 |chunk: &Chunk| chunk.base >= span.chunk.base && tail.chunks().binary_search(chunk).is_err();
             let is_stale = entry.is_leader && cached.chunks().iter().any(is_deleted);
@@ -249,10 +252,10 @@ impl Entry {
         self.previous_baseline.lock()
     }
 
-    /// Records that a follower looks for the chunk after which it restarts its log (see `tiering/resume.rs`). Returns how often
-    /// its log end has advanced between two such lookups in this leader epoch.
+    /// Records that a follower is about to choose where to restart its log (see `tiering/resume.rs`). Returns how many calls in
+    /// this leader epoch had a higher `log_end` than the previous call.
     ///
-    /// If it has advanced, the next listing is not delayed, because the leader would offload more records in the meantime.
+    /// A higher `log_end` also cancels the delay of the next listing. During a delay, the leader would offload more records.
     pub(super) fn begin_lookup(&self, log_end: Offset) -> u32 {
         let mut refreshes = self.refreshes.lock();
         if refreshes.lookup_end.replace(log_end).is_some_and(|previous| previous < log_end) {

@@ -1,10 +1,10 @@
 //! Builds the chunks that a leader uploads, from its local log. It never calls the bucket.
 //!
-//! A chunk is *due* when the records below the last stable offset reach `CHUNK_BYTES`, the end of their segment or the end of
-//! their leader epoch. Without a backup, `remote.copy.lag.*` can delay it.
+//! A chunk is *due* once it can be filled with stable records, which are those below the last stable offset. It is full at
+//! `CHUNK_BYTES`, or at the end of its segment or leader epoch. Without a backup, `remote.copy.lag.*` can delay it.
 //!
-//! Invariants: a chunk has one leader epoch, so a replica can tell from the key alone which of its records are in the replica's
-//! log. It ends at or below the last stable offset, so its list of aborted transactions is final.
+//! A chunk has only one leader epoch. Its key is therefore enough to compare it with a replica's history. A chunk has only stable
+//! records, so its list of aborted transactions is final.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -40,16 +40,16 @@ pub(crate) enum ChunkKind {
     Short,
     /// Like `Short`, but the chunk has no batch that begins at or above this offset.
     Until(Offset),
-    /// A chunk of this compacted copy. It ends like `Full`, or at the copy's end. It has no producer state. Its `written` time is
-    /// the copy's id, so a retry builds a chunk with the same key.
+    /// A chunk of this compacted copy, without producer state. Like `Full`, but it can also end where the copy ends. It uses the
+    /// copy's id as its `written` time, so a retry produces the same key.
     Of(CompactedCopy),
 }
 
-/// Builds the chunk that begins at `from`. Returns `None` if no such chunk is due, or if the records were deleted or moved to
-/// another log directory during the call. Fails unless this replica leads in `epoch`. Blocks.
+/// Builds the chunk that begins at `from`. Returns `None` if the chunk is not due. Also returns `None` if its records are deleted
+/// or moved to another log directory during the call. Fails unless this replica leads in `epoch`. Blocks.
 ///
-/// `seed` is the producer state at the end of the previous chunk of `epoch`. Without it, computing the state for the footer can
-/// need a replay of the whole segment.
+/// `seed` is the producer state at the end of the previous chunk, which must be from `epoch` too. Without `seed`, the whole
+/// segment may have to be replayed to compute the footer's producer state.
 pub(crate) fn build_chunk(
     partition: &Partition,
     from: Offset,
@@ -63,7 +63,7 @@ pub(crate) fn build_chunk(
         return Ok(None);
     };
     let built = read_chunk(partition, &log, from, limit, kind, seed);
-    // The log was read without a lock, so check that it still has the same records. A leader never truncates.
+    // The log was read without a lock. A leader never truncates, so the read is valid if this replica still leads in `epoch`.
     check_upload(partition, epoch)?;
     if !Arc::ptr_eq(&log, &partition.log()) || from < log.local_start_offset() {
         return Ok(None);
@@ -90,21 +90,21 @@ pub(super) fn upload_limit(partition: &Partition, log: &Log, kind: ChunkKind) ->
     if let ChunkKind::Of(compacted_copy) = kind {
         return Some(compacted_copy.end.min(progress.last_stable_offset));
     }
-    // The last segment of a mirrored log is normally not uploaded (see below), but a backup needs it. If the log is also tiered,
-    // the upload lets replicas offload that segment, so it waits until retention has reached the retention limit.
+    // A backup needs all segments, even the last one of a mirrored log. But a tiered log could offload that segment once it is
+    // uploaded (see below). So a tiered log uploads it only when retention or the cleaner waits at the retention limit.
     let needs_all = is_backed_up(partition)
         && (!TierState::of(partition).copies || partition.retention_limit().reached().is_some());
     if needs_all || !partition.is_read_only() {
         return Some(progress.last_stable_offset);
     }
-    // Stop before the last segment of a mirrored log, so that no replica can offload it. A mirror needs its last batch on disk,
-    // to compare it with the source.
+    // A mirrored log must keep its last batch on disk, to compare it with the source. So do not upload the last segment, and no
+    // replica can offload it.
     let last = log.segments().into_iter().rfind(|segment| segment.size_bytes > 0)?;
     Some(progress.last_stable_offset.min(last.base_offset))
 }
 
-/// Returns true if `remote.copy.lag.*` delays the upload of the segment with `offset`. The delay ends when the segment is
-/// inactive and has reached `remote.copy.lag.ms` or `remote.copy.lag.bytes`. A negative limit is never reached.
+/// Returns true if `remote.copy.lag.*` delays the upload of the segment with `offset`. The delay ends when an inactive segment is
+/// `remote.copy.lag.ms` old, or is followed by `remote.copy.lag.bytes` of newer segments. A negative limit is never reached.
 fn is_copy_delayed(partition: &Partition, log: &Log, offset: Offset) -> Result<bool, StorageError> {
     let config = partition.config();
     let (lag_ms, lag_bytes) = (config.remote_copy_lag_ms, config.remote_copy_lag_bytes);
@@ -139,7 +139,8 @@ fn read_chunk(
         ChunkKind::Until(end) if end < limit => batch_boundary(log, end, limit)?,
         _ => limit,
     };
-    // Read the epochs before the log start. A rising log start removes epochs, so in this order `all` includes its epoch.
+    // Call `epochs` first and `start_offset` second. Old epochs are removed when the log start rises, so in the other order `all`
+    // could lack the epoch of `log_start`.
     let all = log.epochs();
     let log_start = log.start_offset();
     // Offsets below the start of the first epoch count as part of that epoch.
@@ -177,8 +178,7 @@ fn read_chunk(
     Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
 }
 
-/// Returns `offset`, or the end of its batch if it is inside one. `offset` is the base of an existing chunk, which can be inside
-/// a batch after DeleteRecords.
+/// Rounds `offset` up to a batch boundary. It is the base of a chunk, which can be inside a batch after DeleteRecords.
 fn batch_boundary(log: &Log, offset: Offset, limit: Offset) -> Result<Offset, StorageError> {
     let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
     let limits = ReadLimits { end_offset: limit, bytes_max: 1, at_least_one: true };

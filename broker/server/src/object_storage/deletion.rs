@@ -6,8 +6,10 @@
 //! | `topics` | the active controller | the chunks and compacted copies of deleted topics |
 //! | `journals` | the active controller | old journals, metadata objects and horizons; it also advances the horizon |
 //!
-//! A node reads the horizon and then the pins. A restore writes its pin and then reads the horizon. So either the node sees the
-//! pin, or the restore sees the node's horizon and uses no earlier point. An object with an unknown form of key is never deleted.
+//! A node reads the horizon first and the pins second. A restore writes its pin first and reads the horizon second. If the node
+//! misses the pin, the restore therefore sees the node's horizon, and uses no earlier point.
+//!
+//! An object is never deleted if its key has an unknown format.
 
 use std::sync::Arc;
 
@@ -39,19 +41,22 @@ const DELETES_MAX: usize = 8;
 const OBJECTS_MAX: usize = 10_000;
 /// The time between two passes of garbage collection over the whole timeline, in task intervals.
 const PASS_INTERVALS: u32 = 10;
-/// A node counts as isolated from the controller, and deletes nothing, after it has missed this many no-op metadata records.
+/// A node deletes nothing after it has missed this many of the controller's periodic no-op records. It counts as *isolated*.
 const MISSED_NO_OPS_MAX: u32 = 10;
 
 /// The objects that garbage collection must keep, because a restore can need them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum Protected {
-    /// Nothing may be deleted. This applies while the timeline is pinned, importing or unreadable, while it still has the
-    /// journals of a backup that was turned off, and while this node is isolated from the controller.
+    /// Nothing may be deleted, for one of these reasons:
+    ///
+    /// - The timeline is pinned, importing or unreadable.
+    /// - Backups were turned off, but their journals still exist.
+    /// - This node is isolated from the controller.
     #[default]
     AllObjects,
-    /// The backup has no usable horizon, so all points must stay. Only chunks that other chunks replace may be deleted.
+    /// The backup has no usable horizon, so all points must stay. Replaced chunks may still be deleted.
     AllPoints,
-    /// The objects of this point, which is the horizon, and of all later points must stay.
+    /// Holds the point at the horizon. This point and all later ones must stay.
     PointsFrom(Arc<Point>),
     /// The timeline has no backup, so no restore needs any object.
     Nothing,
@@ -88,7 +93,7 @@ impl RemoteStorage {
         Ok(())
     }
 
-    /// Converts the error, and counts it in the metrics unless it was already counted as a failed request.
+    /// Converts the error. Counts it as a failed check, unless it is a failed request, which the metrics already have.
     pub(super) fn count_backup_error(&self, error: BackupError) -> BucketError {
         match error {
             BackupError::Rejected(reason) | BackupError::Bucket(BucketError::Damaged(reason)) => {
@@ -109,8 +114,8 @@ impl GarbageCollector<'_> {
             if offset > previous || quorum.leader().borrow().is_local {
                 current_at = Instant::now();
             }
-            // A node that is isolated from the controller must not delete anything. It would not learn that a topic has become
-            // tiered, and would delete superseded chunks that the topic now needs.
+            // An isolated node must not delete anything, because it would not learn that a topic has become tiered. It would keep
+            // deleting superseded chunks, which a tiered topic needs.
             let is_current = idle_max.is_zero() || current_at.elapsed() < idle_max;
             let may_delete = is_current && !is_importing(&quorum.committed());
             let result = self.update_protection(backup, may_delete).await;
@@ -122,7 +127,7 @@ impl GarbageCollector<'_> {
         }
     }
 
-    /// Reads which objects must stay. After a failure, all objects stay until the next call.
+    /// Reads which objects must stay, and stores the result. If the read fails, all objects stay until the next call.
     async fn update_protection(&self, backup: &Backup, may_delete: bool) -> Result<(), BucketError> {
         let read = self.read_protection(backup).await.map_err(|error| self.remote.count_backup_error(error));
         // Check the `start` object, because an unmounted `file://` directory would seem to have no pins and no journals.

@@ -2,7 +2,7 @@
 //!
 //! | step | runs on | effect |
 //! |---|---|---|
-//! | list | the leader | finds the chunks of earlier leaders, and those whose PUT completed after its timeout |
+//! | list | the leader | lists all chunks, including those of earlier leaders and of PUTs that timed out |
 //! | confirm | any replica | if the replica has lost its log start offset, derives it from a full listing |
 //! | cover | the leader | finds the baseline: the compacted copy and the chunks from which the backup continues |
 //! | expire | the leader | raises the log start offset as `retention.*` requires |
@@ -11,7 +11,7 @@
 //! | measure | the leader | updates the metric of the bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
 //! | copy compacted | the leader | uploads one object of a compacted copy |
-//! | raise limit | any replica | raises the retention limit to the end of the records that a new listing shows |
+//! | raise limit | any replica | lists the uploaded records, and raises the retention limit to their end |
 //!
 //! Each step has its own backoff, so a failure delays no other step. For example, deletion continues while the bucket is full.
 
@@ -38,10 +38,10 @@ mod upload;
 const UPLOADS_MAX: usize = 4;
 /// Limit for the blocking calls of all jobs. Fetches need the same reader threads.
 const DISK_CALLS_MAX: usize = 4;
-/// The shortest and the longest time between a leader's listings of all its chunks, in task intervals.
+/// The shortest and the longest pause between a leader's full listings, in task intervals.
 const LIST_INTERVALS_MIN: u32 = 10;
 const LIST_INTERVALS_MAX: u32 = 2_880;
-/// The longest time between two listings while retention or the cleaner waits for an upload, in task intervals.
+/// The longest pause between two listings of the step `Offload` or `RaiseLimit`, in task intervals.
 const TAIL_INTERVALS_MAX: u32 = 10;
 
 const STEPS: [Step; 10] = [
@@ -94,16 +94,16 @@ pub(super) struct Job {
     full_listings: Backoff,
     tail_listings: Backoff,
     limit_listings: Backoff,
-    /// Set while there are records in no chunk: the last stable offset when the job noticed them, and their upload's deadline.
+    /// The end offset of the records that wait for a chunk, and the deadline for their upload. Later records change neither.
     pub(super) unchunked: Option<(Offset, Instant)>,
     draft: Option<backup::Draft>,
     cleaner_guard: Option<CleanerGuard<Arc<Partition>>>,
-    /// True from a failed PUT until the next listing of all chunks, because the PUT may have stored the object anyway.
+    /// True if a failed PUT may have stored its chunk anyway. The next full listing clears it.
     must_list: bool,
     /// The producer state at the end of the last uploaded chunk.
     seed: Option<Arc<ProducersAt>>,
     chunk_deleter: ChunkDeleter,
-    /// The bytes of this partition that are not uploaded, as last added to the broker's metric.
+    /// This partition's share of the broker's metric `pending_bytes`: its bytes that are not uploaded yet.
     pending_bytes: u64,
 }
 
@@ -149,7 +149,7 @@ impl Job {
         self.run_steps(&STEPS, partition).await
     }
 
-    /// Runs only the steps that find a new leader's baseline, which journals wait for. These steps upload nothing.
+    /// Runs only the steps that find a new leader's baseline, because journals are waiting for it. Uploads nothing.
     pub(super) async fn find_baseline(&mut self, partition: &Arc<Partition>) {
         self.run_steps(&[Step::List, Step::Confirm, Step::Cover], partition).await;
     }
@@ -211,8 +211,8 @@ impl Job {
     }
 
     fn report(&self, partition: &Partition, step: Step, error: &TaskError, is_retry: bool) {
-        // Also count a failed upload as a failed check. As a failed request alone, it may not trigger the alert on the error
-        // rate, because the many successful PUTs of journals keep that rate low.
+        // Count a failed upload as a failed check too, so that an alert can notice it. The error rate of PUTs can stay too low
+        // for an alert, because the many successful PUTs of journals hide the failure.
         if matches!(step, Step::Cover | Step::Upload | Step::CopyCompacted)
             && (is_retry || matches!(error, TaskError::Rejected(_)))
         {
@@ -268,7 +268,7 @@ impl Job {
         Err(self.failed_check(format!("no chunk has offset {gap}; restore the object or delete the records")))
     }
 
-    /// Returns the first offset below the local start that no cached chunk has.
+    /// Returns the first offset of the remote part that is in no cached chunk.
     fn first_gap(&self, partition: &Partition) -> Option<Offset> {
         let catalog = self.entry.catalog(partition)?;
         let remote = TierState::of(partition).remote;
@@ -291,8 +291,8 @@ impl Job {
         let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
         let compacted_copies = Arc::new(self.remote.compacted_copies_if_any(partition.key()).await?);
         let listed = compacted_copies.clone();
-        // Check the chunks against the replica's history inside the blocking call, and not earlier. A follower may have truncated
-        // its log in the meantime, and must not offload records that differ from those in the chunks.
+        // Build the catalog inside the blocking call, so that it uses the newest history. A follower may have truncated its log
+        // since the listing. Its records could then differ from the chunks, and must not be offloaded.
         let offload = move |partition: &Partition| {
             let (catalog, start) =
                 (Catalog::new(chunks, &partition.history()), partition.local_start_offset());
@@ -318,7 +318,7 @@ impl Job {
         self.entry.catalog(partition).filter(|_| self.entry.is_for(partition))
     }
 
-    /// Returns true once the timeline is open. Until then, steps do nothing, and only the task that opens it reports errors.
+    /// Returns true once the timeline is open. Steps that need it do nothing until then, and `open_timeline` reports the errors.
     fn has_timeline(&self) -> bool {
         self.remote.timeline.get().is_some()
     }

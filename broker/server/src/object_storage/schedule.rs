@@ -1,9 +1,9 @@
-//! Queues one job in each task interval for every replica that is tiered or backed up, or whose topic has chunks.
+//! Runs the jobs of replicas, once per task interval. A replica has a job if it is tiered or backed up, or its topic has chunks.
 //!
 //! A job with more work goes to the back of the queue, so that a backlog in one partition does not stop the others. Each
 //! partition is queued at most once. The writer of journals can also request a job between two task intervals.
 //!
-//! The backup has no point until each new leader has found its baseline, so the searches for baselines bypass the queue.
+//! A new leader's *search* for its baseline bypasses the queue, because the backup gets no new point until the search ends.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
@@ -27,7 +27,7 @@ const JOBS_MAX: usize = 16;
 /// Limit for concurrent searches for a baseline. Each sends three requests in sequence.
 const SEARCHES_MAX: usize = 64;
 
-/// The partitions whose jobs must run before the next task interval.
+/// The partitions whose jobs should run now, without waiting for the next task interval.
 #[derive(Default)]
 pub(super) struct Requests {
     keys: Mutex<BTreeSet<Key>>,
@@ -48,9 +48,9 @@ struct Schedule {
     /// The jobs that have run before and are not running now.
     jobs: BTreeMap<Key, Job>,
     queue: VecDeque<Key>,
-    /// The partitions that are queued, or whose job has left the queue and is running.
+    /// The partitions whose job is queued or running. A search for a baseline does not count.
     active: BTreeSet<Key>,
-    /// The partitions whose job is running, or is searching for a baseline.
+    /// The partitions whose job is running. A search for a baseline counts too.
     taken: BTreeSet<Key>,
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn run(remote: Arc<RemoteStorage>, partitions: Partitions) {
 }
 
 async fn run_job(mut job: Job, partition: Arc<Partition>) -> (Key, Job, Outcome) {
-    // Yield, because the job of an idle replica never awaits anything, and a broker can have 100,000 such jobs.
+    // Yield, so that other tasks can run. The job of an idle replica never awaits anything, and a broker can have 100,000 jobs.
     tokio::task::yield_now().await;
     let outcome = job.run(&partition).await;
     (partition.key(), job, outcome)
@@ -144,8 +144,8 @@ impl Schedule {
         }
     }
 
-    /// Returns the next job that must find a baseline. Drops the request if that job is running, because the writer of journals
-    /// repeats the request at its next tick.
+    /// Returns the next job that must find a baseline. Drops the requests for jobs that are already running. That is safe,
+    /// because the writer of journals repeats a request at each tick.
     fn take_search(&mut self) -> Option<(Job, Arc<Partition>)> {
         loop {
             let key = self.remote.baseline_requests.keys.lock().pop_first()?;

@@ -1,7 +1,7 @@
 //! Creates the cluster's timeline, and checks that the bucket has it.
 //!
-//! The active controller writes the `start` object before it commits the timeline, and never afterwards. A bucket without that
-//! object is therefore the wrong bucket, and not an empty one.
+//! The active controller first writes the `start` object, and then commits the timeline to the metadata log. If a committed
+//! timeline has no `start` object, the node is therefore using the wrong bucket. It must not treat that bucket as empty.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,9 +21,9 @@ use crate::runtime::clock::now;
 
 /// Longest time between two checks for the first tiered topic.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// Longest time between two checks for the timeline in a cluster with a backup, which needs it as soon as it is created.
+/// Replaces `POLL_INTERVAL_MAX` if backups are on. It is short because no journal can be written without the timeline.
 const BACKUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
-/// The shortest and the longest time between two warnings that the active controller has not created the timeline.
+/// The shortest and the longest pause between two `NO_TIMELINE` warnings.
 const REPORT_DELAY_MIN: Duration = Duration::from_secs(10);
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 const NO_TIMELINE: &str = "the active controller has not created a timeline; check its log, and set object.storage.url and \
@@ -66,7 +66,7 @@ impl RemoteStorage {
     /// Checks that the bucket has the `start` object of this cluster.
     pub(super) async fn verify_start(&self, timeline: &Timeline) -> Result<(), BucketError> {
         let key = timeline.start_key();
-        // Read only the trailer if possible. Each listing needs this check, and after a restore the object has a large plan.
+        // Read only the trailer if possible. Each listing runs this check, and a restore's plan can make the object large.
         if let Some(trailer) = self.start_trailer.get() {
             match self.bucket.get(&key, Some(trailer.range.clone())).await {
                 Ok(bytes) if bytes == trailer.bytes => return Ok(()),
@@ -104,7 +104,7 @@ impl RemoteStorage {
                 return timeline;
             }
             let is_active = quorum.leader().borrow().is_local;
-            // Wait for the first feature records, because a restore commits its own timeline together with them.
+            // Wait for the first feature records. A restore commits its own timeline with them, so none may be created earlier.
             let is_bootstrapped = !image.features().is_empty();
             let is_needed = is_bootstrapped && (backs_up || has_tiered_topic(&image));
             self.report_wait(is_needed && !is_active, &mut reports);
@@ -123,8 +123,8 @@ impl RemoteStorage {
         }
     }
 
-    /// Warns if this node has waited long for the active controller to create the timeline. That controller logs nothing itself
-    /// if it has no bucket configured.
+    /// Warns if the active controller takes long to create the timeline. The waiting node must report this, because a controller
+    /// without a configured bucket logs nothing.
     pub(super) fn report_wait(&self, is_waiting: bool, reports: &mut Backoff) {
         if !is_waiting {
             reports.reset(REPORT_DELAY_MIN);
@@ -135,7 +135,7 @@ impl RemoteStorage {
         }
     }
 
-    /// Writes the `start` object and commits the timeline. After a failed PUT, `proposal` makes the retry use the same key.
+    /// Writes the `start` object and commits the timeline. If the PUT fails, `proposal` keeps the timeline for the retry.
     async fn create_timeline(
         &self,
         quorum: &QuorumHandle,

@@ -1,8 +1,8 @@
 //! Lists the compacted copies of a partition, and checks whether a replica can rely on the newest one.
 //!
-//! Only the complete copy with the highest id is used, because older ones may be partly deleted. To check that copy, a replica
-//! compares only the copy's last chunk with its history. Earlier chunks can fail the comparison although they are correct: a
-//! replica that fetched a compacted log can lack their epochs, or have later start offsets for them.
+//! Only the newest complete copy is used, because older ones may be partly deleted. A replica checks only the copy's last chunk
+//! against its history. Earlier chunks could be correct and still not match: if the replica fetched an already compacted log, its
+//! history can lack their epochs, or show those epochs starting later.
 //!
 //! While a topic is not tiered, its leader deletes the chunks that a copy supersedes. Such a DELETE can take effect late, after
 //! the topic has become tiered. A replica therefore does not offload the records of a superseded chunk until the leader has
@@ -15,8 +15,8 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use crate::object_storage::RemoteStorage;
 
-/// A copy's id is a time in ms, rounded up until `id % ID_STEP_MS == leader_epoch % ID_STEP_MS`. A former leader and the current
-/// one therefore choose different ids.
+/// A copy's id is a time in ms, rounded up until `id % ID_STEP_MS == leader_epoch % ID_STEP_MS`. This keeps a former leader from
+/// choosing the same id as the current one.
 const ID_STEP_MS: i64 = 64;
 
 /// A compacted copy, with the total size of its chunks.
@@ -45,7 +45,7 @@ impl RemoteStorage {
         Ok(CompactedCopies::new(&objects))
     }
 
-    /// Like [`Self::load_compacted_copies`], but sends no request if backups are off and the topic is not known to have a copy.
+    /// Like [`Self::load_compacted_copies`], but skips the request if no copy is expected: backups are off, and none was seen.
     pub(crate) async fn compacted_copies_if_any(&self, key: Key) -> Result<CompactedCopies, BucketError> {
         if self.backs_up || self.topics_with_compacted_copies.load().contains(&key.topic_id) {
             return self.load_compacted_copies(key).await;
@@ -71,7 +71,7 @@ impl CompactedCopies {
         Self { id_max, newest, chunks }
     }
 
-    /// Returns the spans that end above `from`, and whose chunks may be deleted because a compacted copy supersedes them.
+    /// Returns the spans whose chunks the newest copy supersedes, even partly. Ignores spans that end at or below `from`.
     pub(crate) fn superseded(&self, catalog: &Catalog, from: Offset) -> Vec<Span> {
         let Some(CompactedCopy { id, end }) = self.newest.filter(|it| it.end > from) else {
             return Vec::new();
@@ -86,7 +86,7 @@ impl CompactedCopies {
         Timestamp(lowest.saturating_add(i64::from(epoch.0).wrapping_sub(lowest).rem_euclid(ID_STEP_MS)))
     }
 
-    /// Returns the newest copy if its chunks have all offsets from `start` to its end, and its last chunk is in `history`.
+    /// Returns the newest copy if it is valid: it has no gap from `start` to its end, and its last chunk matches `history`.
     pub(crate) fn valid(&self, start: Offset, history: &History) -> Option<StoredCopy> {
         let (compacted_copy, last) = (self.newest.filter(|it| it.end > start)?, *self.chunks.last()?);
         let extend = |end: Offset, chunk: &Chunk| if chunk.base <= end { end.max(chunk.end) } else { end };

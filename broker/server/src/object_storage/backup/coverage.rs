@@ -1,8 +1,8 @@
-//! Computes the coverage of a leader's log: the offset up to which a compacted copy and chunks contain it. Journals start there.
+//! Computes the coverage of a leader's log: the offsets that its compacted copy and chunks contain. Journals have the rest.
 //!
-//! If the cleaner has compacted records that are not uploaded yet, the log has no coverage until it gets a new compacted copy.
-//! More chunks are not enough: the cleaner may have removed a tombstone whose key is in an older chunk, and a restore would then
-//! bring that key back.
+//! A log loses its coverage if the cleaner compacts records that are not uploaded yet. Only a new compacted copy repairs that.
+//! Further chunks would not, because the cleaner may have removed a tombstone. An older chunk would still have the key's value,
+//! and a restore would bring the deleted key back.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::object_storage::catalogs::Entry;
 use crate::replica::partition::{Partition, TierState};
 use crate::runtime::clock::now;
 
-/// Journals name a new compacted copy only after this delay. A point that uses a copy must be at least three margins later than
-/// the copy's completion, so naming it at once would leave a time without points. Tests use a shorter delay.
+/// For this long after a new compacted copy is complete, journals still refer to the older objects. A point can use a copy only
+/// three margins after its completion, so switching at once would leave a period without points. Tests use a shorter delay.
 pub(crate) const COMPACTED_COPY_DELAY_MS: i64 =
     if cfg!(any(test, feature = "simulation")) { 500 } else { 5_000 };
 /// Limits for the scan in [`has_all_records`]: the bytes in total, and the bytes of one read.
@@ -29,28 +29,28 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// The part of a log that a restore can read without journals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Coverage {
-    /// The offset after the covered records, at least the local start. It falls if a listing shows that a chunk is lost.
+    /// The offset after the covered records. It is never below the local start. It can fall if a listing shows a lost chunk.
     pub(crate) end: Offset,
     pub(crate) compacted_copy: Option<CompactedCopy>,
     /// The time at which this leader completed or found the compacted copy, or 0.
     pub(crate) since: Timestamp,
 }
 
-/// The compacted copy that a leader's chunks continue, if any, and the offsets that decide when a new copy is needed.
+/// A leader's current compacted copy, if any, and the values that decide when it needs a new one.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Baseline {
     pub(crate) compacted_copy: Option<StoredCopy>,
     pub(crate) since: Timestamp,
     /// The cleaner may have compacted the records below this offset, possibly on another replica or before a restart.
     pub(crate) cleaned_end: Offset,
-    /// If the log has records below this offset, it has no coverage until a new compacted copy is complete.
+    /// If the local start is below this offset, the log needs a new compacted copy, and has no coverage until then.
     pub(crate) required_end: Offset,
-    /// The number of times that the cleaner had started on this log when the baseline was set.
+    /// The log's count of cleaner runs when the baseline was set.
     pub(crate) cleanings: u64,
 }
 
 impl RemoteStorage {
-    /// Returns the coverage in the current leader epoch, without I/O. If there is none yet, schedules the partition's job.
+    /// Returns the coverage in the current leader epoch, without I/O. If the leader has none yet, schedules the partition's job.
     pub(crate) fn coverage(&self, partition: &Arc<Partition>) -> Option<Coverage> {
         if !is_backed_up(partition) {
             return Some(Coverage {
@@ -77,7 +77,7 @@ impl RemoteStorage {
         coverage
     }
 
-    /// Schedules the partition's job at once instead of in the next task interval, so that it uploads the chunks that are due.
+    /// Schedules the partition's job now, so that due chunks are uploaded without waiting for the next task interval.
     pub(crate) fn request_chunk(&self, partition: &Arc<Partition>) {
         if is_backed_up(partition) {
             self.requests.add(partition.key());
@@ -94,16 +94,16 @@ impl Entry {
         self.coverage_from(self.baseline()?, partition)
     }
 
-    /// Sets the baseline for a newly completed compacted copy. If the old baseline still gives a coverage, it is kept for
-    /// [`Self::journal_coverage`].
+    /// Sets the baseline after a compacted copy is complete. Keeps the old baseline for [`Self::journal_coverage`] if that
+    /// baseline still has a coverage.
     pub(crate) fn replace_baseline(&self, baseline: Baseline, partition: &Partition) {
         let mut previous = self.lock_previous_baseline();
         let replaced = self.lock_baseline().replace(baseline);
         *previous = replaced.filter(|it| self.coverage_from(*it, partition).is_some());
     }
 
-    /// Returns the coverage that journals report. That is normally the current one. For [`COMPACTED_COPY_DELAY_MS`] after a new
-    /// compacted copy, it is the coverage from the previous baseline, as long as that is valid.
+    /// Returns the coverage for journals. After a new compacted copy, they keep the previous baseline for
+    /// [`COMPACTED_COPY_DELAY_MS`], or until it becomes invalid. At all other times they use the current baseline.
     fn journal_coverage(&self, partition: &Partition) -> Option<Coverage> {
         let mut previous = self.lock_previous_baseline();
         let current = self.coverage(partition)?;
@@ -113,7 +113,7 @@ impl Entry {
             .coverage_from(baseline, partition)
             .filter(|_| is_recent && TierState::of(partition).allows_compacted_copies());
         if earlier.is_none() {
-            // Drop the previous baseline for good. Garbage collection assumes that a later point never uses an older copy.
+            // Never return to the previous baseline. Garbage collection assumes that points never go back to an older copy.
             *previous = None;
         }
         Some(earlier.unwrap_or(current))
@@ -123,7 +123,7 @@ impl Entry {
         let (catalog, state) = (self.catalog(partition), TierState::of(partition));
         let covered_end = |from: Offset| catalog.as_ref().map_or(from, |catalog| catalog.covered_end(from));
         let start = state.remote.end;
-        // A log with a remote part no longer needs its compacted copy once chunks contain all offsets of that copy.
+        // A log with a remote part stops using its compacted copy once ordinary chunks reach the copy's end.
         let unneeded_end = if state.remote.is_empty() { start } else { covered_end(start) };
         let compacted_copy =
             baseline.compacted_copy.map(|it| it.compacted_copy).filter(|it| it.end > unneeded_end);
@@ -154,9 +154,10 @@ pub(crate) fn is_or_was_compacted(partition: &Partition) -> bool {
     partition.config().cleanup_compact || partition.cleaner().cleaned_to() > partition.local_start_offset()
 }
 
-/// Returns true if the log has a leader epoch and a record at each of `offsets`, which proves that compaction removed none of
-/// them. Returns false if the scan would exceed [`SCAN_BYTES_MAX`]. The cleaner's checkpoint cannot replace the scan, because the
-/// replica may have fetched a log that was already compacted. Blocks.
+/// Returns true if a scan finds a record at every offset in `offsets`. That proves that compaction has removed none. Returns
+/// false without a scan if the log has no leader epoch, or has more than [`SCAN_BYTES_MAX`] from `offsets.start` on. Blocks.
+///
+/// The cleaner's checkpoint would not prove this, because the replica may have fetched a log that was already compacted.
 pub(crate) fn has_all_records(partition: &Partition, offsets: Range<Offset>) -> Result<bool, ErrorCode> {
     partition.read_log(|log| is_dense(log, offsets))
 }

@@ -8,8 +8,10 @@
 //! | 4. read the batches, on the reader threads of their log directories | `cursor` |
 //! | 5. upload one or more journals, while the next ticks run | `upload` |
 //!
-//! A restore relies on this order. The records of each commit from step 1 are below the high watermarks of step 2, and the image
-//! shows every leadership in which this broker accepted those records. No async task copies batches or visits all partitions.
+//! A restore relies on this order in two ways. If step 1 reports a commit, its records are below the high watermarks of step 2.
+//! If this broker accepted records as a leader, the image of step 2 already includes that election.
+//!
+//! Copying batches and visiting all partitions is slow, so neither runs in an async task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,17 +50,18 @@ use upload::{Status, Store, Uploads};
 const JOURNAL_BYTES_MAX: usize = 64 << 20;
 /// One in this many ticks is a full tick, which lists all partitions that the broker leads.
 const TICKS_PER_FULL: u64 = 20;
-/// A tick that is delayed by more than this skips the batches that have been uploaded as chunks in the meantime.
+/// A tick is *late* if it is delayed by more than this. It then skips the batches that chunks already contain.
 const TICK_DELAY_MAX: Duration = Duration::from_secs(10);
-/// An interval of more than twice this time has an extra tick this long before its end. During a long pause, records can be
-/// deleted before a journal has them, and a coordinator's list of commits can overflow. The first tick after the pause is then
-/// not a point. That first tick is the extra one, so the regular tick after it is still a point.
+/// A long interval gets an extra tick, this long before the regular one. Long means more than twice this value.
+///
+/// The first tick after a long pause may not be a point: records may have been deleted before a journal had them, or a
+/// coordinator's list of commits may have overflowed. The extra tick takes that risk, so the regular tick can be a point.
 const EXTRA_TICK_LEAD_MS: i64 = 2_000;
 const TIMELINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause before a new run, after a journal could not be built.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
-/// A restore aborts transactions that committed just before its point. Journals therefore continue this long at shutdown, so that
-/// the last point includes the last commits.
+/// Journals continue for this long at shutdown. A restore aborts transactions that committed just before its point, so the last
+/// point must be somewhat later than the last commit.
 const CLOSE_DELAY_MS: i64 = 250;
 const CLOSE_INTERVAL_MS_MAX: i64 = 500;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -160,9 +163,9 @@ struct Run {
     uploads: Uploads,
     leaders: Leaders,
     responded: commits::Responded,
-    /// The name of the next journal. Its `time` is that of the last tick, until the next tick begins.
+    /// The name of the next journal. Each tick sets its `time`.
     name: JournalName,
-    /// The time in the key of the last metadata object, and an image with the same contents as that object.
+    /// The last uploaded metadata object: the time in its key, and an image with the same contents.
     metadata: Option<(Timestamp, Arc<MetadataImage>)>,
 }
 
@@ -183,8 +186,8 @@ impl Run {
 
     async fn tick(&mut self, tick: Tick) -> anyhow::Result<()> {
         let mut decided = commits::ask(&self.sources, &mut self.responded).await;
-        // The image must show every leadership in which this broker accepted records. So use the newest committed image: the
-        // image that the broker has applied is published only after its replicas have become leaders.
+        // Use the newest committed image, not the one that the broker has applied. A replica can lead and accept records before
+        // the applied image shows its election, and the tick's image must show it.
         let quorum = self.sources.quorum.clone();
         let image = self.leaders.begin(tick, self.responded.clone(), move || quorum.committed()).await?;
         let (taken, clock) = (now().max(tick.time), self.sources.quorum.clock_offset());
@@ -222,7 +225,7 @@ impl Run {
         }
     }
 
-    /// Uploads the cluster metadata if it has changed. Returns the time in the key of the object that has the current metadata.
+    /// Uploads the cluster metadata if it has changed. Returns the time that identifies the current metadata object.
     async fn store_metadata(&mut self, image: Arc<MetadataImage>) -> anyhow::Result<Timestamp> {
         let (last, new, tick) = (self.metadata.take(), image.clone(), self.name.time);
         let encoded = blocking(move || match last {

@@ -17,7 +17,7 @@ use crate::object_storage::{Backoff, RemoteStorage};
 use crate::quorum::QuorumHandle;
 use crate::runtime::clock::now;
 
-/// The first delay between a new active controller's searches for points. It doubles up to the task interval.
+/// A new active controller first pauses this long between searches for points. The pause doubles up to the task interval.
 const SEARCH_DELAY_MIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Status(Mutex<State>);
@@ -26,7 +26,7 @@ pub(crate) struct Status(Mutex<State>);
 struct State {
     /// The time up to which this broker's journals are complete. At first, it is the start of the process.
     journaled: Timestamp,
-    /// When `journaled` last changed, by the monotonic clock. The lag is measured from here if the system clock was set back.
+    /// The monotonic time at which `journaled` last changed. It keeps the lag correct if the system clock is set back.
     journaled_at: Option<Instant>,
     journal_error: Option<BucketError>,
     /// The error of the last attempt to open the timeline, or to read its horizon and pins.
@@ -143,7 +143,7 @@ impl State {
         }
     }
 
-    /// Returns the time for computing the lag: `now`, or `journaled` plus the monotonic time since then, if that is later.
+    /// Returns `now`, corrected for a clock that was set back. The result is at least `journaled` plus the time since it was set.
     fn corrected_time(&self, now: Timestamp) -> Timestamp {
         let elapsed_ms = self.journaled_at.map_or(0, |at| at.elapsed().as_millis());
         now.max(self.journaled.plus_ms(i64::try_from(elapsed_ms).unwrap_or(i64::MAX)))
@@ -171,7 +171,7 @@ impl State {
         let cluster_ms = self.points.as_ref().map(|points| {
             points.last_search.ms_since(points.range.map_or(points.first_search, |(_, until)| until))
         });
-        // A point far in the future also counts as lag: a clock was set back, and the point lacks all records since then.
+        // A point far in the future means that a clock was set back. That point lacks all newer records, so count it as lag too.
         let distance = |ms: i64| if ms < -MARGIN_MS_MAX { ms.saturating_neg() } else { ms.max(0) };
         own_ms.map(distance).max(cluster_ms.map(distance)).map(|lag_ms| lag_ms as f64 / 1_000.0)
     }

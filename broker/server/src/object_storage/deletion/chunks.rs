@@ -1,6 +1,6 @@
 //! The leader of a partition deletes the chunks and compacted copies that no replica and no restorable point needs.
 //!
-//! An object is deleted only if neither the leader's current state nor the point at the horizon needs it.
+//! An object stays if the leader needs it now, or if the point at the horizon needs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,13 +25,13 @@ const COMPACTED_COPY_OBJECTS_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct ChunkDeleter {
     garbage_since: BTreeMap<Chunk, Instant>,
-    /// The limits of the last call that deleted all unneeded compacted copies. No listing is necessary until the limits change.
+    /// The limits at the last complete cleanup of compacted copies. No new listing is needed until they change.
     collected: Option<CompactedCopyLimits>,
-    /// True once the chunks were listed again before the first deletion. That listing is always after the end of an import.
+    /// True once `run` has listed again for its first deletion. That listing cannot happen during an import.
     has_listed: bool,
 }
 
-/// The state of a partition's leader that decides which objects it still needs.
+/// The leader's current state, as far as it decides which objects are needed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaderState {
     pub(super) key: Key,
@@ -39,7 +39,7 @@ pub(super) struct LeaderState {
     pub(super) log_start: Offset,
     pub(super) floor: Option<Offset>,
     pub(super) compacted_copy: Option<CompactedCopy>,
-    /// True if each replica has all records on its disk, and will not offload any.
+    /// True if every replica has all records on its disk, and will not offload any.
     pub(super) is_local: bool,
 }
 
@@ -57,9 +57,10 @@ pub(super) struct Limits {
 pub(super) struct CompactedCopyLimits {
     /// All compacted copies with a lower id can be deleted.
     oldest: Option<Timestamp>,
-    /// Incomplete copies with a lower id can be deleted. A restore would not use one even if a former leader completed it.
+    /// The id of the leader's current copy. Incomplete copies with a lower id can be deleted: even if a former leader completed
+    /// one, a restore would not use it.
     current: Option<Timestamp>,
-    /// An object of a copy can be deleted if it ends at or below this offset, and the copy's id is at most this time.
+    /// `(end, id)`. An object can be deleted if `object.end <= end` and its copy's id is at most `id`.
     expired: Option<(Offset, Timestamp)>,
 }
 
@@ -80,8 +81,8 @@ impl ChunkDeleter {
     ) -> Result<Outcome, TaskError> {
         let (key, mut planned) = (partition.key(), self.plan(remote, entry, partition));
         if !self.has_listed && planned.as_ref().is_some_and(|(due, _)| !due.is_empty()) {
-            // List again before the first deletion. After an import, the cache can have chunks that exist only in the source. A
-            // chunk of this timeline must not be deleted because such a chunk replaces it.
+            // List again before the first deletion. After an import, the cache can have chunks that exist only in the source.
+            // Such a chunk could seem to replace a chunk of this timeline, which would then be deleted by mistake.
             remote.replace_cache(entry, partition).await?;
             self.has_listed = true;
             planned = self.plan(remote, entry, partition);
@@ -115,8 +116,8 @@ impl ChunkDeleter {
             log_start: state.remote.start,
             floor: partition.lowest_start_offset(),
             compacted_copy: entry.coverage(partition).and_then(|coverage| coverage.compacted_copy),
-            // A tiered topic does not count as local even if `remote.log.copy.disable` stops the offloading, because a follower
-            // may have offloaded records before that was set.
+            // A tiered topic never counts as local, even with `remote.log.copy.disable`. A follower may have offloaded records
+            // before that option was set.
             is_local: state.allows_compacted_copies() && !state.is_tiered,
         };
         // Check the leader epoch last, to prove that all values above were read in that epoch.
@@ -179,8 +180,9 @@ impl LeaderState {
             .compacted_copy
             .zip(cut.compacted_copy)
             .map(|(a, b)| CompactedCopy { id: a.id.min(b.id), end: a.end.min(b.end) });
-        // A log with a remote part needs its chunks even if they are superseded. The log has no remote part now, but if its start
-        // rose after the horizon, it may have had one at a point in between.
+        // Superseded chunks may be deleted only if the log has had no remote part since the horizon. `is_local` shows that only
+        // for the present. If the log start has risen, an earlier remote part may have expired, and some points still need its
+        // chunks.
         let was_local = self.is_local && self.log_start <= cut.log_start;
         let uses_compacted_copy = self.compacted_copy.or(cut.compacted_copy).is_some();
         Some(Limits {

@@ -1,5 +1,5 @@
-//! The clock of garbage collection. It compares the system clock with the monotonic clock, and ignores a forward jump at first,
-//! so that a wrong system time does not make the backup expire.
+//! The clock of garbage collection. A wrong system time must not make the backup expire. So this clock detects forward jumps with
+//! the monotonic clock, and accepts them only after a long time.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ impl SteadyClock {
         Self { time, read_at }
     }
 
-    /// Returns the time that garbage collection uses. That is normally the system time `time`. After a forward jump of the system
-    /// clock, it is the time without the jump, until the jump has lasted both `retention` and [`STEP_DURATION_MIN`].
+    /// Returns the system time `time`, minus any recent forward jump. A jump is recent until it has lasted both `retention` and
+    /// [`STEP_DURATION_MIN`].
     pub(super) fn correct(&mut self, time: Timestamp, read_at: Instant, retention: Duration) -> Timestamp {
         let elapsed = read_at.saturating_duration_since(self.read_at);
         let expected = self.time.plus_ms(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));

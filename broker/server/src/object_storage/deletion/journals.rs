@@ -1,8 +1,11 @@
 //! The active controller advances the horizon, and deletes the journals and metadata that only earlier points need.
 //!
-//! The horizon is computed from the newest point and not from the clock, so a backup that has stopped does not expire. Each pass
-//! deletes only up to the horizon of the previous pass, because other nodes may still be reading that point. If several horizons
-//! are stored, the latest time applies, so a delayed PUT of a former controller changes nothing.
+//! The horizon follows the newest point and not the clock, so a backup that has stopped does not expire.
+//!
+//! A pass first deletes up to the existing horizon, and then stores a new one. Deletion thus lags by one pass, because other
+//! nodes may still be reading the old horizon's point.
+//!
+//! If the bucket has several horizons, the highest applies. A delayed PUT of a former controller therefore cannot lower it.
 
 use bytes::Bytes;
 use milena_backup::{Backup, BackupError};
@@ -26,8 +29,8 @@ impl GarbageCollector<'_> {
         if backup.is_pinned(time).await? {
             return Ok(());
         }
-        // Ignore points in the future, which come from clocks that were ahead. If the horizon is in the future too, the search
-        // finds no point, and this pass deletes nothing.
+        // Ignore points in the future. They come from clocks that were ahead. If even the horizon is in the future, `last_point`
+        // finds nothing, and this pass deletes nothing.
         let until = Some(time.plus_ms(MARGIN_MS_MAX));
         let Some(newest) = backup.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
         let deleted = match self.remote.protection() {
@@ -47,16 +50,16 @@ impl GarbageCollector<'_> {
         }
         let time = backup.last_point(Some(limit)).await?.map_or(current, |point| point.time);
         if time > current {
-            // The search ignored the journals after `limit`, but other nodes compute the horizon's point from all journals. Check
-            // that `time` is a point for them too.
+            // `last_point` ignored the journals after `limit`. Other nodes read those journals too, and could conclude that
+            // `time` is not a point. So repeat the check as they would do it.
             backup.point_at(time).await?;
             self.put_horizon(backup, time).await?;
         }
         Ok(())
     }
 
-    /// Stores the horizon. Earlier points may be deleted only afterwards, because a restore learns from this object that they are
-    /// gone. A full bucket that rejects this PUT therefore cannot free space by itself.
+    /// Stores the horizon, which tells a restore that earlier points are gone. Those points may be deleted only after this PUT.
+    /// If a full bucket rejects the PUT, garbage collection therefore cannot free their space.
     async fn put_horizon(&self, backup: &Backup, time: Timestamp) -> Result<(), BucketError> {
         let stored = self.remote.bucket.put(&backup.timeline.horizon_key(time), vec![Bytes::new()]).await;
         stored.map_err(|error| match error {
@@ -78,7 +81,7 @@ impl GarbageCollector<'_> {
         Ok(self.delete_horizons(backup, horizon.time).await?)
     }
 
-    /// Deletes the points of a backup that has been turned off. Leaders keep all chunks until the last journal is deleted.
+    /// Deletes the backup after `backup.enable` was turned off. Leaders delete no chunks until the last journal is gone.
     async fn discard_backup(&self, backup: &Backup) -> Result<(), BackupError> {
         let time = now();
         if !has_journals(backup, time).await? || backup.is_pinned(self.steady_time()).await? {
@@ -119,8 +122,10 @@ impl GarbageCollector<'_> {
         Ok(())
     }
 
-    /// Deletes each node's metadata objects with a time below `before`. Keeps the newest of them, which later journals can still
-    /// name, and those that the points at the times `points` use.
+    /// Deletes each node's metadata objects that are older than `before`, with two exceptions:
+    ///
+    /// - The newest of these objects stays, because later journals can still refer to it.
+    /// - An object stays if one of `points` uses it.
     async fn delete_metadata(
         &self,
         backup: &Backup,
@@ -141,8 +146,7 @@ impl GarbageCollector<'_> {
             if times.is_empty() {
                 continue;
             }
-            // Also keep the metadata object that each point's journal names. After a clock was set back, it may not be the one
-            // with the highest time.
+            // A point can use one of these older objects if a clock was set back.
             for point in points {
                 let used = self.used_metadata(backup, node, *point).await?;
                 times.retain(|time| Some(*time) != used);
@@ -153,7 +157,7 @@ impl GarbageCollector<'_> {
         Ok(())
     }
 
-    /// Returns the time in the key of the metadata object to which the node's journal at `point` refers.
+    /// Finds the node's first journal at or after `point`. Returns the time that identifies this journal's metadata object.
     async fn used_metadata(
         &self,
         backup: &Backup,

@@ -1,10 +1,11 @@
 //! Lists the topics in the bucket. The active controller also deletes the chunks and compacted copies of deleted topics.
 //!
-//! A topic that is in the bucket but not in the metadata image may be new, if the image is outdated. So the controller commits a
-//! record after the listing, and deletes only if an image with that record still lacks the topic. Topic ids are never reused.
+//! A topic that is missing from the metadata image is not always deleted: the topic may be new and the image outdated. So after
+//! the listing, the controller commits a record to get a current image. It deletes only if that image lacks the topic too. Topic
+//! ids are never reused.
 //!
-//! With a backup, no restorable point may have the topic either. It must be missing from the point at the horizon, and its
-//! objects must be older than the horizon. Together, these show that it was deleted before the horizon, and not created after it.
+//! With a backup, the topic must also have been deleted before the horizon. Two checks prove that. Its objects are older than the
+//! horizon, so it was created earlier. The point at the horizon lacks it, so it was gone by then.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,7 +101,7 @@ impl GarbageCollector<'_> {
         Ok(objects.into_iter().map(|(key, _)| key).collect())
     }
 
-    /// Lists the keys of the form `<prefix><partition>/<name>`, each with the time that `written` parses from its name.
+    /// Lists the keys of the form `<prefix><partition>/<name>`. Returns each key with its time, which is `written(name)`.
     async fn list_written(
         &self,
         prefix: &str,

@@ -1,7 +1,7 @@
 //! The steps of a job that only a backup needs: find a leader's baseline, upload compacted copies and raise the retention limit.
 //!
-//! All chunks of a compacted copy must come from one state of the log, so the job blocks the cleaner during the upload. After a
-//! failure, it unblocks the cleaner. It later continues the same copy if the cleaner has not run, and otherwise begins a new one.
+//! The job blocks the cleaner while it uploads a compacted copy, because all chunks must come from one state of the log. A
+//! failure unblocks the cleaner. If the cleaner then runs, the retry begins a new copy. If not, it continues the same copy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,13 @@ use crate::object_storage::chunk::ChunkKind;
 use crate::replica::partition::{CleanerGuard, Partition, TierState};
 use crate::runtime::clock::now;
 
-/// Once the cleaner has run, a new compacted copy is due if the current copy and the chunks after it are together this many times
-/// as large as the log, or if one of them is `AGE_MS_MAX` old.
+/// Limits for the current compacted copy and the chunks after it. If the cleaner has run, reaching either makes a new copy due:
+///
+/// - `SIZE_FACTOR_MAX`: their total size, divided by the size of the log.
+/// - `AGE_MS_MAX`: the age of the oldest of them.
 const SIZE_FACTOR_MAX: u64 = 2;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
-/// Limit for the superseded chunks that one call stores again under new keys.
+/// Limit for the chunks that one call of [`Job::renew_superseded`] uploads.
 const RENEWALS_MAX: usize = 16;
 
 /// A compacted copy that is still being uploaded.
@@ -32,7 +34,7 @@ pub(super) struct Draft {
     stored: StoredCopy,
     /// The base of the next chunk.
     next: Offset,
-    /// The number of times that the cleaner had started on the log when this copy began.
+    /// The log's count of cleaner runs when this copy began.
     cleanings: u64,
 }
 
@@ -173,9 +175,10 @@ impl Job {
         Ok(())
     }
 
-    /// On a leader, stores some superseded chunks again with a `written` time after the compacted copy's, so that the copy no
-    /// longer supersedes them. It downloads them instead of rebuilding them from the log, because earlier points need the records
-    /// that the cleaner has removed.
+    /// On a leader, uploads some superseded chunks again, so that replicas can offload their records. The new key has a `written`
+    /// time later than the compacted copy, so the copy does not supersede the new chunk.
+    ///
+    /// The bytes are downloaded from the old chunk. The local log may have been compacted, and earlier points need all records.
     pub(super) async fn renew_superseded(
         &self,
         partition: &Partition,
@@ -203,7 +206,7 @@ impl Job {
         Ok(outcome)
     }
 
-    /// Raises the retention limit to the end of the records that a new listing shows in the bucket.
+    /// Lists the partition's chunks and compacted copies, and raises the retention limit to the end of their records.
     pub(super) async fn raise_limit(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
         if partition.retention_limit().take_overrun() {
             self.remote.metrics.check_failed();
@@ -233,7 +236,8 @@ impl Job {
         Ok(())
     }
 
-    /// Requests a new compacted copy if the current one has lost an object, or a former leader completed one with a higher id.
+    /// Requests a new compacted copy if a restore could not rely on the current one. That happens if the copy has lost an object,
+    /// or if a former leader has completed a copy with a higher id.
     fn check_compacted_copy(&self, partition: &Partition, listed: &CompactedCopies) {
         let Some(current) = self.entry.coverage(partition).and_then(|it| it.compacted_copy) else { return };
         let valid = listed.valid(partition.local_start_offset(), &partition.history());
@@ -245,9 +249,10 @@ impl Job {
     }
 }
 
-/// Returns true if chunks of two leader epochs contain the same offset at or above `from`, and the catalog uses the earlier
-/// epoch. An unclean election has then discarded one of the two chunks. The catalog may have chosen the wrong one, because a
-/// replica that fetched a compacted log can lack the later epoch in its history.
+/// Returns true if the catalog prefers a chunk to an overlapping chunk of a later epoch. Ignores offsets below `from`.
+///
+/// Such an overlap comes from an unclean election, and only one of the two chunks is valid. The catalog may have chosen wrongly:
+/// if this replica fetched an already compacted log, the later epoch can be missing from its history.
 fn has_competing_epochs(catalog: &Catalog, from: Offset) -> bool {
     let mut chunks = catalog.chunks().iter().filter(|chunk| chunk.end > from);
     chunks
@@ -266,8 +271,9 @@ fn listed_end(
     if is_leader || !is_or_was_compacted(partition) {
         return end;
     }
-    // A follower's history lacks the epochs whose records were all compacted before it fetched them. Its catalog ignores the
-    // chunks of those epochs, so `end` would stop at that gap forever. Use the end of the last valid chunk instead, which is safe
-    // because leaders upload in offset order. If this replica becomes the leader, the gap makes it upload a compacted copy.
+    // If compaction removed all records of an epoch before a follower fetched them, the follower's history lacks that epoch. Its
+    // catalog then ignores the epoch's chunks, and `end` would stop at this gap forever. So skip gaps, and use the end of the
+    // last valid chunk. That is safe because leaders upload in offset order. If this follower becomes the leader, it sees the gap
+    // and uploads a new compacted copy.
     catalog.spans().last().map_or(end, |last| last.end.max(end))
 }

@@ -1,6 +1,6 @@
 //! The steps of a leader's job that upload chunks, and measure the bytes that are not uploaded yet.
 //!
-//! With a backup, all partitions are uploaded, even before they fill a chunk, so that a restore needs only recent journals.
+//! With a backup, every partition is uploaded, even if it cannot fill a chunk. A restore then needs only recent journals.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,13 +21,13 @@ use crate::replica::partition::{Partition, TierState};
 
 /// Limit for the attempts of one PUT. The job then frees the chunk's memory, and builds the chunk again later.
 const PUT_ATTEMPTS_MAX: usize = 3;
-/// How long a job waits before it is queued again, while uploads exceed their byte rate.
+/// If uploads exceed their byte rate, a job waits this long and is then queued again.
 const THROTTLE_DELAY: Duration = Duration::from_millis(100);
 /// With a backup, records that do not fill a chunk are uploaded after this time. It is shorter in the simulation, whose runs last
 /// less than a minute.
 const UNCHUNKED_AGE_MAX: Duration =
     Duration::from_secs(if cfg!(feature = "simulation") { 3 } else { 5 * 60 });
-/// If the last chunk is smaller than this, the next `ChunkKind::Short` chunk includes its records and replaces it.
+/// A chunk below this size is merged into the next `ChunkKind::Short` chunk, which then replaces it.
 const REPLACED_BYTES_MAX: u64 = 1 << 20;
 
 impl Resources {
@@ -54,7 +54,7 @@ impl Job {
     }
 
     pub(super) fn set_pending_bytes(&mut self, bytes: u64) {
-        // Both operations wrap around, so `fetch_add` also works if the value has fallen.
+        // If the value has fallen, `change` wraps around. `fetch_add` wraps too, so the sum is still correct.
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.pending_bytes, bytes));
         self.remote.metrics.pending_bytes.fetch_add(change, Ordering::Relaxed);
     }
@@ -64,8 +64,8 @@ impl Job {
             return Ok(Outcome::Done);
         }
         if self.must_list {
-            // An earlier PUT failed, but may have stored its chunk, so list now. It can also take effect after this listing, so
-            // restart the backoff, which makes the next full listing come soon.
+            // A failed PUT may have stored its chunk anyway, so list now. The chunk could also appear after this listing.
+            // Resetting the backoff makes the next full listing come soon.
             self.full_listings.reset(Duration::ZERO);
             self.list(partition).await?;
         }
@@ -117,10 +117,11 @@ impl Job {
         Ok(Outcome::More)
     }
 
-    /// Builds the next chunk to upload, which contains `from`. If a later chunk exists, the new one only fills the gap before it.
+    /// Builds the chunk that contains `from`. If the bucket has a later chunk, the new chunk only fills the gap up to it.
     ///
-    /// Otherwise, a `Short` chunk also includes and replaces a small previous chunk of the same segment and epoch. A previous
-    /// chunk whose offsets the cleaner has compacted is never replaced, because earlier points need the removed records.
+    /// If there is no later chunk, a `Short` chunk tries to include the previous chunk, and so to replace it. The previous chunk
+    /// must be small, and from the same segment and epoch. The cleaner must not have compacted its offsets: the new chunk would
+    /// lack the removed records, and earlier points need them.
     async fn build_next(
         &self,
         partition: &Arc<Partition>,
@@ -170,8 +171,8 @@ impl Job {
         self.remote.bucket.put(key, parts).await
     }
 
-    /// Returns the first local offset that is not uploaded. Records in the compacted copy count as uploaded, unless the log is
-    /// uploaded for tiering, because remote reads use only chunks.
+    /// Returns the first local offset that is not uploaded. Records in the compacted copy count as uploaded only if the log is
+    /// not being tiered. Tiering needs ordinary chunks, because remote reads never use a compacted copy.
     pub(super) fn uploaded_end(&self, partition: &Partition) -> Offset {
         let (catalog, state) = (self.entry.catalog(partition), TierState::of(partition));
         let stored = self.entry.baseline().and_then(|it| it.compacted_copy).filter(|_| !state.copies);

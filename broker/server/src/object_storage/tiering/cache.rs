@@ -72,8 +72,8 @@ impl Cache {
 #[derive(Default)]
 pub(crate) struct Blocks {
     pub(crate) contents: Vec<Bytes>,
-    /// The size from which the read-ahead is computed: the largest `Load::window_bytes` of these blocks. It is 0 if all of them
-    /// have been read before, and no read-ahead starts then.
+    /// Sets the size of the next read-ahead. It is the largest `Load::window_bytes` among the blocks that are read for the first
+    /// time. If there are none, it is 0, and no read-ahead starts.
     pub(crate) window_bytes: usize,
 }
 
@@ -95,7 +95,8 @@ impl ChunkReader {
         self.find_footer(false)
     }
 
-    /// Returns the first block of `indexes`, and up to about `bytes_max` of the cached blocks after it. Starts a GET on a miss.
+    /// Returns the first block of `indexes`, plus about `bytes_max` of the following blocks if they are cached. If the first
+    /// block is not cached, starts a GET.
     pub(crate) fn blocks(
         &self,
         footer: &Arc<ChunkFooter>,
@@ -128,9 +129,9 @@ impl ChunkReader {
         Ok(blocks)
     }
 
-    /// Starts to load the blocks of `offsets` that are at most `window_bytes` ahead of a reader. `distance` is the number of
-    /// bytes between the reader's position and the start of `offsets`. Returns that number for the end of `offsets`, so that the
-    /// caller can continue in the next chunk. Returns `None` if the read-ahead stops in this chunk.
+    /// Starts to load the blocks of `offsets`, up to `window_bytes` ahead of the reader. `distance` is how many bytes
+    /// `offsets.start` is ahead of the reader. Returns the distance of `offsets.end`, so that the caller can continue in the next
+    /// chunk. Returns `None` if the read-ahead stops in this chunk.
     pub(crate) fn read_ahead(
         &self,
         offsets: Range<Offset>,
@@ -141,7 +142,7 @@ impl ChunkReader {
         let (indexes, get_bytes) = (blocks_of(&footer, offsets), GET_BYTES_MAX.min(window_bytes / 2));
         let mut table = self.cache.table.lock();
         for index in indexes.clone() {
-            // Stop unless a GET of the full size fits into the window. Otherwise, each fetch would cause one small GET.
+            // Wait until the window has room for a whole GET of `get_bytes`. Without this, each fetch would cause one small GET.
             if distance + get_bytes > window_bytes {
                 return None;
             }
@@ -180,7 +181,8 @@ impl ChunkReader {
         Err(pending(self.start(&mut table, load, None)))
     }
 
-    /// Returns the uncached blocks at the start of `indexes` that fit into one GET. The first block may exceed `bytes_max`.
+    /// Chooses the blocks for one GET, from the start of `indexes`. Stops at a cached block or at the size limit. The size limit
+    /// does not apply to the first block.
     fn missing_blocks(
         &self,
         table: &Table,

@@ -1,8 +1,10 @@
 //! Offset lookups that include the remote part of a log: by timestamp, and for the end of the uploaded records.
 //!
-//! A search reads the local log first, and only then gets the bounds of the remote part, so it misses no record that is offloaded
-//! in between. A chunk or block with a matching largest timestamp may still have no match, because the record with that timestamp
-//! can be outside the searched offsets. The search then continues with the other blocks.
+//! A search reads the local log first, and the bounds of the remote part second. In the other order, it could miss a record that
+//! is offloaded in between.
+//!
+//! Each chunk and block stores its largest timestamp, and the search uses that to choose a block. The record with that timestamp
+//! can be outside the searched offsets. The block may then have no match, and the search continues with other blocks.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -55,8 +57,8 @@ impl Lookups<'_> {
     pub(crate) async fn by_time(&self, goal: Goal, end: Offset) -> Result<Lookup, ErrorCode> {
         let local = self.partition.on_reader_thread(move |partition| match goal {
             Goal::Since(timestamp) => partition.offset_for_timestamp(timestamp, end),
-            // Search beyond `end` too. If the record with the largest timestamp is there, the lookup must find nothing, and not a
-            // remote record with a lower timestamp.
+            // Search beyond `end` too. If the largest timestamp is there, the correct result is "not found". A search that
+            // stopped at `end` could return a remote record with a lower timestamp.
             Goal::MaxTimestamp => partition.offset_of_max_timestamp(Offset(i64::MAX)),
         });
         let search = Search { goal, best: local.await? };
@@ -106,8 +108,8 @@ impl Lookups<'_> {
         may_wait: bool,
         find: fn(&Partition, &Catalog) -> Option<ListedOffset>,
     ) -> Result<Lookup, ErrorCode> {
-        // Clients get a result only for a tiered topic. Followers, for which `may_wait` is false, also get one for a restored
-        // topic, because its remote part is in chunks too.
+        // Only a tiered topic has a result for clients. A restored topic can have a remote part without being tiered, so
+        // followers get a result for it too. `may_wait` is false only for followers.
         let state = TierState::of(self.partition);
         let Some(remote) = self.remote.filter(|_| state.is_tiered || (!may_wait && state.keeps_remote))
         else {
@@ -155,13 +157,13 @@ struct Search {
 /// The offsets that a search by timestamp examines next, and the block that contains them.
 struct Candidate {
     offsets: Range<Offset>,
-    /// `None` if the largest timestamps show that these offsets have no better match than the current one.
+    /// `None` if there is nothing to scan: by their largest timestamps, these offsets cannot have a better match.
     block: Option<Bytes>,
 }
 
 impl Search {
-    /// Returns the best match in `offsets` or in the local log. It scans the block whose largest timestamp matches best, and then
-    /// repeats that for the offsets before and after this block.
+    /// Returns the best match, from `offsets` or from the earlier search of the local log. It scans the most promising block
+    /// first, judged by its largest timestamp. It then searches the offsets on both sides of that block in the same way.
     async fn run(
         mut self,
         remote: &Arc<RemoteStorage>,
@@ -218,7 +220,7 @@ impl Search {
         is_better
     }
 
-    /// Returns the span in `offsets` whose largest timestamp is the best match. Fails if a missing chunk could be better.
+    /// Returns the most promising span in `offsets`, judged by its largest timestamp. Fails if a gap could hide a better match.
     fn best_span(mut self, catalog: &Catalog, offsets: Range<Offset>) -> Result<Option<Span>, BucketError> {
         let (mut offset, mut best) = (offsets.start, None);
         while offset < offsets.end && self.is_better(Timestamp(i64::MAX), offset) {

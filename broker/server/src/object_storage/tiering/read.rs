@@ -1,9 +1,11 @@
 //! Serves the fetches whose offset is in the remote part of a log.
 //!
-//! A read never waits for the bucket. It returns cached batches of one chunk, or else a [`Loading`] that the caller can wait for.
-//! A missing or damaged chunk causes a new listing, and then KAFKA_STORAGE_ERROR if the offset is still unreadable. After other
-//! failures, reads return no records until the bucket works again. A read never skips offsets that are in no chunk. During an
-//! import, it waits until their chunks are rebuilt.
+//! A read never waits for the bucket. If the batches are cached, it returns them from one chunk. If not, it returns a
+//! [`Loading`], and the caller can wait for that.
+//!
+//! A missing or damaged chunk causes a new listing. If the offset is still unreadable, the read fails with KAFKA_STORAGE_ERROR.
+//! After other failures, reads return no records until the bucket works again. A read never skips a gap between chunks. During an
+//! import, it returns a `Loading` until the missing chunk is rebuilt.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -69,14 +71,14 @@ pub(crate) struct RemoteRead {
 
 enum Step {
     Done(Read),
-    /// The examined blocks have no batch at or after the requested offset, so the read continues at this offset.
+    /// The examined blocks have no batch for the request. The read continues at this later offset.
     Skip(Offset),
     /// The reader is a follower that must skip the remote records, and restart its log at the end of a chunk.
     Moved,
 }
 
 impl RemoteStorage {
-    /// Adds records from the cache to `read`, which is the partition's result for `request`. Never waits for the bucket.
+    /// Adds cached remote records to `read`, which is the local log's result for `request`. Never waits for the bucket.
     pub(crate) async fn read(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -93,7 +95,7 @@ impl RemoteStorage {
                     return Ok(RemoteRead { read, loading });
                 }
             }
-            // Skip the check for a diverged log, because it applies only to the offset that the reader requested.
+            // The offset may have moved. Turn off the check for a diverged log, which is valid only for the original offset.
             request.last_fetched_epoch = LeaderEpoch::NONE;
             read = partition.read_async(&request).await?;
         }
@@ -228,7 +230,7 @@ impl RemoteStorage {
         Ok(Step::Done(Read { records, aborted, ends_early: true, ..read.clone() }))
     }
 
-    /// Starts to load the blocks after a read. Stops at the first failure, which the read that needs those records will handle.
+    /// Starts to load the blocks that follow a read. Stops silently at the first failure. A later read handles that failure.
     fn read_ahead(
         &self,
         partition: &Partition,
@@ -252,8 +254,8 @@ pub(crate) fn require_span(catalog: &Catalog, offset: Offset) -> Result<Span, Bu
     catalog.span_at(offset).ok_or_else(|| damaged(format!("no chunk has offset {offset}")))
 }
 
-/// Returns the batches below `end` that fit into `request`, and the offset after them. Returns `None` if the blocks have no batch
-/// between the requested offset and `end`. If the first batch is too large, returns empty records instead.
+/// Returns the batches below `end` that fit into `request`, and the offset after them. The records are empty if the first batch
+/// does not fit. The result is `None` if `blocks` have no batch between the requested offset and `end`.
 fn select_batches(
     blocks: &[Bytes],
     request: &ReadRequest,

@@ -1,8 +1,8 @@
 //! Chooses the offset at which a follower continues after OFFSET_MOVED_TO_TIERED_STORAGE (KIP-405, KIP-1023).
 //!
-//! The follower's log is too far behind for its own history to show which chunks are valid. It uses the leader epochs in the
-//! footer of the leader's last chunk instead. They match the leader's log, because two logs with the same leader epoch at one
-//! offset are equal below that offset.
+//! A chunk is valid if it matches the leader's history. The follower is too far behind to know that history, so it reads the
+//! epochs from the footer of the leader's last chunk. Even if another broker wrote that chunk, its epochs match the leader's log,
+//! because two logs that have the same epoch at one offset are equal below it.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use milena_storage::log::{ProducersAt, Resume};
 use crate::object_storage::RemoteStorage;
 use crate::replica::partition::Partition;
 
-/// A follower first tries to resume at the leader's local start. After this many attempts in one leader epoch, it resumes after
-/// the last chunk instead, because it would never catch up with a leader that offloads during each attempt.
+/// Limit for a follower's attempts to resume at the leader's local start, in one leader epoch. Later attempts resume after the
+/// last chunk. Without this limit, the follower would never catch up if the leader offloads more during each attempt.
 const RESUMES_AT_LOCAL_START_MAX: u32 = 2;
 
 /// The leader's responses to ListOffsets.
@@ -31,8 +31,8 @@ pub(crate) struct LeaderTier {
 }
 
 impl RemoteStorage {
-    /// Returns the state with which the follower restarts its log after a chunk. The restart discards the follower's local
-    /// records, and skips the leader's records up to that chunk's end. Fails if any of those records is in no chunk.
+    /// Chooses a chunk, and returns the state that the follower needs to restart its log at the chunk's end. After the restart,
+    /// the follower has no earlier record on disk. So this fails if a record that it discards or skips is in no chunk.
     pub(crate) async fn find_resume(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -66,7 +66,7 @@ impl RemoteStorage {
         Ok(Resume { log_start, epochs: footer.info.epochs.clone(), producers })
     }
 
-    /// Returns the catalog for the leader's history, from a new listing, and the log start offset at which that history begins.
+    /// Lists the chunks again, and returns their catalog for the leader's history. Also returns the leader's log start offset.
     async fn catalog_of_leader(
         self: &Arc<Self>,
         partition: &Arc<Partition>,

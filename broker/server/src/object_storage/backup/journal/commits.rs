@@ -17,15 +17,15 @@ use crate::runtime::clock::now;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The `__transaction_state` partitions whose coordinators responded in the last tick. Each has its leader epoch, and the time
-/// since which the journals list all its commits.
+/// The `__transaction_state` partitions whose coordinators responded in the last tick. Each value is a leader epoch and a time.
+/// From that time on, the journals list all commits of the coordinator.
 pub(super) type Responded = BTreeMap<Key, (LeaderEpoch, Timestamp)>;
 
 /// Returns the commits that are in progress or have completed since the last tick, and updates `responded`.
 pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> Vec<DecidedCommit> {
     let mut calls = Vec::new();
-    // Use the image that the broker has applied, not the newest committed one. Once it shows a leader epoch, the coordinator of
-    // the earlier epoch has stopped, so a response cannot come from that one.
+    // Use the image that the broker has applied, not the newest committed one. When the applied image shows a new leader epoch,
+    // the old epoch's coordinator has already stopped. So a response cannot come from the old coordinator.
     if let Some(topic) = sources.quorum.image().topic(TRANSACTIONS_TOPIC) {
         for (partition, state) in topic.partitions().filter(|(_, state)| state.leader == sources.node_id) {
             let (key, epoch) = (Key { topic_id: topic.id, partition }, state.leader_epoch);
@@ -35,8 +35,8 @@ pub(super) async fn ask(sources: &JournalSources, responded: &mut Responded) -> 
     }
     let (before, mut commits) = (std::mem::take(responded), Vec::new());
     for (key, epoch, response) in join_all(calls).await {
-        // A lost response may have listed completed commits. Omit the coordinator from `responded`, so that its list of commits
-        // counts as complete only from its next response on.
+        // A lost response may have listed commits that are never reported again. So leave the coordinator out of `responded`. Its
+        // next response then starts a new period in which the journals list all its commits.
         let Ok(Ok(report)) = response else { continue };
         let continued = before.get(&key).filter(|(known, _)| *known == epoch && report.is_continuous);
         responded.insert(key, continued.copied().unwrap_or((epoch, now())));

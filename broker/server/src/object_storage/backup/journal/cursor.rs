@@ -1,8 +1,8 @@
 //! Reads one partition's committed batches for journals, and tracks its transactions. Each byte is read and checksummed once.
 //!
 //! A *cursor* is the offset up to which journals contain a partition. It starts at the end of the partition's coverage. From
-//! there it copies every batch, even one that a chunk already contains, because a restore finds recent markers only in the
-//! footers of journals. It starts again at the end of the coverage in these cases:
+//! there it copies every batch, even if a chunk already has it. That is because a restore looks for recent transaction markers
+//! only in journals. The cursor restarts at the end of the coverage in these cases:
 //!
 //! - A read failed, or the log was reopened.
 //! - Retention or the cleaner removed records that the cursor has not read.
@@ -31,9 +31,10 @@ use crate::runtime::clock::now;
 
 /// Limit for one read, so that the bytes are still in the CPU's cache when they are checksummed.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// If a new or delayed cursor has more than this to copy, it waits until chunks contain those batches, and then skips them.
+/// Limit for the bytes that a new or late cursor copies. Above it, the cursor waits until they are in chunks, and skips them.
 const BACKLOG_BYTES_MAX: u64 = 2 * CHUNK_BYTES as u64;
-/// Limit for `Place::journals`. At the limit, the two oldest are merged, which can make `journaled_from` earlier than necessary.
+/// Limit for the length of `Place::journals`. When it is full, its two oldest items are merged, and keep the older time. That is
+/// safe: at worst, a restore reads more journals than it needs.
 const TRACKED_JOURNALS_MAX: usize = 32;
 
 /// Lets a cursor get a partition's coverage, and request the upload of its chunks. No method does I/O.
@@ -60,13 +61,13 @@ pub(super) struct Tick {
     pub(super) is_late: bool,
 }
 
-/// The state of a partition at a tick. A cursor copies the batches up to its `high_watermark`.
+/// The state of a partition at a tick. The cursor copies batches up to `high_watermark`.
 pub(super) struct Target {
     pub(super) partition: Arc<Partition>,
     pub(super) epoch: LeaderEpoch,
     tick: Tick,
     chunks: Arc<dyn Chunks>,
-    /// The partition's coverage. Its end is raised to `log_start` if it was lower.
+    /// The partition's coverage, with its end raised to at least `log_start`.
     coverage: Coverage,
     log_start: Offset,
     floor: Option<Offset>,
@@ -86,7 +87,7 @@ pub(super) struct Copied {
 #[derive(Default)]
 pub(super) struct Cursor {
     place: Option<Place>,
-    /// Set while the cursor waits for chunks: the partition's `upload_limit` at the previous tick.
+    /// While the cursor waits for chunks, the end of its backlog. That is the `upload_limit` of the previous tick.
     backlog_end: Option<Offset>,
     has_warned: bool,
 }
@@ -95,18 +96,18 @@ struct Place {
     partition: Weak<Partition>,
     offset: Offset,
     since: Timestamp,
-    /// The `chunked` of the partition's last journal entry. `epochs` has the leader epochs at that entry.
+    /// The end of the coverage, as written in the partition's last journal entry.
     chunked: Offset,
     epochs: Vec<(LeaderEpoch, Offset)>,
     open: BTreeMap<ProducerId, OpenTransaction>,
-    /// For each journal with batches at or above `chunked`: its time, and the offset after those batches.
+    /// The journals that have batches at or above `chunked`, oldest first. Each item is a journal's time and its end offset.
     journals: VecDeque<(Timestamp, Offset)>,
     /// The bytes copied since a chunk was last requested.
     unrequested_bytes: usize,
 }
 
 impl Target {
-    /// Returns the partition's current state, or `None` unless the replica leads and knows its high watermark and its coverage.
+    /// Returns the partition's current state. Returns `None` unless the replica leads, and knows its high watermark and coverage.
     pub(super) fn take(
         partition: Arc<Partition>,
         tick: Tick,
@@ -114,12 +115,14 @@ impl Target {
         changed: &Arc<ChangedPartitions>,
     ) -> Option<Self> {
         let epoch = partition.watch_next_change(changed).leader_epoch;
-        // Read the coverage and the floor first. They then cannot exceed the high watermark and the log start, which only rise.
+        // Read the coverage and the floor first. The high watermark and the log start only rise, so this order ensures
+        // `coverage.end <= high_watermark` and `floor <= log_start`.
         let (mut coverage, floor) = (chunks.covered(&partition)?, partition.lowest_start_offset());
         let high_watermark = partition.high_watermark();
         let (mut epochs, after) = (partition.history().epochs, partition.progress());
         epochs.retain(|(_, start)| *start <= high_watermark);
-        // Read the log start after the epochs. A rising log start removes epochs, so in this order they still include its epoch.
+        // Read the epochs first and the log start second. Old epochs are removed when the log start rises, so in the other order
+        // `epochs` could lack the epoch of `log_start`.
         let log_start = partition.log_start_offset();
         coverage.end = coverage.end.max(log_start);
         let is_ready = after.leader_epoch == epoch
@@ -140,8 +143,8 @@ impl Target {
         })
     }
 
-    /// Returns true if the cleaner may have compacted `offset`. The cleaner stops at the end of the coverage. That end can rise
-    /// during a tick, so this function reads it again.
+    /// Returns true if the cleaner may have compacted `offset`. The cleaner can work up to the end of the coverage. That end can
+    /// rise during a tick, so `self.coverage` is too old for this check.
     fn may_be_cleaned_at(&self, offset: Offset) -> bool {
         self.partition.config().cleanup_compact
             && self.chunks.covered(&self.partition).is_none_or(|now| now.end > offset)
@@ -177,9 +180,9 @@ impl Cursor {
         self.place.insert(place).copy(target, bytes_left).map(Some)
     }
 
-    /// Returns true if the cursor should wait for chunks, because they could take more than [`BACKLOG_BYTES_MAX`] of its uncopied
-    /// batches. During the wait, the batches that arrived since the previous tick are not counted. Otherwise the wait would never
-    /// end in a busy partition.
+    /// Returns true if the cursor should wait for chunks. It waits if more than [`BACKLOG_BYTES_MAX`] of its uncopied batches are
+    /// ready for upload as chunks. Once it waits, it ignores the batches that arrived since the previous tick. If it counted
+    /// them, a busy partition would wait forever.
     fn has_backlog(&mut self, target: &Target) -> Result<bool, ErrorCode> {
         let partition = &target.partition;
         let limit = upload_limit(partition, &partition.log(), ChunkKind::Full);
@@ -197,9 +200,9 @@ impl Place {
         let (partition, offset) = (&target.partition, target.coverage.end);
         let has_transactions = offset > Offset::ZERO && partition.with_state(may_have_transactions);
         let open = if has_transactions { open_transactions_at(partition, offset)? } else { Vec::new() };
-        // A restore can change recent markers, and omit recent records of internal topics, so it must find them in journals. The
-        // cursor skips everything below `offset`. If that can include such records, set `since` to the current time, so that no
-        // point relies on the journals for an earlier time.
+        // A restore may have to change recent markers, or omit recent records of internal topics. It finds both only in journals.
+        // But this cursor skips all records below `offset`. If they can include either kind, `since` tells a restore that the
+        // journals are complete only from now on.
         let skips_events =
             has_transactions || offset > Offset::ZERO && topic_name::is_internal(partition.topic());
         Ok(Self {
@@ -233,8 +236,8 @@ impl Place {
             if self.offset <= from || self.offset > end {
                 return Err(ErrorCode::CorruptMessage);
             }
-            // Some offsets have no record. The cleaner may have removed one because its key has a newer record beyond this tick's
-            // high watermark. The point would then have neither record, so fail and restart the cursor.
+            // Some offsets have no record. The cleaner may have removed a record because its key has a newer one. If the newer
+            // one is above this tick's high watermark, the point would have neither. So fail, which restarts the cursor.
             if count < self.offset - from && target.may_be_cleaned_at(from) {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
@@ -297,7 +300,7 @@ impl Place {
         Ok(Some(EndedTransaction { producer, first, marker: offset, is_commit, time: header.max_timestamp }))
     }
 
-    /// Returns the journal entry for the offsets from `base` to the cursor, without the size, CRC and markers of its batches.
+    /// Returns the journal entry for the offsets from `base` to the cursor. The caller fills in `size_bytes`, `crc` and `ended`.
     fn next_entry(&mut self, target: &Target, base: Offset) -> Entry {
         self.chunked = target.coverage.end;
         if base < self.offset {
@@ -376,8 +379,8 @@ fn open_transactions_at(partition: &Partition, offset: Offset) -> Result<Vec<Ope
     Ok(open.collect())
 }
 
-/// Returns the first batches of `offsets`, up to `bytes_max` but at least one. Fails unless the replica leads in `epoch`, both
-/// before and after the read. Blocks.
+/// Returns the first batches of `offsets`: at least one, and otherwise up to `bytes_max`. Fails unless the replica leads in
+/// `epoch` during the whole read. Blocks.
 fn copy_batches(
     partition: &Partition,
     offsets: Range<Offset>,

@@ -1,7 +1,7 @@
 //! Tracks the partitions that this broker leads, and collects their journal entries for each tick.
 //!
-//! A tick visits the partitions that have changed or are still `Pending`; a full tick visits all. If a visited partition is not
-//! copied up to its high watermark, for any reason, the tick's last journal claims it as `Pending`.
+//! A full tick visits all these partitions. Other ticks visit only those that have changed or are still `Pending`. If a tick
+//! fails to copy a visited partition up to its high watermark, its last journal claims the partition as `Pending`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -52,12 +52,12 @@ struct Table {
     image: Arc<MetadataImage>,
     /// The partitions that this broker leads in `image`.
     led: BTreeMap<Key, LeaderEpoch>,
-    /// A cursor moves into a [`DirJob`] while its batches are read. If that log directory stalls, a new cursor replaces it.
+    /// A [`DirJob`] takes a cursor out while it reads. If a stalled log directory never returns it, a new cursor is created.
     cursors: BTreeMap<Key, Cursor>,
     responded: Responded,
     /// The partitions that this broker leads, and that still need an entry with the claim `Covered`.
     pending: BTreeSet<Key>,
-    /// For the warning: one partition that has stayed `Pending`, and the time since which it has.
+    /// One `Pending` partition, and the time at which it was first seen here. A warning names it if it stays `Pending`.
     delayed: Option<(Key, Timestamp)>,
     /// The entries of the next journal.
     copied: BTreeMap<Key, Copied>,
@@ -98,8 +98,8 @@ impl Leaders {
     ) -> anyhow::Result<Arc<MetadataImage>> {
         let begun = self.with_table(move |table| {
             table.warn_if_delayed(tick.time);
-            // Apply the image twice. Without the first call, a new partition would not be in `targets`, and would be `Pending`
-            // for one tick. The second call reads the image after the high watermarks, as a restore requires.
+            // `follow` runs twice. The first call lets `targets` include new partitions, which would otherwise be `Pending` for
+            // one tick. The second call is for restores: they need an image that was read after the high watermarks.
             table.follow(image());
             let targets = table.targets(tick, &responded);
             table.follow(image());

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::JOURNAL_BYTES_MAX;
 
-/// Limit for the journals in the queue. A stored journal keeps its place until all older ones are stored.
+/// Limit for the journals in the queue. An uploaded journal still counts until all older ones are uploaded too.
 pub(super) const UPLOADS_MAX: usize = 16;
 /// Maximum size of the journals that are being built or stored.
 const UPLOAD_BYTES_MAX: usize = 3 * JOURNAL_BYTES_MAX;
@@ -28,7 +28,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The progress of the current run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Status {
-    /// False before the first run, and from a failure until the next journal is stored.
+    /// False until the first run starts. A failure also makes it false, until the next journal is stored.
     pub(super) is_working: bool,
     /// All journals with a lower sequence are stored.
     pub(super) stored_below: u64,

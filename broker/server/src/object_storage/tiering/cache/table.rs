@@ -1,9 +1,10 @@
 //! The entries of the read cache, and the rules for admission and eviction.
 //!
-//! The least recently used entry is evicted first. A new entry is protected from eviction until its first use, for at most
-//! [`PIN_TIME`], so that readers that compete for the cache still progress. A GET for a waiting reader may start if any space is
-//! free, even too little for it. Otherwise small GETs could delay a large one forever. The cache can therefore exceed its
-//! capacity by one GET.
+//! The least recently used entry is evicted first. A new entry is protected until its first use, for at most [`PIN_TIME`].
+//! Without that, competing readers could evict each other's entries before reading them.
+//!
+//! If a reader waits for a GET, the GET may start as long as the cache is not completely full. If it had to fit, small GETs could
+//! keep taking the free space, and a large one would wait forever. The cache can therefore exceed its capacity by one GET.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 const GETS_MAX: usize = 64;
 /// A loaded entry that has not been read yet is protected from eviction for this long.
 pub(super) const PIN_TIME: Duration = Duration::from_secs(5);
-/// The size that is counted for each entry in addition to its content. This also limits the number of entries.
+/// Each entry counts as this many bytes plus its content. This overhead also limits the number of entries.
 const ENTRY_BYTES: usize = 512;
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
@@ -57,7 +58,7 @@ pub(super) struct Load {
     pub(super) parts: Vec<(Id, usize)>,
     /// The chunk's footer. It is cached together with the first block, because a reader cannot use a block without it.
     pub(super) footer: Option<Arc<ChunkFooter>>,
-    /// The number of bytes that the reader has requested or reads ahead.
+    /// For a reader's GET, the bytes that the reader wants. For a read-ahead, how far ahead of the reader it may load.
     pub(super) window_bytes: usize,
     pub(super) is_ahead: bool,
 }
@@ -160,7 +161,7 @@ impl Table {
         Some(done)
     }
 
-    /// Stores the results of a GET. Returns an error to log if a block or footer has failed for the first time.
+    /// Stores the results of a GET. Returns an error for the caller to log, but only at the first failure of a block or footer.
     pub(super) fn finish(
         &mut self,
         results: Vec<(Id, Result<Content, BucketError>)>,

@@ -16,7 +16,7 @@ use crate::object_storage::tiering::Loading;
 use crate::object_storage::tiering::cache::RETRY_PAUSE;
 use crate::runtime::task;
 
-/// Maximum number of entries. If all are in progress, a read that needs another listing waits.
+/// Maximum number of remembered listings. If that many are still running, a read waits before it starts another one.
 const ENTRIES_MAX: usize = 1024;
 /// For this long after a listing, a read that still fails returns its error instead of causing another listing.
 const VALID_TIME: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ pub(super) enum Listing {
 }
 
 struct Entry {
-    /// Resolves to the time of the listing's end, or to `None` if it fails.
+    /// Resolves to the time at which the listing succeeded, or to `None` if it failed.
     listing: Shared<BoxFuture<'static, Option<Instant>>>,
     is_new: bool,
 }
@@ -48,7 +48,7 @@ struct Entry {
 pub(super) struct Listings(BTreeMap<Cause, Entry>);
 
 impl Listings {
-    /// Returns the state of the listing for `cause`. Calls `list` unless one is in progress or has recently succeeded.
+    /// Returns the state of the listing for `cause`. Calls `list` to start one, unless one is running or has recently succeeded.
     pub(super) fn request<T: Send + 'static>(
         &mut self,
         cause: Cause,
