@@ -110,7 +110,7 @@ impl Catalog {
     }
 
     /// Returns the chunk after which a new replica starts to fetch. That is the first chunk that ends at or after `from`, or the
-    /// last chunk if none does. Skips clipped chunks, because their producer state includes batches that the history lacks.
+    /// last chunk if none does. Skips a chunk whose last batches are not in the history, because its producer state includes them.
     pub fn resume_point(&self, from: Offset) -> Option<Chunk> {
         let (before, after) = self.spans.split_at(self.spans.partition_point(|span| span.end < from));
         after.iter().chain(before.iter().rev()).find(|span| !span.is_clipped()).map(|span| span.chunk)

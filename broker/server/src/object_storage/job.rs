@@ -310,7 +310,8 @@ impl Job {
         Ok(outcome)
     }
 
-    /// Returns the catalog if the replica still leads in this job's epoch, and its log start is confirmed.
+    /// Returns the catalog if the replica still leads in this job's epoch. Returns `None` if the replica has lost its stored log
+    /// start offset, until a listing confirms the current one.
     fn leader_catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
         if !self.entry.is_leader || !TierState::of(partition).is_confirmed {
             return None;

@@ -91,7 +91,7 @@ impl RemoteStorage {
         Err(self.failed_check(format!("{key} {problem}")))
     }
 
-    /// Waits for the timeline. The active controller creates it for a backup, or once a topic is tiered.
+    /// Waits until the metadata has a timeline. On the active controller, creates it if backups are enabled or a topic is tiered.
     async fn committed_timeline(&self, quorum: &QuorumHandle) -> Timeline {
         let (mut backoff, mut proposal) = (self.retry_backoff(), None);
         let backs_up = self.live.current().boolean(&BACKUP_ENABLE);

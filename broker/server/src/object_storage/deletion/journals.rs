@@ -29,8 +29,8 @@ impl GarbageCollector<'_> {
         if backup.is_pinned(time).await? {
             return Ok(());
         }
-        // Ignore points in the future. They come from clocks that were ahead. If even the horizon is in the future, `last_point`
-        // finds nothing, and this pass deletes nothing.
+        // Ignore points in the future, which come from clocks that were ahead. `last_point` searches from the horizon to
+        // `until`. If the horizon is later than `until`, it finds nothing, and this pass deletes nothing.
         let until = Some(time.plus_ms(MARGIN_MS_MAX));
         let Some(newest) = backup.last_point(until).await?.map(|point| point.time) else { return Ok(()) };
         let deleted = match self.remote.protection() {

@@ -138,7 +138,8 @@ impl Seeding {
         task::spawn_blocking(move || self.partitions.install_seeded(&self.image, &logs)).await?
     }
 
-    /// For a partition that the plan lacks: true if `restore.partial` found no backup, false if it was created after the restore.
+    /// Returns true if the plan lacks this partition because `restore.partial` found no backup of it. Returns false for a partition
+    /// created after the restore, for `__transaction_state`, and for a replica that may not lead.
     fn is_omitted(&self, seed: &Seed) -> bool {
         let partition = self.image.partition(&seed.name.topic, seed.key.partition);
         seed.may_lead

@@ -200,9 +200,9 @@ impl Place {
         let (partition, offset) = (&target.partition, target.coverage.end);
         let has_transactions = offset > Offset::ZERO && partition.with_state(may_have_transactions);
         let open = if has_transactions { open_transactions_at(partition, offset)? } else { Vec::new() };
-        // A restore may have to change recent markers, or omit recent records of internal topics. It finds both only in journals.
-        // But this cursor skips all records below `offset`. If they can include either kind, `since` tells a restore that the
-        // journals are complete only from now on.
+        // A restore may have to change recent markers or omit recent records of internal topics, and looks for them only in
+        // journals. This cursor starts at `offset`. If the log may have markers or internal records below that, `since` tells a
+        // restore that earlier journals may lack some.
         let skips_events =
             has_transactions || offset > Offset::ZERO && topic_name::is_internal(partition.topic());
         Ok(Self {
