@@ -3,7 +3,8 @@
 //! A released line must stay. After an addition, `make surface` writes the snapshot again. The objects that the operator
 //! generates are compared by a unit test of the operator, with `snapshot/objects.json`.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Command;
 
@@ -36,8 +37,12 @@ fn compare(name: &str, current: &Entries) {
 
 /// The first capture group of every match of `pattern` in `text`.
 fn captures(pattern: &str, text: &str) -> Entries {
-    let pattern = Regex::new(pattern).expect("a valid pattern");
-    pattern.captures_iter(text).map(|found| found[1].to_owned()).collect()
+    thread_local!(static COMPILED: RefCell<BTreeMap<String, Regex>> = RefCell::default());
+    let compile = || Regex::new(pattern).expect("a valid pattern");
+    COMPILED.with_borrow_mut(|compiled| {
+        let pattern = compiled.entry(pattern.to_owned()).or_insert_with(compile);
+        pattern.captures_iter(text).map(|found| found[1].to_owned()).collect()
+    })
 }
 
 /// Reads a file of the repository.
