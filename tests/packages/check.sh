@@ -7,7 +7,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 binary=$(realpath "$1")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-"$here/../../packaging/linux/build.sh" "$binary" "$work/packages"
+# The default level needs a minute for an unoptimised binary.
+DPKG_DEB_COMPRESSOR_LEVEL=0 "$here/../../packaging/linux/build.sh" "$binary" "$work/packages"
 
 # Runs in a separate network namespace, where the configured ports are free. `$at` runs a command in the installation.
 main_job() {
