@@ -179,7 +179,7 @@ sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, 
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
-		CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true nice cargo test --release --locked -p milena-broker --lib replica::registry::tests::model
+		nice cargo test --profile model --locked -p milena-broker --lib replica::registry::tests::model
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"
@@ -431,24 +431,26 @@ PREPARED := setup kafka compile binaries kubernetes quick-images
 FIRST_LANE := e2e demo kubernetes-down test-cluster test-clients test-docs test-packages
 .PHONY: ci
 ci ci-full: export CARGO_INCREMENTAL := 0
-ci: export E2E_FILTER := $(if $(filter ci-full,$(MAKECMDGOALS)),,--skip slow::)
+ci: export E2E_FILTER := --skip slow::
 ci: setup ## lint, test, e2e and demo; quick checks first
 	$(call lanes,setup) 'lint-rust binaries' 'lint-other test-tools'
 	$(call lanes,setup binaries) test-programs 'kubernetes quick-images'
 	$(call lanes,$(PREPARED)) '$(FIRST_LANE)' '$(filter-out $(FIRST_LANE),$(TESTS))'
 	$(MAKE) kubernetes-check
 
-# One lane runs debug binaries and often waits. The other computes with release builds, which have their own Cargo lock, and
-# binds no port. The checker starts two clusters and many clients, so it runs alone.
-WAITING_LANE := test-operator-long test-slow test-ecosystem test-streams test-kafka test-object-storage
+# One lane runs debug binaries and often waits. The other computes with optimised builds, which have their own Cargo lock, and
+# binds no port. The checker starts two clusters and many clients, so it runs alone. `ci` is last, because every push has passed it.
+WAITING_LANE := test-object-storage test-streams test-ecosystem test-kafka test-operator-long test-slow
 COMPUTING_LANE := sim test-sim-searches model
 .PHONY: s3-server
 s3-server:
 	@hack/weed.sh
 .PHONY: ci-full
-ci-full: s3-server ci ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
+ci-full: s3-server setup ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
+	$(call lanes,setup) 'binaries test-programs' 'test-tools kafka-3.9 kafka-4.1'
 	SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(COMPUTING_LANE)'
 	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
+	$(MAKE) ci E2E_FILTER=
 
 .PHONY: advisories
 advisories: ## known vulnerabilities of the dependencies; downloads the RustSec database from GitHub
