@@ -283,22 +283,35 @@ impl Bench {
         self.brokers.iter().map(with).collect()
     }
 
-    /// Like [`Bench::each`], but beside a baseline, `work` gets a new broker. The rounds are then independent: neither the memory
-    /// layout of one process nor the deletion of an earlier topic favours one side.
+    /// Like [`Bench::each`], but beside a baseline, both sides get a new broker and do their `work` at the same time.
+    ///
+    /// New brokers make the rounds independent. Equal times matter because the speed of a shared CPU can halve within a second.
     fn sample(
         &mut self,
         partitions: usize,
-        work: impl Fn(&Server, &str) -> anyhow::Result<Sample>,
+        prepare: impl Fn(&Server, &str) -> anyhow::Result<()>,
+        work: impl Fn(&Server, &str) -> anyhow::Result<Sample> + Sync,
     ) -> anyhow::Result<Vec<(Peer, Sample)>> {
         if !self.has_baseline() {
-            return self.each(partitions, work);
+            return self
+                .each(partitions, |broker, topic| prepare(broker, topic).and_then(|()| work(broker, topic)));
         }
-        let with = |peer: Peer| {
+        let start = |peer: Peer| {
             let broker = Server::start(peer, &self.data)?;
             broker.create_topic("bench", partitions)?;
-            Ok((peer, work(&broker, "bench").with_context(|| format!("with {}", peer.name()))?))
+            prepare(&broker, "bench").with_context(|| format!("with {}", peer.name()))?;
+            Ok((peer, broker))
         };
-        self.peers().map(with).collect()
+        let brokers = self.peers().map(start).collect::<anyhow::Result<Vec<_>>>()?;
+        // Otherwise one side could still wait for the disk while the other one starts.
+        rustix::fs::sync();
+        let with = |(peer, broker): &(Peer, Server)| {
+            Ok((*peer, work(broker, "bench").with_context(|| format!("with {}", peer.name()))?))
+        };
+        std::thread::scope(|scope| {
+            let sides: Vec<_> = brokers.iter().map(|side| scope.spawn(|| with(side))).collect();
+            sides.into_iter().map(|side| side.join().expect("a workload does not panic")).collect()
+        })
     }
 
     fn has_baseline(&self) -> bool {

@@ -49,10 +49,9 @@ fn native(bench: &mut Bench, name: &str, shape: Shape, cpu: Goal) -> anyhow::Res
         let units = totals.bytes as f64 / GIB;
         anyhow::Ok(Sample { rate: units * 1024.0 / cost.seconds, units, cost })
     };
-    let results = bench.sample(PARTITIONS, |broker, topic| {
-        fill(shape, NATIVE_BYTES).run(&[&broker.address], topic)?;
-        read(broker, topic, true)
-    })?;
+    let write =
+        |broker: &Server, topic: &str| fill(shape, NATIVE_BYTES).run(&[&broker.address], topic).map(drop);
+    let results = bench.sample(PARTITIONS, write, |broker, topic| read(broker, topic, true))?;
     let floor = |mode: &str| read(&Server::floor(mode, &bench.data)?, "floor", false);
     let sendfile = (!bench.has_baseline()).then(|| floor("sendfile")).transpose()?;
     let pread = (sendfile.is_some() && meter == Meter::Clock).then(|| floor("pread")).transpose()?;

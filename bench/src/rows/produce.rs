@@ -99,9 +99,12 @@ pub(super) fn many_producers(bench: &mut Bench) -> anyhow::Result<()> {
 
 fn native(bench: &mut Bench, row: &Native) -> anyhow::Result<()> {
     let meter = bench.meter;
-    let run = |server: &Server, topic: &str, load: Produce| {
+    let loads_at_once = if bench.has_baseline() { 2 } else { 1 };
+    let warm_up = |server: &Server, topic: &str, load: Produce| {
         Produce { requests: load.requests / WARM_UP_PART, ..load }.run(&[&server.address], topic)?;
-        server.touch_memory(load.requests * load.frame_bytes())?;
+        server.touch_memory(loads_at_once * load.requests * load.frame_bytes())
+    };
+    let run = |server: &Server, topic: &str, load: Produce| {
         let (totals, cost) = meter.measure(server.id(), || load.run(&[&server.address], topic))?;
         anyhow::Ok(Sample {
             rate: totals.records as f64 / cost.seconds,
@@ -109,12 +112,18 @@ fn native(bench: &mut Bench, row: &Native) -> anyhow::Result<()> {
             cost,
         })
     };
-    let results = bench.sample(row.load.partitions, |broker, topic| run(broker, topic, row.load))?;
+    let results = bench.sample(
+        row.load.partitions,
+        |broker, topic| warm_up(broker, topic, row.load),
+        |broker, topic| run(broker, topic, row.load),
+    )?;
     let floor = (!bench.has_baseline()).then(|| {
         // A broker writes each batch of a request to a different file.
         let floor =
             Server::floor_with("produce", &bench.data, &["--files", &row.load.shape.batches.to_string()])?;
-        run(&floor, "floor", Produce { checked: false, ..row.load })
+        let load = Produce { checked: false, ..row.load };
+        warm_up(&floor, "floor", load)?;
+        run(&floor, "floor", load)
     });
     let work = Work { name: row.name, rate: ("records/s", row.rate), unit: row.per.name(), cpu: row.cpu };
     bench.record_work(&work, &results, floor.transpose()?);

@@ -59,9 +59,9 @@ pub(super) fn producers(bench: &mut Bench) -> anyhow::Result<()> {
             "interval" => ("records/s", "million records", 1e6),
             _ => ("transactions/s", "1,000 transactions", 1e3),
         };
-        let results = bench.sample(PARTITIONS, |server, topic| {
-            // A new broker creates its transaction log first.
-            run(server, topic, "begin", "0", "200")?;
+        let create_transaction_log =
+            |server: &Server, topic: &str| run(server, topic, "begin", "0", "200").map(drop);
+        let results = bench.sample(PARTITIONS, create_transaction_log, |server, topic| {
             let (totals, cost) =
                 meter.measure(server.id(), || run(server, topic, mode, seconds, producers))?;
             Ok(Sample { rate: totals.records / totals.seconds, units: totals.records / unit_records, cost })
