@@ -1,7 +1,8 @@
 //! Compares Milena with Apache Kafka on the same workload in one run, and with the minimum cost of that workload.
 //!
-//! Both brokers run at the same time and get load in turn. Progress is written to stderr and the table to stdout. `floor` runs
-//! this program as a separate server process (see [`floor`]), so that its CPU time can be measured separately.
+//! Both brokers run at the same time and get load in turn, except in the short rows beside a baseline. Progress is written to
+//! stderr and the table to stdout. `floor` runs this program as a separate server process (see [`floor`]), so that its CPU time
+//! can be measured separately.
 
 #![allow(
     clippy::cast_possible_truncation,

@@ -285,7 +285,7 @@ impl Bench {
 
     /// Like [`Bench::each`], but beside a baseline, both sides get a new broker and do their `work` at the same time.
     ///
-    /// New brokers make the rounds independent. Equal times matter because the speed of a shared CPU can halve within a second.
+    /// New brokers make the rounds independent. Simultaneous loads meet the same CPU speed, which can halve within a second.
     fn sample(
         &mut self,
         partitions: usize,
@@ -321,11 +321,13 @@ impl Bench {
     /// Reports the rate and the CPU time in a timed round, and the counts in a counting round.
     fn record_work(&mut self, work: &Work<'_>, results: &[(Peer, Sample)], floor: Option<Sample>) {
         let (Work { name, rate, unit, cpu }, meter) = (*work, self.meter);
+        // The slower side gets the whole machine when the other one ends, so these rates have their own name and no goal.
+        let suffix = if self.has_baseline() { " under both loads" } else { "" };
         let mut record = |measure: &str, value: &dyn Fn(&Sample) -> f64, goal: Goal| {
             self.record(&format!("{name}: {measure}"), results, floor.as_ref().map(value), value, goal);
         };
         if meter == Meter::Clock {
-            record(rate.0, &|it: &Sample| it.rate, rate.1);
+            record(&format!("{}{suffix}", rate.0), &|it: &Sample| it.rate, rate.1);
             record(&format!("CPU s per {unit}"), &Sample::cpu_seconds_per_unit, cpu);
         }
         for (index, count) in meter.count_names().iter().enumerate() {
