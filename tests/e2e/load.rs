@@ -55,7 +55,9 @@ pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Res
     let input = producer.0.stdin.take().context("the producer's input")?;
     let output = consumer.0.stdout.take().context("the consumer's output")?;
     let mut stderr = producer.0.stderr.take().context("the producer's stderr")?;
+    let mut consumer_stderr = consumer.0.stderr.take().context("the consumer's stderr")?;
     thread::scope(|scope| {
+        scope.spawn(move || std::io::copy(&mut consumer_stderr, &mut std::io::stderr()));
         scope.spawn(|| collect(output, &progress));
         let sender = scope.spawn(|| send(input, &done));
         let stderr_reader = scope.spawn(move || {
@@ -69,6 +71,7 @@ pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Res
             // The producer would otherwise wait for its delivery timeout.
             drop(producer);
             let errors = stderr_reader.join().map_err(|_| anyhow!("the stderr reader panicked"))??;
+            let error = error.context(format!("the consumer's exit status: {:?}", consumer.0.try_wait()));
             return Err(error.context(format!("the producer's stderr: {errors}")));
         }
         let ended = eventually(LIMIT, "the end of the producer", || Ok(producer.0.try_wait()?))?;
