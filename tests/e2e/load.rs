@@ -46,6 +46,8 @@ impl ConsumerProgress {
 
 /// Runs `steps` while records flow through `topic`. Checks that every send succeeds and that the consumer gets all records.
 pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Result<()>) -> Result<()> {
+    // A topic is Ready before all brokers know it. Even with `-E`, kcat exits if it reaches one that does not.
+    eventually(LIMIT, "all leaders serve the topic", || kafka.consume_all(topic).map(Some))?;
     let (done, progress) = (AtomicBool::new(false), Mutex::new(ConsumerProgress::new()));
     // `-E`: do not exit when all connections are briefly down.
     let read = ["-E", "-G", "throughout", topic, "-q", "-u", "-X", "auto.offset.reset=earliest"];
