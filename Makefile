@@ -173,8 +173,8 @@ checker-broken: kafka ## deliberately faulty brokers, which the checker must det
 # `nice` gives priority to tests with deadlines, which `ci-full` runs beside the simulation and the model.
 SIM := nice cargo run --quiet --release --locked --manifest-path tests/sim/Cargo.toml --
 .PHONY: sim
-sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many
-	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1))
+sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many, ARGS=--mistakes
+	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1)) $(ARGS)
 
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7

@@ -30,6 +30,7 @@ use crate::scenario::Nodes;
 use crate::storage::Workload;
 
 mod disks;
+mod interruptions;
 mod losses;
 mod restores;
 mod stalls;
@@ -227,7 +228,7 @@ impl Faults {
         clippy::await_holding_refcell_ref,
         reason = "concurrent observers use try_borrow and retry later"
     )]
-    async fn kill(&self, at: usize) {
+    pub(crate) async fn kill(&self, at: usize) {
         self.nodes.borrow_mut()[at].kill().await;
     }
 

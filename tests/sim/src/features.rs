@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use milena_sim_runtime::Random;
 
 use crate::counters::count;
+use crate::scenario::Mistake;
 
 /// A behaviour of logs, clients or machines. The comment on each variant states when it counts as occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -126,6 +127,9 @@ pub(crate) struct Switches {
     /// Enable these features and no others.
     #[arg(long, value_enum, value_delimiter = ',', conflicts_with_all = ["with", "without"])]
     only: Vec<Feature>,
+    /// Simulate an administrator who makes these mistakes, or all of them.
+    #[arg(long, value_enum, value_delimiter = ',', num_args = 0..)]
+    mistakes: Option<Vec<Mistake>>,
 }
 
 impl Switches {
@@ -143,18 +147,35 @@ impl Switches {
                 Feature::Backup => Random::new(random.clone().draw().rotate_left(16)).below(4),
                 _ => random.below(4),
             };
-            let is_drawn = drawn < feature.seeds_of_four();
-            (is_drawn || self.with.contains(feature)) && !self.without.contains(feature)
+            self.decide(*feature, drawn < feature.seeds_of_four())
         };
         Feature::value_variants().iter().copied().filter(is_enabled).collect()
+    }
+
+    /// Returns whether `feature` is enabled. `is_drawn` is the choice of the seed.
+    pub(crate) fn decide(&self, feature: Feature, is_drawn: bool) -> bool {
+        if !self.only.is_empty() {
+            return self.only.contains(&feature);
+        }
+        (is_drawn || self.with.contains(&feature)) && !self.without.contains(&feature)
+    }
+
+    /// Returns the administrator's mistakes, or `None` for the scenario without them.
+    pub(crate) fn mistakes(&self) -> Option<&[Mistake]> {
+        self.mistakes.as_deref().map(|kinds| if kinds.is_empty() { Mistake::value_variants() } else { kinds })
     }
 
     /// Returns the switches as command-line arguments.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let lists = [("with", &self.with), ("without", &self.without), ("only", &self.only)];
         let non_empty = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        let mistakes = self.mistakes.iter().map(|kinds| {
+            let names: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
+            if names.is_empty() { "--mistakes".to_owned() } else { format!("--mistakes={}", names.join(",")) }
+        });
         non_empty
             .map(|(name, list)| format!("--{name}={}", list.iter().copied().collect::<Features>().names()))
+            .chain(mistakes)
             .collect()
     }
 }

@@ -132,14 +132,16 @@ impl Many {
             virtual_ms / 1000
         );
         summary.counts.iter().for_each(|(name, times)| println!("{times:>12}  {name}"));
-        summary.pairs.report();
+        if self.switches.mistakes().is_none() {
+            summary.pairs.report();
+        }
         let switches = self.switches.arguments().join(" ");
         for (seed, violation) in &summary.failed {
             println!("seed {seed} failed: {violation}");
             if switches.is_empty() {
                 println!("    reproduce: make sim SEED={seed}");
             } else {
-                println!("    reproduce: milena-sim one --seed {seed} --log {switches}");
+                println!("    reproduce: make sim SEED={seed} ARGS='{switches}'");
             }
         }
     }

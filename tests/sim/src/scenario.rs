@@ -41,11 +41,13 @@ use crate::{Flaw, consumers, share_consumers, streams_members};
 
 mod backup;
 mod mirror;
+mod mistakes;
 mod stalled_leader;
 mod tiered;
 
 use backup::Backup;
 use mirror::Target;
+pub(crate) use mistakes::Mistake;
 
 const TOPIC: &str = "kept";
 /// The topic for transactions.
@@ -69,6 +71,13 @@ pub(crate) type Nodes = Rc<RefCell<Vec<Node>>>;
 
 /// Runs the scenario of `seed` and returns its history.
 pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
+    match switches.mistakes() {
+        Some(kinds) => mistakes::run(seed, kinds, switches).await,
+        None => run_faults(seed, flaw, switches).await,
+    }
+}
+
+async fn run_faults(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
     let mut random = Random::new(seed);
     let history = History::default();
     let mut workload = plan_workload(seed, flaw, switches, &history);

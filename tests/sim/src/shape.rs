@@ -18,7 +18,7 @@ use crate::storage::{BackupSettings, Tier};
 
 /// The id of the first cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
-/// The id of the cluster that mirrors the first one.
+/// The id of the cluster that mirrors the first one, or shares its bucket.
 const TARGET_CLUSTER_ID: &str = "dGFyZ2V0LW9mLW1pcnJvcg";
 /// The prefix of the first cluster's host names.
 const HOST_PREFIX: &str = "node";
@@ -161,6 +161,26 @@ impl Shape {
             tier: Tier::new(None, features, random),
             ..Self::new(3, 3, None, features, random)
         }
+    }
+
+    /// Creates a cluster of one or three nodes. Three nodes have one voter, three, or one that the others join.
+    pub(crate) fn small(features: Features, random: &mut Random) -> Self {
+        let layouts = [(1, 1, 1), (3, 1, 1), (3, 1, 3), (3, 3, 3), (3, 3, 3)];
+        let (nodes, voters, controllers) = layouts[random.below(layouts.len() as u64) as usize];
+        let is_joining = voters < controllers;
+        let is_static = !is_joining && random.one_in(2);
+        Self {
+            voters,
+            controllers,
+            is_joining,
+            is_static,
+            ..Self::new(nodes, voters, None, features, random)
+        }
+    }
+
+    /// Creates a cluster with the same configuration and bucket, but with another id and other hosts.
+    pub(crate) fn second(self) -> Self {
+        Self { cluster_id: TARGET_CLUSTER_ID, host_prefix: "second", ..self }
     }
 
     /// Creates a cluster that restores this one: three nodes, which are always the voters.

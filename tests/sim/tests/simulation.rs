@@ -152,6 +152,18 @@ fn the_same_seed_produces_the_same_run_with_a_backup() {
 }
 
 #[test]
+fn the_same_seed_produces_the_same_run_with_an_administrator() {
+    let arguments = ["one", "--seed", "1", "--with", "backup,tiering", "--mistakes=wrong-clock"];
+    let first = sim(&arguments);
+    assert!(
+        first.0 && first.1.contains("mistakes survived") && first.1.contains("backups verified"),
+        "{}",
+        first.1
+    );
+    assert_eq!(first, sim(&arguments));
+}
+
+#[test]
 fn the_first_seeds_keep_every_invariant() {
     let (succeeded, output) = sim(&["many", "--seeds", "12"]);
     assert!(succeeded && output.contains("  records acknowledged\n"), "{output}");
