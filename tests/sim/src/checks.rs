@@ -343,7 +343,7 @@ pub(crate) fn compare(holders: &[&Node], place: &PartitionName, history: &Histor
 }
 
 /// Checks that committed metadata batches at the same offset are identical on all nodes.
-fn metadata(nodes: &[Node], history: &History) {
+pub(crate) fn metadata(nodes: &[Node], history: &History) {
     let committed =
         nodes.iter().filter_map(Node::probe).map(|inspector| inspector.image().next_offset()).min();
     let mut known = BTreeMap::new();

@@ -3,10 +3,12 @@
 //! The brokers are not queried. A tracing layer counts the log lines that report a state transition.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::time::Duration;
 
 use milena_sim_runtime::{HostId, task};
+use tokio::time::Instant;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::layer::{Context, Layer};
 
@@ -33,10 +35,13 @@ const COUNTED_LOG_LINES: [(&str, &str); 14] = [
 
 /// The log line that the failure detector writes for a dead broker.
 const BROKER_DEAD_MESSAGE: &str = "broker refuses connections; fencing it";
+/// A warning is recent for longer than the longest pause between two retries of a broker.
+const RECENT: Duration = Duration::from_secs(35);
 
 thread_local! {
     static DEAD_BROKERS: RefCell<Vec<(Option<HostId>, Registration)>> = const { RefCell::new(Vec::new()) };
-    static WARNINGS: RefCell<BTreeMap<HostId, String>> = const { RefCell::new(BTreeMap::new()) };
+    /// The warnings and errors of each host, newest first.
+    static WARNINGS: RefCell<BTreeMap<HostId, VecDeque<(Instant, String)>>> = const { RefCell::new(BTreeMap::new()) };
     static COUNTS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -64,7 +69,15 @@ pub(crate) fn take_dead_brokers(is_in_cluster: impl Fn(HostId) -> bool) -> Vec<R
 
 /// Returns the last warning or error that a host has logged.
 pub(crate) fn last_warning(host: HostId) -> String {
-    WARNINGS.with_borrow(|warnings| warnings.get(&host).cloned().unwrap_or_default())
+    WARNINGS.with_borrow(|warnings| Some(warnings.get(&host)?.front()?.1.clone())).unwrap_or_default()
+}
+
+/// Returns the recent warnings and errors of a host, newest first.
+pub(crate) fn recent_warnings(host: HostId) -> Vec<String> {
+    WARNINGS.with_borrow(|warnings| {
+        let recent = warnings.get(&host).into_iter().flatten().take_while(|(at, _)| at.elapsed() < RECENT);
+        recent.map(|(_, text)| text.clone()).collect()
+    })
 }
 
 /// The tracing layer that counts log lines.
@@ -83,7 +96,9 @@ impl<S: tracing::Subscriber> Layer<S> for Listener {
         }
         if let Some(host) = task::current().filter(|_| *event.metadata().level() <= tracing::Level::WARN) {
             WARNINGS.with_borrow_mut(|warnings| {
-                warnings.insert(host, format!("{} {}", message.text, message.error))
+                let own = warnings.entry(host).or_default();
+                while own.pop_back_if(|(at, _)| at.elapsed() >= RECENT).is_some() {}
+                own.push_front((Instant::now(), format!("{} {}", message.text, message.error)));
             });
         }
         if message.text == BROKER_DEAD_MESSAGE {

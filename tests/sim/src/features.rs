@@ -127,7 +127,7 @@ pub(crate) struct Switches {
     /// Enable these features and no others.
     #[arg(long, value_enum, value_delimiter = ',', conflicts_with_all = ["with", "without"])]
     only: Vec<Feature>,
-    /// Simulate an administrator who makes these mistakes, or all of them.
+    /// Simulate an administrator who makes these mistakes, or all of them. Of the features, only tiering and backup apply.
     #[arg(long, value_enum, value_delimiter = ',', num_args = 0..)]
     mistakes: Option<Vec<Mistake>>,
 }

@@ -72,7 +72,7 @@ pub(crate) type Nodes = Rc<RefCell<Vec<Node>>>;
 /// Runs the scenario of `seed` and returns its history.
 pub(crate) async fn run(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> History {
     match switches.mistakes() {
-        Some(kinds) => mistakes::run(seed, kinds, switches).await,
+        Some(kinds) => mistakes::run(seed, flaw, kinds, switches).await,
         None => run_faults(seed, flaw, switches).await,
     }
 }

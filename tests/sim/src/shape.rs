@@ -19,7 +19,7 @@ use crate::storage::{BackupSettings, Tier};
 /// The id of the first cluster.
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1vZi1taQ";
 /// The id of the cluster that mirrors the first one, or shares its bucket.
-const TARGET_CLUSTER_ID: &str = "dGFyZ2V0LW9mLW1pcnJvcg";
+const SECOND_CLUSTER_ID: &str = "dGFyZ2V0LW9mLW1pcnJvcg";
 /// The prefix of the first cluster's host names.
 const HOST_PREFIX: &str = "node";
 /// Short timeouts for consumer, share and streams groups, and one standby replica.
@@ -153,7 +153,7 @@ impl Shape {
     /// Creates the target cluster of a mirror: three nodes, which are always the voters.
     pub(crate) fn mirror_target(features: Features, random: &mut Random) -> Self {
         Self {
-            cluster_id: TARGET_CLUSTER_ID,
+            cluster_id: SECOND_CLUSTER_ID,
             host_prefix: "target",
             voters: 3,
             is_changing: false,
@@ -164,7 +164,7 @@ impl Shape {
     }
 
     /// Creates a cluster of one or three nodes. Three nodes have one voter, three, or one that the others join.
-    pub(crate) fn small(features: Features, random: &mut Random) -> Self {
+    pub(crate) fn small(flaw: Option<Flaw>, features: Features, random: &mut Random) -> Self {
         let layouts = [(1, 1, 1), (3, 1, 1), (3, 1, 3), (3, 3, 3), (3, 3, 3)];
         let (nodes, voters, controllers) = layouts[random.below(layouts.len() as u64) as usize];
         let is_joining = voters < controllers;
@@ -174,13 +174,16 @@ impl Shape {
             controllers,
             is_joining,
             is_static,
-            ..Self::new(nodes, voters, None, features, random)
+            // This option shortens the fetch timeout to the wait of one fetch. An idle observer then never counts as caught up.
+            has_changing_endpoints: false,
+            ..Self::new(nodes, voters, flaw, features, random)
         }
     }
 
-    /// Creates a cluster with the same configuration and bucket, but with another id and other hosts.
-    pub(crate) fn second(self) -> Self {
-        Self { cluster_id: TARGET_CLUSTER_ID, host_prefix: "second", ..self }
+    /// Creates a cluster with the same configuration and bucket on other hosts.
+    pub(crate) fn second(self, has_same_id: bool) -> Self {
+        let cluster_id = if has_same_id { self.cluster_id } else { SECOND_CLUSTER_ID };
+        Self { cluster_id, host_prefix: "second", ..self }
     }
 
     /// Creates a cluster that restores this one: three nodes, which are always the voters.

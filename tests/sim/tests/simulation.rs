@@ -229,6 +229,14 @@ mod slow {
     }
 
     #[test]
+    fn lost_record_is_found_with_an_administrator() {
+        let search =
+            ["many", "--mistakes=wrong-clock", "--without", "tiering,backup", "--seeds", SEARCH, "--find"];
+        let (is_found, output) = sim(&[&search[..], &["--flaw", "acks"]].concat());
+        assert!(is_found && output.contains(" was replaced by the newer record "), "{output}");
+    }
+
+    #[test]
     fn wal_without_syncs_is_found() {
         let (is_found, output) =
             sim(&["many", "--flaw", "wal", "--only", "synced-writes", "--seeds", SEARCH, "--find"]);

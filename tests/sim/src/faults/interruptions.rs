@@ -1,7 +1,8 @@
-//! Faults of processes and of the network, which lose no data. The caller handles the processes that exit by themselves.
+//! Faults of processes, the network and the bucket, which lose no data. The caller handles the processes that exit by themselves.
 
 use std::cmp::Reverse;
 
+use milena_bucket::Faults as BucketFaults;
 use tokio::time::Instant;
 
 use super::Faults;
@@ -19,11 +20,19 @@ impl Faults {
             3 => self.cut(at, false),
             4 => self.isolate(at),
             5 => self.reset(at),
+            6 => {
+                self.set_bucket_faults(BucketFaults { error_percent: 50, delay_ms_max: 300, late_percent: 0 })
+            }
             _ => {}
         }
     }
 
+    fn set_bucket_faults(&self, faults: BucketFaults) {
+        self.node(0, |node| node.shape.tier.iter().for_each(|tier| tier.bucket.set_faults(faults)));
+    }
+
     pub(crate) async fn end_interruptions(&mut self) {
+        self.set_bucket_faults(BucketFaults::default());
         while !self.undo.is_empty() {
             self.heal_one().await;
         }

@@ -1,18 +1,22 @@
 //! The scenario of `--mistakes`: an administrator copies, restores and wipes the disks and the bucket of a small cluster.
 //!
-//! Each round begins with a working cluster, has one [`Mistake`] among process and network faults, and ends with these checks:
+//! Each round begins with a working cluster, has one [`Mistake`] among faults of processes, the network and the bucket, and ends
+//! with these checks:
 //!
 //! | invariant | checked in |
 //! |---|---|
-//! | the steps that the messages and the manual name lead to a working cluster | `remedies` |
+//! | the steps that the messages and the manual name lead to a working cluster | `health`, `remedies` |
+//! | these steps empty an unchanged node only if a majority has lost data | `administrator` |
+//! | all nodes have the same committed metadata | `audit` |
 //! | each replica has all records that were acknowledged or read, at their offsets, unless the mistake permits their loss | `records` |
 //! | a record always follows the same record, so no log mixes two histories | `records` |
-//! | if the backup is current and readable, the last two invariants hold for its newest point | `audit` |
+//! | if the backup is current and readable, the two above hold for its points, which have no later records | `audit` |
 //! | a current backup is readable, unless the administrator has removed objects | `audit` |
 
 use clap::ValueEnum;
 use milena_sim_runtime::Random;
 
+use crate::Flaw;
 use crate::counters::count;
 use crate::features::Switches;
 use crate::history::History;
@@ -21,6 +25,7 @@ mod administrator;
 mod audit;
 mod clients;
 mod cluster;
+mod health;
 mod records;
 mod remedies;
 mod volumes;
@@ -59,11 +64,11 @@ impl Mistake {
 }
 
 /// Runs `seed` with mistakes of these kinds, and returns its history. The run ends at the first violation.
-pub(super) async fn run(seed: u64, kinds: &[Mistake], switches: &Switches) -> History {
+pub(super) async fn run(seed: u64, flaw: Option<Flaw>, kinds: &[Mistake], switches: &Switches) -> History {
     let history = History::default();
-    let mut administrator = Administrator::new(Cluster::plan(seed, switches, &history), seed);
+    let mut administrator = Administrator::new(Cluster::plan(seed, flaw, switches, &history), seed);
     if let Err(violation) = rounds(&mut administrator, kinds, Random::new(!seed)).await {
-        history.violated(format!("{violation}; after: {}", administrator.cluster.steps.join(", ")));
+        history.violated(format!("{violation} | {}", administrator.cluster.steps));
     }
     history
 }
@@ -76,7 +81,10 @@ async fn rounds(
     administrator.begin().await?;
     let kinds: Vec<Mistake> = kinds.iter().copied().filter(|kind| administrator.can_make(*kind)).collect();
     for _ in 0..random.between(1, ROUNDS_MAX) {
-        let Some(&mistake) = random.pick(&kinds) else { break };
+        let Some(&mistake) = random.pick(&kinds) else {
+            count("seeds without a possible mistake", 1);
+            break;
+        };
         administrator.round(mistake).await?;
         count("mistakes survived", 1);
     }

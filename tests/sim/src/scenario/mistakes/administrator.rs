@@ -6,10 +6,10 @@
 //! | all nodes are rolled back | those in every copy |
 //! | all nodes are wiped | those in the last verified point, or in the point of a new `restore.time` |
 //! | volumes are not mounted | all, except those acknowledged while a majority ran without its volumes |
-//! | objects are lost | those on the disks: the topic that is not tiered, unless it was restored |
+//! | objects are lost | those on the disks, and those of the tiered topic if no chunk is lost |
 //!
-//! A remedy confirms the loss of all earlier records. It does not after a missing mount, or if a majority of the nodes and of the
-//! voters was not changed. Records that are acknowledged afterwards must always survive.
+//! If a majority of the nodes or the only voter was rolled back or wiped, a remedy confirms a loss as if all nodes had been.
+//! Without a remedy, such a loss is a violation, although `durability.md` lists it as a limit for the only voter.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,15 +24,16 @@ use super::audit::VerifiedPoint;
 use super::clients::TIERED_LANE;
 use super::cluster::Cluster;
 use super::records::Required;
+use super::remedies::Remedy;
 use super::volumes::Method;
 use crate::clock;
+use crate::disk::DATA;
 
 /// Salt for the random stream of the administrator.
 const MISTAKES: u64 = 0xad31_0000_0000;
 /// After this time, the responses of stopped nodes have reached the producers.
 const DELIVERY_MS: u64 = 200;
-/// After this time, the tiered topic has its records only in the bucket.
-const OFFLOAD_MS: u64 = 3_000;
+const REMEDIES_MAX: u32 = 4;
 const CLOCK_ERROR_MS_MAX: u64 = 20_000;
 
 /// A copy of all directories and of the bucket.
@@ -59,30 +60,40 @@ pub(super) struct Administrator {
     copies: Vec<ClusterCopy>,
     points: Vec<VerifiedPoint>,
     lacks_objects: bool,
-    /// Whether a remedy in this round confirms a loss.
-    accepts_loss: bool,
+    /// The nodes that have lost data in this round.
+    changed: Vec<usize>,
+    /// The records that must survive if a remedy confirms the loss of the others.
+    fallback: Required,
 }
 
 impl Administrator {
     pub(super) fn new(cluster: Cluster, seed: u64) -> Self {
         let (random, copies, points) = (Random::new(seed ^ MISTAKES), Vec::new(), Vec::new());
-        Self { cluster, second: None, random, copies, points, lacks_objects: false, accepts_loss: false }
+        Self {
+            cluster,
+            second: None,
+            random,
+            copies,
+            points,
+            lacks_objects: false,
+            changed: Vec::new(),
+            fallback: Required::new(),
+        }
     }
 
     pub(super) async fn begin(&mut self) -> Result<(), String> {
         self.cluster.start(&self.cluster.ids());
-        self.cluster.start_producers();
+        self.cluster.start_producers(0);
         self.cluster.await_working().await?;
         self.audit().await
     }
 
     pub(super) fn can_make(&self, mistake: Mistake) -> bool {
-        let tier = self.cluster.shape().tier;
         match mistake {
-            Mistake::RestoreTime => {
-                tier.is_some_and(|it| it.backup.is_some() && !it.keys.contains_key("backup.retention.ms"))
+            Mistake::RestoreTime => self.keeps_points(),
+            Mistake::SharedUrl | Mistake::LostObjects | Mistake::NewUrl => {
+                self.cluster.shape().tier.is_some()
             }
-            Mistake::SharedUrl | Mistake::LostObjects | Mistake::NewUrl => tier.is_some(),
             Mistake::Rollback | Mistake::Wipe | Mistake::MissingMount | Mistake::WrongClock => true,
         }
     }
@@ -93,9 +104,12 @@ impl Administrator {
             self.cluster.disturb(self.random.below(5_000)).await;
         }
         self.cluster.wait(self.random.below(4_000)).await;
-        self.cluster.await_working().await?;
-        self.accepts_loss = false;
-        self.cluster.record_step(mistake.name());
+        self.cluster.await_writes().await?;
+        if mistake == Mistake::Wipe {
+            self.points.extend(self.cluster.audit_backup(self.lacks_objects).await?);
+        }
+        self.changed.clear();
+        self.cluster.record_step(&format!("| {}", mistake.name()));
         match mistake {
             Mistake::Rollback => self.roll_back().await,
             Mistake::Wipe => self.wipe().await,
@@ -107,22 +121,52 @@ impl Administrator {
             Mistake::WrongClock => self.set_clocks().await,
         }
         self.start_in_any_order(true).await;
-        if self.cluster.recover().await? && self.accepts_loss {
-            self.keep_only(&Required::new());
-        }
+        self.recover().await?;
         self.audit().await
     }
 
+    /// Applies remedies until the cluster works.
+    async fn recover(&mut self) -> Result<(), String> {
+        let has_lost_only_voter = self.cluster.shape().controllers == 1 && self.changed.contains(&1);
+        let confirms_loss = self.are_majority(&self.changed) || has_lost_only_voter;
+        for _ in 0..REMEDIES_MAX {
+            let Err(problem) = self.cluster.await_working().await else { return Ok(()) };
+            let Some(remedy) = self.cluster.find_remedy() else { return Err(problem) };
+            let empties_unchanged = remedy == Remedy::EmptyAll
+                || matches!(remedy, Remedy::EmptyNode(id) if !self.changed.contains(&id));
+            if empties_unchanged && !confirms_loss {
+                return Err(format!("the only remedy is {remedy:?}, which discards intact data: {problem}"));
+            }
+            self.cluster.apply(remedy).await;
+            if confirms_loss {
+                self.permit_loss_except(&self.fallback);
+            }
+            if remedy == Remedy::EmptyAll {
+                self.permit_loss_except(&self.backed_up());
+            }
+        }
+        self.cluster.await_working().await
+    }
+
     async fn audit(&mut self) -> Result<(), String> {
-        self.cluster.wait(OFFLOAD_MS).await;
-        self.cluster.await_working().await?;
         self.cluster.audit_replicas(self.lacks_objects).await?;
+        for point in self.points.iter().filter(|_| self.keeps_points()) {
+            self.cluster.audit_point(point).await?;
+        }
         self.points.extend(self.cluster.audit_backup(self.lacks_objects).await?);
         Ok(())
     }
 
+    fn keeps_points(&self) -> bool {
+        self.cluster.backup_tier().is_some_and(|tier| !tier.keys.contains_key("backup.retention.ms"))
+    }
+
+    fn backed_up(&self) -> Required {
+        self.points.last().map(|point| point.records.clone()).unwrap_or_default()
+    }
+
     async fn take_copy(&mut self) -> Result<(), String> {
-        self.cluster.await_working().await?;
+        self.cluster.await_writes().await?;
         let (ids, records, is_cold) = (self.cluster.ids(), self.cluster.required(), self.random.one_in(2));
         if is_cold {
             self.cluster.stop(&ids, true).await;
@@ -150,7 +194,7 @@ impl Administrator {
     }
 
     fn put_back(&mut self, copy: &ClusterCopy, id: usize, dirs: &[&'static str], method: Method) {
-        self.cluster.record_step(format!("{method:?} of {} on {id}", copy.name));
+        self.cluster.record_step(&format!("{method:?} of {} on {id}", copy.name));
         for dir in dirs {
             method.restore(&self.cluster.node(id).disk, Path::new(dir), &copy.volumes[&(id, *dir)]);
         }
@@ -159,23 +203,30 @@ impl Administrator {
     async fn roll_back(&mut self) {
         let Selection { ids, dirs } = self.stop_some().await;
         let (method, mut copy) = (pick(&mut self.random, &Method::ALL), pick(&mut self.random, &self.copies));
+        self.fallback = copy.records.clone();
         for &id in &ids {
             self.put_back(&copy, id, &dirs, method);
-            if self.are_all(&ids) {
-                self.keep_only(&copy.records);
-            }
+            self.fallback.retain(|record| copy.records.contains(record));
             if self.random.one_in(4) {
                 copy = pick(&mut self.random, &self.copies);
             }
         }
+        self.record_loss(ids);
     }
 
     async fn wipe(&mut self) {
         let Selection { ids, dirs } = self.stop_some().await;
         self.cluster.wipe(&ids, &dirs);
-        if self.are_all(&ids) {
-            self.keep_only(&self.points.last().map(|point| point.records.clone()).unwrap_or_default());
+        // Only a cluster without metadata restores its backup.
+        self.fallback = if dirs.contains(&DATA) { self.backed_up() } else { Required::new() };
+        self.record_loss(ids);
+    }
+
+    fn record_loss(&mut self, ids: Vec<usize>) {
+        if self.are_all_nodes(&ids) {
+            self.permit_loss_except(&self.fallback);
         }
+        self.changed = ids;
     }
 
     async fn forget_mounts(&mut self) {
@@ -188,9 +239,8 @@ impl Administrator {
         self.stop_together(&ids).await;
         ids.iter().for_each(|id| self.put_back(&volumes, *id, &dirs, Method::Mount));
         if self.are_majority(&ids) {
-            self.keep_only(&volumes.records);
+            self.permit_loss_except(&volumes.records);
         }
-        self.accepts_loss = false;
     }
 
     async fn restore_time(&mut self) {
@@ -202,7 +252,7 @@ impl Administrator {
     }
 
     async fn share_url(&mut self) {
-        let second = self.second.get_or_insert_with(|| self.cluster.second());
+        let second = self.second.get_or_insert_with(|| self.cluster.second(self.random.one_in(2)));
         second.start(&second.ids());
         self.cluster.disturb(self.random.between(500, 10_000)).await;
         second.stop(&second.ids(), self.random.one_in(2)).await;
@@ -210,19 +260,21 @@ impl Administrator {
 
     async fn lose_objects(&mut self) -> Result<(), BucketError> {
         let Some(bucket) = self.cluster.shape().tier.map(|tier| tier.bucket) else { return Ok(()) };
-        let one_in = pick(&mut self.random, &[1, 1, 4, 30]);
-        self.cluster.record_step(format!("one in {one_in}"));
-        for key in bucket.keys().iter().filter(|_| self.random.one_in(one_in)) {
+        let (part, one_in) = pick(&mut self.random, &[("/", 1), ("/", 4), ("/", 30), ("/start", 1)]);
+        self.cluster.record_step(&format!("delete 1 in {one_in} keys with {part}"));
+        let mut lacks_chunks = false;
+        for key in bucket.keys().iter().filter(|key| key.contains(part) && self.random.one_in(one_in)) {
+            lacks_chunks |= key.contains("/chunks/");
             bucket.delete(key).await?;
         }
         let copy = pick(&mut self.random, &self.copies);
         if let Some(objects) = copy.bucket.filter(|_| self.random.one_in(2)) {
-            self.cluster.record_step(format!("objects of {}", copy.name));
+            self.cluster.record_step(&format!("objects of {}", copy.name));
             for key in objects.keys() {
                 bucket.put(&key, vec![objects.get(&key, None).await?]).await?;
             }
         }
-        self.permit_loss_of_objects(self.is_restored());
+        self.permit_loss_of_objects(lacks_chunks, self.is_restored());
         if self.random.one_in(2) {
             self.stop_together(&self.cluster.ids()).await;
         }
@@ -237,18 +289,19 @@ impl Administrator {
             tier.keys.insert("object.storage.url", format!("file:///{number}"));
             tier.bucket = bucket.clone();
         });
-        self.permit_loss_of_objects(is_restored);
+        self.permit_loss_of_objects(true, is_restored);
     }
 
     async fn set_clocks(&mut self) {
         let hosts: Vec<_> = self.some_ids().into_iter().map(|id| self.cluster.node(id).host).collect();
         let error_ms =
             self.random.below(2 * CLOCK_ERROR_MS_MAX).cast_signed() - CLOCK_ERROR_MS_MAX.cast_signed();
-        self.cluster.record_step(format!("{} clocks by {error_ms} ms", hosts.len()));
+        self.cluster.record_step(&format!("{} clocks by {error_ms} ms", hosts.len()));
         hosts.iter().for_each(|host| milena_sim_runtime::skew(*host, error_ms));
         self.cluster.disturb(self.random.below(5_000)).await;
         hosts.iter().for_each(|host| milena_sim_runtime::skew(*host, 0));
         // `backup.md` lists the limits of a restore before the clocks have reached their earlier time.
+        self.points.clear();
         self.cluster.wait(error_ms.max(0).cast_unsigned()).await;
     }
 
@@ -258,18 +311,15 @@ impl Administrator {
             .is_some_and(|it| it.configs().any(|(_, values)| values.contains_key(RESTORED_KEY)))
     }
 
-    fn permit_loss_of_objects(&mut self, is_restored: bool) {
+    fn permit_loss_of_objects(&mut self, lacks_chunks: bool, is_restored: bool) {
         self.lacks_objects = true;
         self.points.clear();
-        self.cluster
-            .records
-            .borrow_mut()
-            .required
-            .retain(|(value, _)| value.lane != TIERED_LANE && !is_restored);
+        let is_lost = |lane| is_restored || (lacks_chunks && lane == TIERED_LANE);
+        self.cluster.records.borrow_mut().required.retain(|(value, _)| !is_lost(value.lane));
     }
 
-    fn keep_only(&self, kept: &Required) {
-        self.cluster.records.borrow_mut().keep_only(kept);
+    fn permit_loss_except(&self, kept: &Required) {
+        self.cluster.records.borrow_mut().permit_loss_except(kept);
     }
 
     /// Selects directories, and stops their nodes. Often stops the other nodes too.
@@ -278,23 +328,21 @@ impl Administrator {
         if self.random.one_in(3) {
             dirs = vec![pick(&mut self.random, &dirs)];
         }
-        self.cluster.record_step(format!("{} of {ids:?}", dirs.join(" and ")));
+        self.cluster.record_step(&format!("{} of {ids:?}", dirs.join(" and ")));
         let stops_all = self.random.one_in(2);
         // If a majority stopped last, it could acknowledge records that no other node has.
         if !stops_all || self.are_majority(&ids) {
             self.stop_together(&ids).await;
         }
-        if stops_all && !self.are_all(&ids) {
+        if stops_all && !self.are_all_nodes(&ids) {
             self.stop_together(&self.cluster.ids()).await;
         }
-        self.accepts_loss =
-            self.are_majority(&ids) || (self.cluster.shape().controllers == 1 && ids.contains(&1));
         Selection { ids, dirs }
     }
 
     async fn stop_together(&mut self, ids: &[usize]) {
         let is_clean = self.random.one_in(2);
-        self.cluster.record_step(format!("{} {ids:?}", if is_clean { "stop" } else { "kill" }));
+        self.cluster.record_step(&format!("{} {ids:?}", if is_clean { "stop" } else { "kill" }));
         self.cluster.stop(ids, is_clean).await;
         self.cluster.wait(DELIVERY_MS).await;
     }
@@ -323,7 +371,7 @@ impl Administrator {
         ids
     }
 
-    fn are_all(&self, ids: &[usize]) -> bool {
+    fn are_all_nodes(&self, ids: &[usize]) -> bool {
         ids.len() == self.cluster.ids().len()
     }
 

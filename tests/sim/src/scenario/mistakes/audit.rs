@@ -1,21 +1,18 @@
 //! Reads the replicas and the backup of a working cluster, and compares them with the required records.
 
 use futures::TryStreamExt as _;
-use milena_backup::{Backup, BackupError, RestoreSettings, Source, plan_restore};
+use milena_backup::{BackupError, RestoreSettings, Source, plan_restore};
 use milena_core::fetcher::Key;
-use milena_core::remote::Timeline;
 use milena_protocol::{NodeId, PartitionIndex, Timestamp};
 
 use super::clients::{self, TOPICS};
 use super::cluster::Cluster;
 use super::records::{Log, Required};
-use crate::clock;
 use crate::counters::count;
 use crate::disk::values;
+use crate::history::History;
 use crate::storage::Tier;
-
-const BACKUP_POLL_MS: u64 = 500;
-const BACKUP_POLLS_MAX: u32 = 120;
+use crate::{checks, clock};
 
 /// A time that can be restored, and records that its restore must have.
 #[derive(Debug, Clone)]
@@ -30,13 +27,14 @@ impl Cluster {
         let image = self.image().ok_or("the cluster has lost its controller")?;
         for (lane, name) in self.lanes().zip(TOPICS) {
             let topic = image.topic(name).ok_or_else(|| format!("topic {name} does not exist"))?.id;
-            let (required, (_, last)) = (self.required(), self.records.borrow().newest[&lane]);
+            let (required, last) =
+                (self.required(), self.records.borrow().newest(lane).map_or(0, |it| it.offset));
             let offsets = required.iter().filter(|(value, _)| value.lane == lane).map(|(_, offset)| *offset);
             let first = if lacks_objects { offsets.fold(last, i64::min) } else { 0 };
             for id in self.ids() {
                 let read = clients::read(self.client.clone(), topic, NodeId(id as i32), first..last + 1);
                 let Some(log) = self.call(read).await else {
-                    return Err(format!("{name} on node {id} is unreadable: {}", self.message(id)));
+                    return Err(self.problem(&format!("{name} on node {id} is unreadable")));
                 };
                 let mut records = self.records.borrow_mut();
                 records.check(lane, &log, &required).map_err(|it| format!("{name} on node {id}: {it}"))?;
@@ -44,7 +42,9 @@ impl Cluster {
                 records.required.extend(log.into_iter().map(|(offset, value)| (value, offset)));
             }
         }
-        Ok(())
+        let differences = History::default();
+        checks::metadata(&self.nodes.borrow(), &differences);
+        differences.violations().into_iter().next().map_or(Ok(()), Err)
     }
 
     /// Waits until the backup is current, and reads what a restore would read. Returns `None` if the cluster has no backup, or if
@@ -53,46 +53,50 @@ impl Cluster {
         &mut self,
         lacks_objects: bool,
     ) -> Result<Option<VerifiedPoint>, String> {
-        let Some(tier) = self.shape().tier.filter(|tier| tier.backup.is_some()) else { return Ok(None) };
+        let Some(tier) = self.backup_tier() else { return Ok(None) };
         let records = self.required();
-        self.await_backup(&tier).await?;
-        let (time, logs) = match read_backup(&tier.snapshot()).await {
-            Ok(logs) => (clock::now(), logs),
+        self.await_backup().await?;
+        let point = VerifiedPoint { time: clock::now(), records };
+        match read_backup(&tier.snapshot(), None).await {
+            Ok(logs) => self.check_backup(&logs, &point)?,
             Err(_) if lacks_objects => return Ok(None),
             Err(error) => return Err(format!("the backup is current, but cannot be restored: {error}")),
-        };
-        for ((lane, name), log) in self.lanes().zip(TOPICS).zip(logs) {
-            self.records
-                .borrow_mut()
-                .check(lane, &log, &records)
-                .map_err(|it| format!("{name} in the backup: {it}"))?;
         }
         count("backups verified", 1);
-        Ok(Some(VerifiedPoint { time, records }))
+        Ok(Some(point))
+    }
+
+    /// Reads what a clone of an earlier point would read.
+    pub(super) async fn audit_point(&self, point: &VerifiedPoint) -> Result<(), String> {
+        let Some(tier) = self.backup_tier() else { return Ok(()) };
+        let logs = read_backup(&tier.snapshot(), Some(point.time)).await;
+        self.check_backup(
+            &logs.map_err(|error| format!("an earlier point cannot be restored: {error}"))?,
+            point,
+        )
+    }
+
+    fn check_backup(&self, logs: &[Log], point: &VerifiedPoint) -> Result<(), String> {
+        let (mut records, later) = (self.records.borrow_mut(), point.time.plus_ms(1)..clock::now());
+        for ((lane, name), log) in self.lanes().zip(TOPICS).zip(logs) {
+            let place = format!("{name} in the backup of {}", clock::format(point.time));
+            records.check(lane, log, &point.records).map_err(|problem| format!("{place}: {problem}"))?;
+            if let Some(value) = records.sent_during(log.values().copied(), &later) {
+                return Err(format!("{place} has the later record {}", value.number));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn required(&self) -> Required {
         self.records.borrow().required.clone()
     }
-
-    /// Waits until the cluster's timeline has a point after the start of this call.
-    async fn await_backup(&mut self, tier: &Tier) -> Result<(), String> {
-        let began = clock::now();
-        for _ in 0..BACKUP_POLLS_MAX {
-            self.wait(BACKUP_POLL_MS).await;
-            let Some(timeline) = self.image().and_then(|image| Timeline::of(&image)) else { continue };
-            let point = Backup { bucket: tier.snapshot().objects(), timeline }.last_point(None).await;
-            if point.ok().flatten().is_some_and(|point| (began..=clock::now()).contains(&point.time)) {
-                return Ok(());
-            }
-        }
-        Err(format!("the backup does not continue: {}", self.messages()))
-    }
 }
 
-/// Reads the newest point as `milena backup verify` does. Returns the logs by lane.
-async fn read_backup(tier: &Tier) -> Result<[Log; 2], BackupError> {
-    let planned = plan_restore(&tier.objects(), &tier.opener(), &RestoreSettings::default()).await?;
+/// Reads the last point up to `time` as `milena backup verify` does. Returns the logs by lane.
+async fn read_backup(tier: &Tier, time: Option<Timestamp>) -> Result<[Log; 2], BackupError> {
+    let settings = RestoreSettings { time, ..RestoreSettings::default() };
+    let planned = plan_restore(&tier.objects(), &tier.opener(), &settings).await?;
     let (plan, image) = planned.ok_or_else(|| BackupError::Rejected("there is no backup".to_owned()))?;
     let source = Source::open(tier.objects(), &tier.opener(), plan).await?;
     let mut logs = [Log::new(), Log::new()];

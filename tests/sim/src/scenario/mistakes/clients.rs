@@ -1,4 +1,4 @@
-//! A producer and a reader that keep working when the cluster behind their addresses is replaced.
+//! Clients that keep working when the cluster behind their addresses is replaced.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use milena_client::Admin;
-use milena_client::admin::NewTopic;
+use milena_client::admin::{NewTopic, QuorumDescription};
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{FetchRequest, ProduceRequest};
@@ -26,22 +26,22 @@ pub(super) const TOPICS: [&str; 2] = ["plain", "tiered"];
 pub(super) const TIERED_LANE: u32 = 1;
 const TIERED: [(&str, &str); 3] =
     [("remote.storage.enable", "true"), ("segment.ms", "700"), ("local.retention.ms", "500")];
-const SEND_PAUSE: Duration = Duration::from_millis(120);
+const PAUSE: Duration = Duration::from_millis(120);
 
-/// Writes one record at a time with `acks=all`, and never retries one. Creates the topic whenever it is missing.
-pub(super) async fn produce(client: Client, lane: u32, records: Rc<RefCell<Records>>) {
+/// Writes one record at a time, and never retries one. Creates the topic whenever it is missing.
+pub(super) async fn produce(client: Client, first: Value, records: Rc<RefCell<Records>>) {
     let mut admin = client.admin("producer");
-    for number in 0.. {
-        let (value, sent) = (Value { lane, number }, clock::now());
-        if let Some(offset) = send(&admin, value).await {
+    for number in first.number.. {
+        let (value, sent) = (Value { number, ..first }, clock::now());
+        if let Some(offset) = send(&admin, value, client.acks).await {
             count("records acknowledged", 1);
             records.borrow_mut().acknowledged(value, offset, sent);
         } else {
             // Another bootstrap server can belong to another history.
             admin = Client { seed: client.seed ^ u64::from(number), ..client.clone() }.admin("producer");
-            create(&admin, lane, client.bootstrap.len()).await;
+            create(&admin, first.lane, client.bootstrap.len()).await;
         }
-        sleep(SEND_PAUSE).await;
+        sleep(PAUSE).await;
     }
 }
 
@@ -56,7 +56,7 @@ async fn create(admin: &Admin, lane: u32, nodes: usize) {
     admin.create_topics(&[topic], false).await.ok();
 }
 
-async fn send(admin: &Admin, value: Value) -> Option<i64> {
+async fn send(admin: &Admin, value: Value, acks: i16) -> Option<i64> {
     let name = TOPICS[value.lane as usize];
     let (topic, connection) = connection_to_leader(admin, &(name.to_owned(), 0)).await?;
     let mut batch = BatchBuilder::default();
@@ -68,10 +68,21 @@ async fn send(admin: &Admin, value: Value) -> Option<i64> {
     let records = Some(milena_protocol::Records::Bytes(batch.build().into_bytes()));
     let partition_data = vec![PartitionProduceData { index: 0, records }];
     let topic_data = vec![TopicProduceData { name: name.into(), topic_id: topic.0, partition_data }];
-    let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 2_000, topic_data };
+    let request = ProduceRequest { transactional_id: None, acks, timeout_ms: 2_000, topic_data };
     let response = connection.send(&request).await.ok()?;
     let partition = response.responses.first()?.partition_responses.first()?;
     (partition.error_code == 0).then_some(partition.base_offset)
+}
+
+/// Waits until the quorum has `count` voters, and all have caught up.
+pub(super) async fn await_voters(client: Client, count: usize) {
+    let admin = client.admin("auditor");
+    let caught_up = |quorum: QuorumDescription| {
+        quorum.voters.iter().filter(|it| it.log_end_offset >= quorum.high_watermark).count()
+    };
+    while admin.describe_quorum().await.map_or(0, caught_up) < count {
+        sleep(PAUSE).await;
+    }
 }
 
 /// Reads at least `offsets` from one replica. Retries after every error.
@@ -81,7 +92,7 @@ pub(super) async fn read(client: Client, topic: TopicId, node: NodeId, mut offse
         let fetched = fetch(&admin, topic, node, offsets.start).await.unwrap_or_default();
         match fetched.last_key_value() {
             Some((last, _)) => offsets.start = last + 1,
-            None => sleep(SEND_PAUSE).await,
+            None => sleep(PAUSE).await,
         }
         log.extend(fetched);
     }

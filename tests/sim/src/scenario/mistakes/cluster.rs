@@ -3,6 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::clients::{self, TIERED_LANE, TOPICS};
 use super::records::Records;
+use crate::Flaw;
 use crate::clients::Client;
-use crate::disk::{DATA, SECOND};
+use crate::disk::{DATA, SECOND, Value};
 use crate::faults::Faults;
 use crate::features::{Feature, Switches};
 use crate::history::History;
@@ -28,14 +30,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// A process that has not exited this long after the request for a shutdown is killed.
 const SHUTDOWN_MS_MAX: u64 = 10_000;
-const CALL_MS_MAX: u64 = 30_000;
+const CALL_MS_MAX: u64 = 45_000;
+/// The number of the first record in a second cluster.
+const SECOND_NUMBERS: u32 = 1_000_000;
 
 pub(super) struct Cluster {
     pub(super) nodes: Nodes,
     pub(super) client: Client,
     pub(super) records: Rc<RefCell<Records>>,
-    /// The cluster's layout, and all that the administrator has done.
-    pub(super) steps: Vec<String>,
+    /// The cluster's layout, and all that the administrator has done. `|` separates the rounds.
+    pub(super) steps: String,
     /// The last error with which each node has exited.
     pub(super) exits: BTreeMap<usize, String>,
     restarts: BTreeMap<usize, Instant>,
@@ -45,12 +49,12 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates the nodes of `seed` without starting them. Of the features, only tiering and backups apply.
-    pub(super) fn plan(seed: u64, switches: &Switches, history: &History) -> Self {
+    /// Creates the nodes of `seed` without starting them.
+    pub(super) fn plan(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &History) -> Self {
         let mut random = Random::new(seed ^ FEATURES);
         let features = [Feature::Tiering, Feature::Backup].into_iter();
         let features = features.filter(|it| switches.decide(*it, random.one_in(2))).collect();
-        let mut shape = Shape::small(features, &mut random);
+        let mut shape = Shape::small(flaw, features, &mut random);
         let tiered = features.has(Feature::Tiering).then(|| TOPICS[TIERED_LANE as usize].to_owned());
         shape.tier = Tier::new(tiered, features, &mut random);
         if let Some(Tier { backup: Some(backup), keys, .. }) = &mut shape.tier {
@@ -63,21 +67,23 @@ impl Cluster {
         Self::new(&shape, seed, Workload { features, topics: Vec::new(), model, background }, history)
     }
 
-    /// Creates a cluster with the same configuration, on other hosts and with another id.
-    pub(super) fn second(&self) -> Self {
-        Self::new(&self.shape().second(), !self.client.seed, self.workload.clone(), &self.client.history)
+    /// Creates a cluster with the same configuration on other hosts, and starts its producers.
+    pub(super) fn second(&self, has_same_id: bool) -> Self {
+        let shape = self.shape().second(has_same_id);
+        let second = Self::new(&shape, !self.client.seed, self.workload.clone(), &self.client.history);
+        second.start_producers(SECOND_NUMBERS);
+        second
     }
 
     fn new(shape: &Shape, seed: u64, workload: Workload, history: &History) -> Self {
         let (nodes, stop) = (create_nodes(shape, seed, &workload), CancellationToken::new());
         let Shape { nodes: count, voters, controllers, .. } = shape;
         let features = workload.features.names();
+        let acks = if shape.flaw == Some(Flaw::Acks) { 1 } else { -1 };
         Self {
-            client: Client { bootstrap: shape.bootstrap(), history: history.clone(), stop, seed, acks: -1 },
+            client: Client { bootstrap: shape.bootstrap(), history: history.clone(), stop, seed, acks },
             records: Rc::default(),
-            steps: vec![format!(
-                "{count} nodes, {controllers} controllers, {voters} initial voters, [{features}]"
-            )],
+            steps: format!("{count} nodes, {controllers} controllers, {voters} initial voters, [{features}]"),
             exits: BTreeMap::new(),
             restarts: BTreeMap::new(),
             client_host: milena_sim_runtime::add_host(&shape.host_name(0)),
@@ -87,9 +93,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn start_producers(&self) {
+    /// Starts one producer for each topic. Their first records have this `number`.
+    pub(super) fn start_producers(&self, number: u32) {
         for lane in self.lanes() {
-            let producer = clients::produce(self.client.clone(), lane, self.records.clone());
+            let producer =
+                clients::produce(self.client.clone(), Value { lane, number }, self.records.clone());
             task::spawn_on(self.client_host, OneThread(Box::pin(producer)));
         }
     }
@@ -108,6 +116,17 @@ impl Cluster {
 
     pub(super) fn shape(&self) -> Shape {
         self.node(1).shape.clone()
+    }
+
+    pub(super) fn backup_tier(&self) -> Option<Tier> {
+        self.shape().tier.filter(|tier| tier.backup.is_some())
+    }
+
+    /// Empties directories of stopped nodes.
+    pub(super) fn wipe(&self, ids: &[usize], dirs: &[&str]) {
+        for id in ids {
+            dirs.iter().for_each(|dir| self.node(*id).disk.mount(Path::new(dir), None));
+        }
     }
 
     /// Returns the log directories of each node.
@@ -130,9 +149,9 @@ impl Cluster {
         self.nodes.borrow_mut().iter_mut().filter_map(|node| node.shape.tier.as_mut()).for_each(change);
     }
 
-    pub(super) fn record_step(&mut self, step: String) {
+    pub(super) fn record_step(&mut self, step: &str) {
         tracing::info!("simulation: {step}");
-        self.steps.push(step);
+        self.steps += &format!(" {step};");
     }
 
     /// Starts those nodes of `ids` that are not running.

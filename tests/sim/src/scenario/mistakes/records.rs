@@ -1,6 +1,7 @@
 //! The records that a cluster must have. Each value is sent only once, so it identifies its record in all histories.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use milena_protocol::Timestamp;
 
@@ -11,23 +12,41 @@ pub(super) type Log = BTreeMap<i64, Value>;
 /// Records with their offsets.
 pub(super) type Required = BTreeSet<(Value, i64)>;
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Acknowledged {
+    pub(super) sent: Timestamp,
+    pub(super) offset: i64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Records {
     /// The records that were acknowledged or read, without those whose loss the administrator has caused or confirmed.
     pub(super) required: Required,
-    /// The last acknowledged record of each lane: the time at which it was sent, and its offset.
-    pub(super) newest: BTreeMap<u32, (Timestamp, i64)>,
+    acknowledged: BTreeMap<Value, Acknowledged>,
     predecessors: BTreeMap<Value, Value>,
 }
 
 impl Records {
     pub(super) fn acknowledged(&mut self, value: Value, offset: i64, sent: Timestamp) {
         self.required.insert((value, offset));
-        self.newest.insert(value.lane, (sent, offset));
+        self.acknowledged.insert(value, Acknowledged { sent, offset });
     }
 
-    /// Permits the loss of all records except `kept`.
-    pub(super) fn keep_only(&mut self, kept: &Required) {
+    pub(super) fn newest(&self, lane: u32) -> Option<Acknowledged> {
+        let all = Value { lane, number: 0 }..=Value { lane, number: u32::MAX };
+        self.acknowledged.range(all).next_back().map(|(_, record)| *record)
+    }
+
+    /// Returns one of `values` that was sent during `times` and acknowledged.
+    pub(super) fn sent_during(
+        &self,
+        mut values: impl Iterator<Item = Value>,
+        times: &Range<Timestamp>,
+    ) -> Option<Value> {
+        values.find(|value| self.acknowledged.get(value).is_some_and(|it| times.contains(&it.sent)))
+    }
+
+    pub(super) fn permit_loss_except(&mut self, kept: &Required) {
         self.required.retain(|record| kept.contains(record));
     }
 
@@ -37,12 +56,14 @@ impl Records {
             let problem = match log.get(offset) {
                 Some(found) if found == value => continue,
                 Some(found) if found < value => format!("was replaced by the older record {}", found.number),
-                _ => "is lost".to_owned(),
+                Some(found) => format!("was replaced by the newer record {}", found.number),
+                None => "is lost".to_owned(),
             };
             return Err(format!("record {} at offset {offset} {problem}", value.number));
         }
-        for (offset, value) in log {
-            let Some(found) = log.get(&(offset - 1)) else { continue };
+        for (offset, value) in log.iter().skip(1) {
+            let found =
+                log.get(&(offset - 1)).ok_or_else(|| format!("there is a gap before offset {offset}"))?;
             let known = self.predecessors.entry(*value).or_insert(*found);
             if known != found {
                 return Err(format!(
@@ -69,7 +90,7 @@ mod tests {
             (&[1, 3, 4, 5][..], 3, None),
             (&[1, 5], 1, None),
             (&[1, 3], 3, Some("record 4 at offset 2 is lost")),
-            (&[1, 5], 2, Some("record 3 at offset 1 is lost")),
+            (&[1, 5], 2, Some("record 3 at offset 1 was replaced by the newer record 5")),
             (&[1, 2], 2, Some("record 3 at offset 1 was replaced by the older record 2")),
             (&[1, 5, 4], 1, Some("two histories are mixed: record 4 at offset 2 follows 5 instead of 3")),
         ] {

@@ -11,7 +11,7 @@ const NEW_LOG_MARKER: &str = "__cluster_metadata-0/.milena_new_log";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
-    /// Mounts a snapshot or an old disk. Its files keep their ids.
+    /// Mounts a snapshot or an old disk. Its files keep their ids. Always adds [`NEW_LOG_MARKER`].
     Mount,
     /// Copies the files into an empty directory.
     NewFiles,
