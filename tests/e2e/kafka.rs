@@ -5,10 +5,14 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::kubernetes::Namespace;
+use crate::fixture::LIMIT;
+use crate::kubernetes::{Namespace, eventually};
 
 /// Seconds after which a hanging client is killed.
 const CLIENT_SECONDS_MAX: &str = "60";
+/// Even with `-E`, a consumer exits at these errors. Both can occur when a resource has just become Ready: cluster DNS caches a
+/// missing name for 30 seconds, and a broker can learn of a topic late.
+const START_ERRORS: [&str; 2] = ["Host resolution failure", "Unknown topic or partition"];
 
 /// A kcat client for one Kafka cluster.
 pub(crate) struct Kafka {
@@ -69,9 +73,18 @@ impl Kafka {
             .map(drop)
     }
 
+    /// Reads a topic to its end, and returns kcat's output. Starts again only after one of the [`START_ERRORS`].
+    pub(crate) fn read(&self, topic: &str, options: &[&str]) -> Result<String> {
+        let arguments = [&["-C", "-q", "-e", "-t", topic], options].concat();
+        eventually(LIMIT, "the client finds all leaders", || match self.kcat(&arguments, "") {
+            Err(error) if START_ERRORS.iter().any(|text| format!("{error:#}").contains(text)) => Err(error),
+            result => Ok(Some(result)),
+        })?
+    }
+
     /// Returns all records of the topic, sorted.
     pub(crate) fn consume_all(&self, topic: &str) -> Result<Vec<String>> {
-        Ok(sorted(&self.kcat(&["-C", "-q", "-e", "-t", topic, "-o", "beginning"], "")?))
+        Ok(sorted(&self.read(topic, &["-o", "beginning"])?))
     }
 
     /// Consumes the next `count` records as a member of `group`, commits and leaves. Returns the records sorted.

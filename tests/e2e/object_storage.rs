@@ -99,8 +99,8 @@ fn bob(fixture: &Fixture, properties: &[&str]) -> Result<Kafka> {
 
 /// Returns the committed records as `value partition offset`.
 fn committed(kafka: &Kafka, topic: &str) -> Result<BTreeSet<String>> {
-    let read = ["-C", "-q", "-e", "-t", topic, "-X", "isolation.level=read_committed", "-f", "%s %p %o\n"];
-    Ok(kafka.kcat(&read, "")?.lines().map(str::to_owned).collect())
+    let options = ["-X", "isolation.level=read_committed", "-f", "%s %p %o\n"];
+    Ok(kafka.read(topic, &options)?.lines().map(str::to_owned).collect())
 }
 
 /// Waits until the backup has everything up to now. The range in the status is updated too rarely for this.
