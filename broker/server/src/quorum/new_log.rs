@@ -11,7 +11,8 @@
 //! Every other log directory holds a copy of the last run's `.milena_home`. If a copy has a different id, the current metadata
 //! volume was not mounted in the last run.
 //!
-//! If all disks of a cluster were restored from copies, the cluster elects a leader once all voters are running.
+//! If all disks of a cluster were restored from copies, the cluster elects a leader once all voters are running. A single
+//! voter elects itself at once. It still writes these files, because the quorum can grow while it runs.
 
 use std::io;
 use std::path::Path;
@@ -52,7 +53,7 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     }
     if is_restored && !is_new {
         let directory = directory.display();
-        tracing::warn!(%directory, "the metadata log was restored from a copy; this voter must catch up on records that it may lack");
+        tracing::warn!(%directory, "the metadata log was restored from a copy or remounted after a crash; it may lack records");
     }
     if is_new || is_restored {
         disk.create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
@@ -100,16 +101,10 @@ fn write(disk: &dyn Disk, path: &Path, contents: &[u8]) -> anyhow::Result<()> {
     disk.replace(path, contents, true).with_context(|| format!("write {}", path.display()))
 }
 
-/// Returns true if the marker file exists. In a single-voter quorum the marker is removed, because there is no other voter to
-/// catch up with.
-pub(super) fn is_marked(disk: &dyn Disk, dir: &Path, voters: usize) -> anyhow::Result<bool> {
+/// Returns true if the marker file exists.
+pub(super) fn is_marked(disk: &dyn Disk, dir: &Path) -> anyhow::Result<bool> {
     let entries = disk.list(dir).with_context(|| format!("list {}", dir.display()))?;
-    let is_marked = entries.iter().any(|entry| entry.name == MARKER_FILE);
-    if is_marked && voters <= 1 {
-        unmark(disk, dir)?;
-        return Ok(false);
-    }
-    Ok(is_marked)
+    Ok(entries.iter().any(|entry| entry.name == MARKER_FILE))
 }
 
 /// Removes the marker file after the log has caught up.
@@ -136,14 +131,14 @@ mod tests {
         write(&disk, &data.join(META_PROPERTIES), b"").unwrap();
         write(&disk, &log.join("00000000000000000000.log"), b"").unwrap();
         mark_if_new(&disk, &config, &log).unwrap();
-        assert!(!is_marked(&disk, &log, 3).unwrap());
+        assert!(!is_marked(&disk, &log).unwrap());
 
         let other_volume = b"the id of another volume";
         write(&disk, &second.join(HOME_FILE), other_volume).unwrap();
         // A directory in place of the temporary file makes the replacement fail.
         disk.create_dir_all(&second.join(format!("{HOME_FILE}.tmp"))).unwrap();
         mark_if_new(&disk, &config, &log).unwrap();
-        assert!(is_marked(&disk, &log, 3).unwrap());
+        assert!(is_marked(&disk, &log).unwrap());
         assert_eq!(disk.read(&second.join(HOME_FILE)).unwrap(), b"");
 
         disk.inject_error(Call::Open, Some(Errno::MFILE.raw_os_error()));

@@ -108,15 +108,13 @@ impl Node {
         seed: u128,
         now: Timestamp,
     ) -> anyhow::Result<Self> {
-        if !voters::is_alone(&config) {
-            new_log::mark_if_new(&*disk, &config, &dir.metadata)?;
-        }
+        new_log::mark_if_new(&*disk, &config, &dir.metadata)?;
         let mut log = MetadataLog::open(disk.clone(), &dir.metadata, &config.properties, now)?;
         let (loader, history) = log.open_state()?;
         let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
         let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
         let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
-        let has_new_log = new_log::is_marked(&*disk, &dir.metadata, base.voters.len())?;
+        let has_new_log = new_log::is_marked(&*disk, &dir.metadata)?;
         let history = VoterHistory::new(base, history.recorded);
         let settings = Settings { has_new_log, ..settings(&config, dir.meta.directory_id) };
         let election = election_file.read()?;

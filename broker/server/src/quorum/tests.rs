@@ -22,6 +22,7 @@ mod levels;
 mod restore;
 mod snapshots;
 mod stalls;
+mod voters;
 
 pub(super) fn config(overrides: &[&str]) -> Arc<Config> {
     let overrides: Vec<String> = overrides.iter().map(|entry| (*entry).to_owned()).collect();
