@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use milena_tests::ports::free_port;
 use milena_tests::{Flavor, Role, TestCluster, eventually, java};
 
 use super::TIMEOUT;
@@ -111,6 +112,31 @@ fn a_voter_that_lost_its_directory_is_an_observer_until_it_is_added() {
     remove_directory(&cluster, 1, &former, 2);
     add(&cluster, 1);
     await_voters(&cluster, 2, &[1, 2, 3]);
+}
+
+#[test]
+fn brokers_restart_after_the_only_controller_has_moved() {
+    let mut cluster =
+        TestCluster::prepare_dynamic(&[Role::Controller, Role::Broker, Role::Broker], &[]).unwrap();
+    cluster.start_all().unwrap();
+    cluster.stop_all();
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    cluster.configure(1, &[("listeners", &format!("CONTROLLER://{address}"))]).unwrap();
+    for id in 1..=3 {
+        cluster.configure(id, &[("controller.quorum.bootstrap.servers", &address)]).unwrap();
+    }
+    cluster.launch(1).unwrap();
+    cluster.restart(2).unwrap();
+    cluster.stop(2);
+    cluster.restart(2).unwrap();
+    let bootstrap = cluster.node(2).bootstrap();
+    let status = java::tool(TOOL, &["--bootstrap-server", &bootstrap, "describe", "--status"]).unwrap();
+    assert!(status.contains(&address), "{status}");
+
+    // Broker 3 knows the new epoch but lacks its records, as after a kill before the first fetch.
+    let state = |id| cluster.node(id).dir().join("data/__cluster_metadata-0/quorum-state");
+    std::fs::copy(state(2), state(3)).unwrap();
+    cluster.restart(3).unwrap();
 }
 
 /// Makes node 3, which runs Apache Kafka, the only electable voter. The other running voter lacks the latest record.

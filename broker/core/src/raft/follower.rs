@@ -193,6 +193,14 @@ impl Raft {
         let epoch = self.election.epoch;
         self.observe_leader(context, response.epoch, response.leader, &response.endpoints);
         let is_current = response.epoch == epoch && self.election.epoch == epoch;
+        // Only the leader responds without an error. It can have moved since this node's log recorded its address.
+        if is_current
+            && (response.error, response.leader) == (ErrorCode::None, self.election.leader)
+            && self.leader_address().is_some_and(|known| known != *from)
+            && voters::address(&response.endpoints, &self.settings.listener).is_some()
+        {
+            self.leader_endpoints.clone_from(&response.endpoints);
+        }
         let is_from_leader = self.leader_address().as_ref() == Some(from);
         let is_leader = is_from_leader && response.leader == self.election.leader;
         let has_resigned = response.error == ErrorCode::NotLeaderOrFollower && is_current && is_leader;

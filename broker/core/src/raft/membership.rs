@@ -166,6 +166,15 @@ impl Raft {
         voters.with(self.local_voter())
     }
 
+    /// Returns the voter set that a new leader of a dynamic quorum must write in its first batch. That is necessary if the log is
+    /// empty, or if the leader's own entry is outdated: only followers send UpdateRaftVoter.
+    pub fn voters_to_record(&self) -> Option<VoterSet> {
+        let current = self.voters.current();
+        let updated = if self.is_voter() { current.with(self.local_voter()) } else { current.clone() };
+        let is_needed = self.log_end.offset == Offset::ZERO || updated != *current;
+        (current.kraft_version > 0 && is_needed).then_some(updated)
+    }
+
     /// Returns this replica's voter entry.
     pub(super) fn local_voter(&self) -> Voter {
         Voter {

@@ -259,7 +259,7 @@ impl MetadataLog {
         Ok((loader, snapshot.voters.as_ref().map(voters::from_record)))
     }
 
-    /// Appends the first batch of an epoch: the leader change record, plus the voter set if the log does not contain it yet.
+    /// Appends the first batch of an epoch: the leader change record, and then the voter set `recorded`.
     pub(super) fn append_epoch_start(
         &mut self,
         leader: NodeId,

@@ -294,9 +294,7 @@ impl Node {
             }
             Output::Lead { epoch, voters, granting } => {
                 debug_assert!(self.pending_replies.is_empty(), "no response waits from an earlier epoch");
-                let current = self.raft.voters();
-                let is_recorded = self.log.end().offset > Offset(0);
-                let recorded = Some(current).filter(|set| set.kraft_version > 0 && !is_recorded).cloned();
+                let recorded = self.raft.voters_to_record();
                 self.log.append_epoch_start(
                     self.config.node_id,
                     epoch,
@@ -306,7 +304,9 @@ impl Node {
                     now,
                 )?;
                 self.log.flush(now)?;
-                self.activate_at = Some(self.log.end().offset);
+                let end = self.log.end().offset;
+                self.activate_at = Some(end);
+                inputs.extend(recorded.map(|voters| Input::Voters { offset: end + -1, voters }));
                 inputs.push_back(Input::Flushed(self.log.end()));
                 self.actions.push(Action::Clock(ClockOffset { controller_epoch: epoch, clock_offset_ms: 0 }));
                 tracing::info!(epoch = epoch.0, "this node leads the metadata quorum");
