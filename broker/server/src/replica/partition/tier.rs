@@ -113,10 +113,13 @@ impl RemotePart<'_> {
     }
 
     /// Discards the remote part if the topic is neither tiered nor restored. The caller holds the directory lock.
+    ///
+    /// Only the leader does this, and the followers copy its log start. Replicas read the configuration at different times, so
+    /// they would otherwise disagree if tiering is soon turned on again.
     pub(super) fn discard_unless_tiered(&self) -> Result<(), Failure> {
         debug_assert!(self.0.is_retired.is_locked(), "the caller holds the directory lock");
         let TierState { remote, keeps_remote, .. } = TierState::of(self.0);
-        if keeps_remote || remote.is_empty() {
+        if keeps_remote || remote.is_empty() || !self.0.progress().is_leader {
             return Ok(());
         }
         let discarded = self.0.change_log(|log| log.advance_start(remote.end));

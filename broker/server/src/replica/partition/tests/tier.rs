@@ -115,6 +115,22 @@ fn topic_that_is_no_longer_tiered_starts_at_its_local_records() {
 }
 
 #[test]
+fn follower_of_a_topic_that_is_no_longer_tiered_keeps_its_start_until_it_leads() {
+    let disk = MemDisk::new();
+    let follower = mk_offloaded(&disk);
+    follower.follow(LeaderEpoch(1), 1);
+    change(&follower, |config| config.remote_storage_enable = false);
+    assert_eq!((follower.clean(), RemotePart(&follower).plan_offload()), (Ok(0), Ok(None)));
+    assert_eq!(offsets(&follower), [0, 3, 5]);
+
+    let restarted =
+        open_without_leadership(&disk.crash(Survival::All), |_| {}, LogOpenOptions::default(), None);
+    assert_eq!((restarted.clean(), offsets(&restarted)), (Ok(0), [0, 3, 5]));
+    lead(&restarted, 2, &[1]);
+    assert_eq!((restarted.clean(), offsets(&restarted)), (Ok(0), [3, 3, 5]));
+}
+
+#[test]
 fn collection_waits_for_the_start_of_every_replica() {
     let partition = mk_offloaded(&MemDisk::new());
     RemotePart(&partition).expire(Offset(2), EPOCH).unwrap();
