@@ -4,6 +4,7 @@ use milena_core::config::effective::TopicConfig;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_storage::Retention;
 
+use super::retention_limit::is_nearly_full;
 use super::tier::{RemotePart, remote_part};
 use super::{DeferredProducers, Failure, Partition};
 use crate::runtime::clock::now;
@@ -23,11 +24,7 @@ impl Partition {
             if !config.cleanup_delete {
                 return Ok(0);
             }
-            let mut retention = total_retention(&config, now);
-            if !remote_part(&self.log()).is_empty() && !RemotePart(self).may_expire_unlisted(&config, now) {
-                // Pause retention by time: deleting a segment also discards the remote part, whose timestamps can be later.
-                retention.age_ms_max = None;
-            }
+            let retention = self.segment_retention(&config, now);
             let rolled = self.roll_if_expired(now, retention, self.high_watermark());
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
             let limit = self.retention_limit().deletable_end(now, retention);
@@ -38,6 +35,18 @@ impl Partition {
             rolled.and(flushed).and(deleted)
         })?;
         Ok(deleted.unwrap_or(0))
+    }
+
+    /// Returns the limits by which local segments can be deleted without a listing of the bucket. Blocks.
+    fn segment_retention(&self, config: &TopicConfig, now: Timestamp) -> Retention {
+        let (dir, has_remote) = (self.dir(), !remote_part(&self.log()).is_empty());
+        // All restored records have expired `retention.ms` after the restore. Only tiering adds newer ones to the remote part.
+        let has_expired = config.restored_at.is_some_and(|at| now.ms_since(at) > config.retention_ms)
+            && !(has_remote && config.remote_storage_enable);
+        // Deleting a segment also discards the remote part, whose timestamps can be later.
+        let waits = has_remote || is_paused(config, now);
+        let ignores_age = waits && !(has_expired && (dir.health.is_full() || is_nearly_full(&dir)));
+        retention_of(if ignores_age { -1 } else { config.retention_ms }, config.retention_bytes)
     }
 
     /// Rolls if the log ends at or below `limit`, and all its records have expired. The caller holds the directory lock.
@@ -129,9 +138,12 @@ impl Partition {
     }
 }
 
+fn is_paused(config: &TopicConfig, now: Timestamp) -> bool {
+    config.restored_at.is_some_and(|at| now.ms_since(at) < RESTORE_PAUSE_MS)
+}
+
 pub(super) fn total_retention(config: &TopicConfig, now: Timestamp) -> Retention {
-    let is_paused = config.restored_at.is_some_and(|at| now.ms_since(at) < RESTORE_PAUSE_MS);
-    retention_of(if is_paused { -1 } else { config.retention_ms }, config.retention_bytes)
+    retention_of(if is_paused(config, now) { -1 } else { config.retention_ms }, config.retention_bytes)
 }
 
 /// Converts the values of two retention keys. A negative value means no limit.

@@ -5,13 +5,11 @@
 
 use std::ops::Range;
 
-use milena_core::config::effective::TopicConfig;
 use milena_core::remote::Limits;
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::Log;
 
 use super::retention::{retention_of, total_retention};
-use super::retention_limit::is_nearly_full;
 use super::{Failure, Partition};
 use crate::runtime::clock::now;
 
@@ -135,15 +133,6 @@ impl RemotePart<'_> {
     fn may_offload(&self) -> bool {
         let state = TierState::of(self.0);
         state.copies && state.is_confirmed
-    }
-
-    /// Returns true if the disk is nearly full, and a topic that is not tiered was restored more than `retention.ms` ago. Its
-    /// remote part has then expired, so retention needs no listing to check that. Blocks.
-    pub(super) fn may_expire_unlisted(&self, config: &TopicConfig, now: Timestamp) -> bool {
-        let dir = self.0.dir();
-        !config.remote_storage_enable
-            && config.restored_at.is_some_and(|at| now.ms_since(at) > config.retention_ms)
-            && (dir.health.is_full() || is_nearly_full(&dir))
     }
 }
 

@@ -226,3 +226,23 @@ fn nearly_full_disk_expires_a_restored_log_without_a_listing() {
         CLOCK_OFFSET_MS.set(0);
     }
 }
+
+#[test]
+fn nearly_full_disk_shortens_the_pause_after_a_restore_to_the_retention() {
+    const HOUR_MS: i64 = 60 * 60 * 1_000;
+    for (percent, restored_hours, has_expired) in [(90, 3, false), (91, 1, false), (91, 3, true)] {
+        for start in [0, 3] {
+            let partition = mk_offloaded(&MemDisk::new());
+            partition.move_start(Offset(start)).unwrap();
+            USED_PERCENT.set(Some(percent));
+            CLOCK_OFFSET_MS.set(4 * HOUR_MS);
+            change(&partition, |config| {
+                (config.remote_storage_enable, config.retention_ms) = (false, 2 * HOUR_MS);
+                config.restored_at = Some(now().plus_ms(-restored_hours * HOUR_MS));
+            });
+            partition.clean().unwrap();
+            assert_eq!(partition.log_start_offset(), Offset(if has_expired { 5 } else { start }));
+            CLOCK_OFFSET_MS.set(0);
+        }
+    }
+}
