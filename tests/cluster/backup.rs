@@ -2,6 +2,7 @@
 
 mod cleaning;
 mod fixture;
+mod lag;
 mod losses;
 mod s3;
 mod sources;

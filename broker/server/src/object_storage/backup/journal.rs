@@ -195,7 +195,8 @@ impl Run {
         loop {
             let room = self.uploads.reserve().await?;
             let contents = self.leaders.copy(JOURNAL_BYTES_MAX).await?;
-            let (is_partial, covered) = (contents.is_partial, contents.is_covered.then_some(tick.time));
+            let is_partial = contents.is_partial;
+            let covered = contents.is_covered.then_some(contents.uncommitted_since.unwrap_or(tick.time));
             let decided = if is_partial { Vec::new() } else { std::mem::take(&mut decided) };
             let (name, image, stored_below) =
                 (self.name, image.clone(), self.store.status.borrow().stored_below);

@@ -72,7 +72,7 @@ pub(super) struct Target {
     log_start: Offset,
     floor: Option<Offset>,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    high_watermark: Offset,
+    pub(super) high_watermark: Offset,
     /// True if an earlier journal of the same tick already has an entry for the partition.
     is_begun: bool,
 }

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use milena_core::fetcher::Key;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
 use milena_core::remote::{Claim, Entry};
-use milena_protocol::{LeaderEpoch, NodeId, Timestamp};
+use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 use milena_sync::Mutex;
 
 use super::blocking;
@@ -35,6 +35,8 @@ pub(super) struct Contents {
     pub(super) is_partial: bool,
     /// True if this is the tick's last journal, and no partition is `Pending`.
     pub(super) is_covered: bool,
+    /// The first tick that saw a record that is still uncommitted. No journal has it, although `acks=1` has acknowledged it.
+    pub(super) uncommitted_since: Option<Timestamp>,
 }
 
 /// The state of the partitions that this broker leads, during one run.
@@ -59,6 +61,8 @@ struct Table {
     pending: BTreeSet<Key>,
     /// One `Pending` partition, and the time at which it was first seen here. A warning names it if it stays `Pending`.
     delayed: Option<(Key, Timestamp)>,
+    /// For each partition with uncommitted records: a log end above the high watermark, and the tick that saw it.
+    uncommitted: BTreeMap<Key, (Offset, Timestamp)>,
     /// The entries of the next journal.
     copied: BTreeMap<Key, Copied>,
 }
@@ -84,6 +88,7 @@ impl Leaders {
             responded: Responded::new(),
             pending: BTreeSet::new(),
             delayed: None,
+            uncommitted: BTreeMap::new(),
             copied: BTreeMap::new(),
         };
         Self { table: Arc::new(Mutex::new(table)), jobs: Vec::new() }
@@ -102,6 +107,7 @@ impl Leaders {
             // one tick. The second call is for restores: they need an image that was read after the high watermarks.
             table.follow(image());
             let targets = table.targets(tick, &responded);
+            table.track_uncommitted(&targets, tick.time);
             table.follow(image());
             table.cover_coordinators(responded);
             (table.jobs(targets), table.image.clone())
@@ -171,6 +177,7 @@ impl Table {
         if let Some(epoch) = self.led.remove(&key) {
             self.cursors.remove(&key);
             self.pending.remove(&key);
+            self.uncommitted.remove(&key);
             self.add(claim_only(key, epoch, Claim::Released).into());
         }
     }
@@ -196,6 +203,17 @@ impl Table {
             Target::take(partition, tick, &self.chunks, &self.changed)
         };
         with_yields(self.pending.iter()).filter_map(target).collect()
+    }
+
+    fn track_uncommitted(&mut self, targets: &[Target], time: Timestamp) {
+        for target in with_yields(targets.iter()) {
+            let (key, end) = (target.partition.key(), target.partition.progress().log_end);
+            let seen = self.uncommitted.remove(&key).into_iter().chain([(end, time)]);
+            // An earlier end is above the present one if this replica was a follower between two ticks.
+            let oldest =
+                seen.map(|(it, time)| (it.min(end), time)).find(|(it, _)| *it > target.high_watermark);
+            self.uncommitted.extend(oldest.map(|oldest| (key, oldest)));
+        }
     }
 
     fn cover_coordinators(&mut self, responded: Responded) {
@@ -245,7 +263,8 @@ impl Table {
             entries.push(copied.entry);
             parts.extend(copied.parts);
         }
-        Contents { entries, parts, is_partial, is_covered: self.pending.is_empty() }
+        let uncommitted_since = self.uncommitted.values().map(|(_, time)| *time).min();
+        Contents { entries, parts, is_partial, is_covered: self.pending.is_empty(), uncommitted_since }
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) struct Upload {
     pub(super) parts: Vec<Bytes>,
     /// The time of the tick, if this is the tick's last journal.
     pub(super) ends_tick: Option<Timestamp>,
-    /// The time of the tick, if this is the tick's last journal and no partition is `Pending`.
+    /// The time up to which all writes are backed up, if this is the tick's last journal and no partition is `Pending`.
     pub(super) covered: Option<Timestamp>,
 }
 
