@@ -1,7 +1,7 @@
 //! Tests backups and restores. The bucket is a directory, except in `s3`.
 
 mod cleaning;
-mod fixture;
+pub(crate) mod fixture;
 mod lag;
 mod losses;
 mod s3;

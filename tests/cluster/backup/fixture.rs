@@ -35,7 +35,7 @@ pub(super) fn url(storage: &ObjectStorage) -> &str {
 }
 
 /// Runs `milena backup` and returns the rows of its table. The error has the exit status and the message.
-pub(super) fn backup_tool(storage: &ObjectStorage, arguments: &[&str]) -> anyhow::Result<Vec<Value>> {
+pub(crate) fn backup_tool(storage: &ObjectStorage, arguments: &[&str]) -> anyhow::Result<Vec<Value>> {
     let mut command = Command::new(paths::binary("milena"));
     command.arg("backup").args(arguments).args(["-o", "json"]).envs(storage.variables());
     for (key, value) in storage.keys() {

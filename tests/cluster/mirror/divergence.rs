@@ -4,13 +4,16 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use milena_tests::{Flavor, eventually, java, paths};
+use milena_protocol::Timestamp;
+use milena_protocol::records::{BatchBuilder, NewRecord};
+use milena_tests::{Flavor, ObjectStorage, eventually, now_ms, request};
 
 use super::data::{append, create_topic, only, read, topic_config, trim};
 use super::pair::Pair;
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
-use crate::retried::retry;
+use crate::backup::fixture::backup_tool;
+use crate::retried::{retry, send};
 
 /// A partition of the same mirror that does not diverge.
 const HEALTHY: (&str, i32) = ("healthy", 0);
@@ -56,14 +59,29 @@ fn source_that_deleted_uncopied_records_fails() {
 
 #[test]
 fn compaction_during_an_outage_fails_the_copy_only_after_the_delete_retention() {
-    let mut pair = Pair::prepare(Flavor::Milena, 1, &[("log.cleaner.backoff.ms", "200")]).launch();
-    let compact = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0.01")];
+    compact_during_an_outage(None);
+}
+
+#[test]
+fn restore_does_not_hide_the_length_of_an_outage() {
+    compact_during_an_outage(Some(&ObjectStorage::directory().unwrap()));
+}
+
+/// With a `backup`, the target loses its disk in the outage.
+fn compact_during_an_outage(backup: Option<&ObjectStorage>) {
+    const OUTAGE_MS: i64 = 100_000_000;
+    let mut pair = Pair::prepare(Flavor::Milena, 1, &[("log.cleaner.backoff.ms", "200")]);
+    pair.target.configure(1, &backup.map(ObjectStorage::keys).unwrap_or_default()).unwrap();
+    let mut pair = pair.launch();
+    let compact =
+        [("cleanup.policy", "compact"), ("segment.index.bytes", "12"), ("min.cleanable.dirty.ratio", "0.01")];
     let (expired, topics) = (("expired", 0), ["expired", HEALTHY.0]);
     let overwrite = |pair: &Pair, topic: &str| {
-        let mut command = Command::new(paths::binary("milena"));
-        command.args(["kafka-console-producer", "--topic", topic, "--reader-property", "parse.key=true"]);
-        command.arg("--bootstrap-server").arg(pair.source.bootstrap());
-        java::run(command, "key\tvalue\n").unwrap();
+        let timestamp = Timestamp(now_ms() - if topic == expired.0 { OUTAGE_MS } else { 0 });
+        let mut batch = BatchBuilder::default();
+        batch.push(NewRecord { timestamp, key: Some(b"key"), value: Some(b"value"), ..NewRecord::default() });
+        let request = request::produce((topic, 0), 1, batch.build().into_bytes());
+        send(&pair.source, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
     };
     for topic in topics {
         create_topic(&pair.source, topic, &compact);
@@ -73,14 +91,28 @@ fn compaction_during_an_outage_fails_the_copy_only_after_the_delete_retention() 
     pair.await_copy(expired);
     pair.await_copy(HEALTHY);
     let before = read(&pair.target, expired);
+    if let Some(backup) = backup {
+        eventually("a backup of both records", TIMEOUT, || {
+            let rows = backup_tool(backup, &["describe"]).ok()?;
+            topics
+                .iter()
+                .all(|topic| rows.iter().any(|row| row["topic"] == *topic && row["end"] == 1))
+                .then_some(())
+        });
+    }
 
     pair.target.stop(1);
     for topic in topics {
         (0..3).for_each(|_| overwrite(&pair, topic));
         eventually("the compaction", TIMEOUT, || (read(&pair.source, (topic, 0)).len() <= 2).then_some(()));
     }
-    let segment = pair.target.node(1).dir().join("data/expired-0/00000000000000000000.log");
-    fs::File::open(segment).unwrap().set_modified(SystemTime::now() - Duration::from_secs(100_000)).unwrap();
+    let data = pair.target.node(1).dir().join("data");
+    if backup.is_some() {
+        fs::remove_dir_all(data).unwrap();
+    } else {
+        let segment = fs::File::open(data.join("expired-0/00000000000000000000.log")).unwrap();
+        segment.set_modified(SystemTime::now() - Duration::from_millis(OUTAGE_MS.unsigned_abs())).unwrap();
+    }
     pair.target.restart(1).unwrap();
 
     let row = pair.await_row(expired, |row| row.state == "failed");

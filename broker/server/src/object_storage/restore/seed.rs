@@ -194,7 +194,7 @@ impl Seeding {
             added =
                 coordinator.into_added(&self.plan.point, &self.image, self.time()).with_context(context)?;
         }
-        Ok(SeededLog { seed, offsets: log.finish(&added)? })
+        Ok(SeededLog { seed, offsets: log.finish(&added, self.plan.point.time)? })
     }
 
     /// Returns the time of the restore, which is the start of the new timeline. It does not change when seeding is retried.

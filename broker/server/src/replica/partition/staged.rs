@@ -10,7 +10,7 @@ use milena_core::mirror::TopicState;
 use milena_core::partition::Replica;
 use milena_core::remote::PartitionCut;
 use milena_protocol::records::{BatchBuilder, RecordBatch};
-use milena_protocol::{LeaderEpoch, NodeId, Offset, TopicId};
+use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
 use milena_storage::{AssignedBatch, Disk, EpochStart, Log, LogConfig, LogOpenOptions, StorageError, dir};
 
 use super::follow::{groups, placed};
@@ -76,7 +76,11 @@ impl StagedLog {
     }
 
     /// Appends `added` after the restored records, and writes the log's other files. Returns the range of its offsets.
-    pub(crate) fn finish(mut self, added: &[RecordBatch]) -> Result<Range<Offset>, StorageError> {
+    pub(crate) fn finish(
+        mut self,
+        added: &[RecordBatch],
+        backed_up_at: Timestamp,
+    ) -> Result<Range<Offset>, StorageError> {
         if self.log.end_offset() < self.restored.end {
             // The last batches were compacted or omitted. Append an empty batch, so that their offsets are not assigned again.
             let base_offset = self.restored.end + -1;
@@ -98,7 +102,7 @@ impl StagedLog {
         }
         // Write the topic id after the batches, because the first append would sync its file.
         dir::write_topic_id(&*self.disk, self.log.dir(), self.topic_id)?;
-        self.log.finish_restored(start, &self.epochs)?;
+        self.log.finish_restored(start, &self.epochs, backed_up_at)?;
         Ok(start..end)
     }
 
