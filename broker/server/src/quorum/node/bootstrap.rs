@@ -72,20 +72,39 @@ impl Node {
         let new =
             format::first_records(&*self.disk, &self.dir, self.config.properties.int(&MIN_INSYNC_REPLICAS))?;
         let Some(restored) = restored else { return self.append(&new, now) };
+        let is_clone = self.config.restore_settings()?.from.is_some();
         // One at a time, because the restored `metadata.version` selects the format of the later records.
-        with_initial_users(restored, new).chunks(1).try_for_each(|record| self.append(record, now))
+        with_initial_users(restored, new, is_clone).chunks(1).try_for_each(|record| self.append(record, now))
     }
 }
 
-/// Adds the users of `new` to the transaction `restored`. A restored user keeps its password, which may be the newer one.
-fn with_initial_users(mut restored: Vec<MetadataRecord>, new: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
+/// For a clone, adds the users of `new` to the transaction `restored`. A restored user keeps its password, which may be the newer
+/// one. A cluster that restores its own backup has created its initial users before, so the missing ones were deleted.
+fn with_initial_users(
+    mut restored: Vec<MetadataRecord>,
+    new: Vec<MetadataRecord>,
+    is_clone: bool,
+) -> Vec<MetadataRecord> {
     let user = |record: &MetadataRecord| match record {
         MetadataRecord::UserScramCredentialRecord(credential) => Some(credential.name.clone()),
         _ => None,
     };
     let known: BTreeSet<ByteString> = restored.iter().filter_map(user).collect();
+    let users: BTreeSet<ByteString> =
+        new.iter().filter_map(user).filter(|name| !known.contains(name)).collect();
+    if users.is_empty() {
+        return restored;
+    }
+    if !is_clone {
+        tracing::warn!(
+            ?users,
+            "not creating the initial users that the backup lacks; only a restore with restore.from does"
+        );
+        return restored;
+    }
+    tracing::warn!(?users, "creating the initial users that the backup lacks");
     let end = restored.pop();
-    restored.extend(new.into_iter().filter(|record| user(record).is_some_and(|name| !known.contains(&name))));
+    restored.extend(new.into_iter().filter(|record| user(record).is_some_and(|name| users.contains(&name))));
     restored.extend(end);
     restored
 }

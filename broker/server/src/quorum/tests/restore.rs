@@ -49,8 +49,14 @@ async fn new_cluster_waits_while_the_bucket_fails_but_a_restart_does_not() {
 }
 
 #[test]
-fn restore_needs_the_current_epoch_and_adds_only_missing_initial_users() {
-    let config = config(&["object.storage.url=file:///unused", "create.users=old:a,new:b"]);
+fn restore_needs_the_current_epoch_and_only_a_clone_adds_missing_initial_users() {
+    assert!(adds_missing_user(&["restore.from=file:///source"]));
+    assert!(!adds_missing_user(&[]));
+}
+
+fn adds_missing_user(overrides: &[&str]) -> bool {
+    let config =
+        config(&[&["object.storage.url=file:///unused", "create.users=old:a,new:b"], overrides].concat());
     let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
     let now = Timestamp(1);
     let dir = LogDir::open(&config, &disk, now).unwrap();
@@ -70,8 +76,9 @@ fn restore_needs_the_current_epoch_and_adds_only_missing_initial_users() {
     node.bootstrap(now, epoch, Some(restored_records(&backup, &restoration).unwrap())).unwrap();
     node.flush(now).unwrap();
     let image = node.image();
-    assert!(is_importing(image) && image.credential("new", 1).is_some());
+    assert!(is_importing(image));
     assert_eq!((image.credential("old", 1), image.credential("old", 2)), (Some(&old), None));
+    image.credential("new", 1).is_some()
 }
 
 #[test]
