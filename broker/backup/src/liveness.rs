@@ -1,4 +1,4 @@
-//! Prevents a restore while the old brokers still run. Controllers attempt a restore when they have lost their metadata log.
+//! Prevents a restore while other brokers write to the URL. They belong to a second cluster, or have lost their controllers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,33 +7,23 @@ use futures::future::try_join;
 use milena_core::clamp;
 use milena_core::remote::{JournalName, MARGIN_MS_MAX};
 use milena_protocol::{NodeId, Timestamp};
-use milena_storage::pack;
 use tokio::time::{Instant, sleep};
 
 use super::index::{Index, Order};
 use super::prepare::check_listing;
-use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, RestoreSettings, concurrently, damaged};
+use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently};
 
 /// The time that the upload of a journal is expected to take.
 const UPLOAD_MS: i64 = 500;
 
-/// Fails if the old cluster still writes journals. Does nothing if the `restore.*` keys select a backup explicitly.
+/// Fails if a cluster still writes journals to the bucket of `own`.
 ///
-/// Examines the newest timeline that has journals, if it belongs to `cluster_id`. If one of its journals is recent, this call
-/// waits until the next one is overdue. It fails if a new journal appears in that time.
+/// Examines the newest timeline that has journals. If one of them is recent, this call waits until the next one is overdue. It
+/// fails if a new journal appears in that time.
 ///
 /// The caller sets `extra_wait` after a failed attempt to restore. The bucket may have been down, so running brokers may have no
 /// recent journal. This call then checks that the bucket accepts a write, waits in any case, and adds `extra_wait` to the wait.
-pub async fn check_stopped(
-    own: &Backup,
-    settings: &RestoreSettings,
-    cluster_id: &str,
-    interval_ms: i64,
-    extra_wait: Duration,
-) -> Result<(), BackupError> {
-    if !settings.is_automatic() {
-        return Ok(());
-    }
+pub async fn check_stopped(own: &Backup, interval_ms: i64, extra_wait: Duration) -> Result<(), BackupError> {
     let Some((backup, nodes)) = last_with_journals(own).await? else { return Ok(()) };
     let now = own.timeline.started();
     let margin_ms = interval_ms.saturating_add(MARGIN_MS_MAX);
@@ -54,11 +44,6 @@ pub async fn check_stopped(
         return Ok(());
     }
     let newest = known.iter().map(|name| name.time).max().unwrap_or(from);
-    let key = backup.timeline.start_key();
-    if pack::decode_start(&backup.required(&key).await?).map_err(|error| damaged(&key, error))? != cluster_id
-    {
-        return Ok(());
-    }
     // Wait until the next journal is due. Clocks can be wrong, so limit this estimate: at most one interval, and at least
     // `UPLOAD_MS` if the interval is that long.
     let due_ms =
@@ -75,8 +60,8 @@ pub async fn check_stopped(
         return Ok(());
     }
     Err(backup.rejected(format!(
-        "is still written by the brokers {running:?} of this cluster; recover the controllers' metadata log, \
-         or stop all old nodes to restore the backup"
+        "is still written by the brokers {running:?}; if they are another cluster, give this one its own object.storage.url; \
+         otherwise recover the controllers' metadata log, or stop all old nodes to restore the backup"
     )))
 }
 

@@ -36,7 +36,7 @@ pub struct RestoreSettings {
 }
 
 impl RestoreSettings {
-    pub(super) fn is_automatic(&self) -> bool {
+    fn is_automatic(&self) -> bool {
         self.from.is_none() && self.timeline.is_none() && self.time.is_none()
     }
 }

@@ -385,19 +385,14 @@ async fn attempt_has_no_objects_before_it_begins_or_after_it_is_discarded() {
 }
 
 #[tokio::test]
-async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
+async fn restore_waits_only_while_a_cluster_stores_journals() {
     let memory = MemoryBucket::new(0);
     let backup = mk_filled(&memory, [0..9, 0..9]).await;
     // With this interval, a wait would exceed the timeout.
-    for (second, settings, id) in [(200, latest(), "old"), (9, latest(), "new"), (9, until(at(5)), "old")] {
-        let own = mk_backup(&memory, second);
-        let check = tokio::time::timeout(
-            Duration::from_secs(30),
-            check_stopped(&own, &settings, id, 100_000, Duration::ZERO),
-        );
-        check.await.unwrap().unwrap();
-    }
-    let (own, settings) = (mk_backup(&memory, 9), latest());
+    let later = mk_backup(&memory, 200);
+    let check = check_stopped(&later, 100_000, Duration::ZERO);
+    tokio::time::timeout(Duration::from_secs(30), check).await.unwrap().unwrap();
+    let own = mk_backup(&memory, 9);
     let broker = async {
         for sequence in 9..3000 {
             put_journal(&backup, mk_journal(JournalName { node: NodeId(1), time: at(9), run: 1, sequence }))
@@ -408,9 +403,9 @@ async fn automatic_restore_waits_only_while_the_same_cluster_stores_journals() {
     tokio::select! {
         biased;
         () = broker => panic!("the check does not end"),
-        result = check_stopped(&own, &settings, "old", 20, Duration::ZERO) => assert_fails(result, "written by the brokers {1}"),
+        result = check_stopped(&own, 20, Duration::ZERO) => assert_fails(result, "written by the brokers {1}"),
     }
-    check_stopped(&own, &settings, "old", 20, Duration::ZERO).await.unwrap();
+    check_stopped(&own, 20, Duration::ZERO).await.unwrap();
 }
 
 #[tokio::test]
@@ -418,13 +413,13 @@ async fn repeated_attempt_finds_brokers_that_resume_their_uploads() {
     for (node, second) in [(1, 205), (1, 9), (7, 9)] {
         let memory = MemoryBucket::new(0);
         let backup = mk_filled(&memory, [0..9, 0..9]).await;
-        let (own, settings) = (mk_backup(&memory, 200), latest());
+        let own = mk_backup(&memory, 200);
         let broker = async {
             tokio::time::sleep(Duration::from_millis(600)).await;
             let name = JournalName { node: NodeId(node), time: at(second), run: 1, sequence: 9 };
             put_journal(&backup, mk_journal(name)).await;
         };
-        let check = || check_stopped(&own, &settings, "old", 20, Duration::from_secs(1));
+        let check = || check_stopped(&own, 20, Duration::from_secs(1));
         assert_fails(futures::future::join(broker, check()).await.1, &format!("by the brokers {{{node}}}"));
         // While writes fail, the absence of new journals proves nothing.
         memory.set_faults(Faults { late_percent: 100, ..Faults::default() });

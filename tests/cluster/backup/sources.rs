@@ -4,7 +4,7 @@ use anyhow::ensure;
 use milena_protocol::ErrorCode;
 use milena_tests::{ObjectStorage, eventually};
 
-use super::fixture::{backup_tool, damage, directory, start, url};
+use super::fixture::{BACKUP, backup_tool, damage, directory, start, url};
 use crate::TIMEOUT;
 use crate::requests::create;
 use crate::retried::retry;
@@ -99,4 +99,28 @@ fn restore_waits_at_a_damaged_journal_and_at_a_time_without_a_backup() {
     tiered.cluster.configure(1, &[("restore.time", time.as_str())]).unwrap();
     tiered.restart(1);
     tiered.assert_reads(PARTITION, 0..10);
+}
+
+#[test]
+fn second_cluster_waits_until_it_has_its_own_url() {
+    let original = start(directory(), 1, &[]);
+    original.create_with(TOPIC, 1, &[]);
+    original.append(PARTITION, 0..10, recent);
+    let time = original.await_backup();
+    let (mut copy, other_id) =
+        (Tiered::prepare(directory(), 1, BACKUP), [("CLUSTER_ID", "YW5vdGhlci1jbHVzdGVyIQ")]);
+    // With this interval, a pause of the original on a busy machine does not look like its end.
+    copy.cluster.configure(1, &[("backup.interval.ms", "4000")]).unwrap();
+    for key in [("object.storage.url", url(&original.storage)), ("restore.time", &time)] {
+        copy.cluster.configure(1, &[key]).unwrap();
+        copy.cluster.launch_with(1, &other_id).unwrap();
+        copy.await_blocked_restore("its own object.storage.url");
+        copy.cluster.kill(1);
+    }
+    let keys = [("object.storage.url", url(&copy.storage)), ("restore.from", url(&original.storage))];
+    copy.cluster.configure(1, &keys).unwrap();
+    copy.cluster.launch_with(1, &other_id).unwrap();
+    copy.cluster.await_all();
+    copy.assert_reads(PARTITION, 0..10);
+    assert_eq!(backup_tool(&original.storage, &["list"]).unwrap().len(), 1);
 }

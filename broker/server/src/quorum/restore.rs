@@ -104,8 +104,7 @@ impl Restorer {
             timeline: Timeline::new(now, rand::random()),
         };
         let interval_ms = self.config.properties.long(&BACKUP_INTERVAL_MS);
-        let stopped =
-            milena_backup::check_stopped(&own, &settings, &self.cluster_id, interval_ms, extra_wait);
+        let stopped = milena_backup::check_stopped(&own, interval_ms, extra_wait);
         let (stopped, prepared) =
             join(stopped, Box::pin(milena_backup::prepare(&own, &opener, &settings))).await;
         stopped?;
