@@ -53,7 +53,11 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     }
     if is_restored && !is_new {
         let directory = directory.display();
-        tracing::warn!(%directory, "the metadata log was restored from a copy or remounted after a crash; it may lack records");
+        tracing::warn!(
+            %directory,
+            "the metadata log may be an old copy; until it has caught up, this node votes only if all other voters in that log \
+             run; if one of them was removed since, see docs/operations/recover-a-node.md"
+        );
     }
     if is_new || is_restored {
         disk.create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
