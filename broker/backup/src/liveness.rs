@@ -18,19 +18,34 @@ const UPLOAD_MS: i64 = 500;
 
 /// Fails if a cluster still writes journals to the bucket of `own`.
 ///
-/// Examines the newest timeline that has journals. If one of them is recent, this call waits until the next one is overdue. It
+/// If any timeline has a recent journal, this call waits until the next one is overdue. It
 /// fails if a new journal appears in that time.
 ///
 /// The caller sets `extra_wait` after a failed attempt to restore. The bucket may have been down, so running brokers may have no
 /// recent journal. This call then checks that the bucket accepts a write, waits in any case, and adds `extra_wait` to the wait.
 pub async fn check_stopped(own: &Backup, interval_ms: i64, extra_wait: Duration) -> Result<(), BackupError> {
-    let Some((backup, nodes)) = last_with_journals(own).await? else { return Ok(()) };
-    let now = own.timeline.started();
+    let (backups, now) = (Backup::all(&own.bucket).await?, own.timeline.started());
+    if !extra_wait.is_zero() && !backups.is_empty() {
+        check_listing(own, &format!("{}-retry", own.timeline)).await?;
+    }
+    let checks = backups.into_iter().map(|backup| check_timeline(backup, now, interval_ms, extra_wait));
+    concurrently(READERS_MAX, checks).await.map(drop)
+}
+
+async fn check_timeline(
+    backup: Backup,
+    now: Timestamp,
+    interval_ms: i64,
+    extra_wait: Duration,
+) -> Result<(), BackupError> {
+    let nodes = backup.nodes().await?;
+    if nodes.is_empty() {
+        return Ok(());
+    }
     let margin_ms = interval_ms.saturating_add(MARGIN_MS_MAX);
     let from = now.plus_ms(-margin_ms);
     let mut starts: Vec<_> = nodes.iter().map(|&node| (node, from)).collect();
     if !extra_wait.is_zero() {
-        check_listing(own, &format!("{}-retry", own.timeline)).await?;
         // A delayed upload keeps the old time of its tick. So start the listing shortly before each node's newest journal.
         for (node, start) in &mut starts {
             let newest =
@@ -60,20 +75,9 @@ pub async fn check_stopped(own: &Backup, interval_ms: i64, extra_wait: Duration)
         return Ok(());
     }
     Err(backup.rejected(format!(
-        "is still written by the brokers {running:?}; if they are another cluster, give this one its own object.storage.url; \
-         otherwise recover the controllers' metadata log, or stop all old nodes to restore the backup"
+        "is still written by the brokers {running:?}; if they are another cluster, stop this one and give it its own \
+         object.storage.url; otherwise recover the controllers' metadata log, or stop all old nodes to restore the backup"
     )))
-}
-
-async fn last_with_journals(own: &Backup) -> Result<Option<(Backup, Vec<NodeId>)>, BackupError> {
-    let mut backups = Backup::all(&own.bucket).await?;
-    while let Some(backup) = backups.pop() {
-        let nodes = backup.nodes().await?;
-        if !nodes.is_empty() {
-            return Ok(Some((backup, nodes)));
-        }
-    }
-    Ok(None)
 }
 
 async fn journals_from(

@@ -392,6 +392,8 @@ async fn restore_waits_only_while_a_cluster_stores_journals() {
     let later = mk_backup(&memory, 200);
     let check = check_stopped(&later, 100_000, Duration::ZERO);
     tokio::time::timeout(Duration::from_secs(30), check).await.unwrap().unwrap();
+    // A newer timeline of a stopped cluster must not hide the running one.
+    fill(mk_backup(&memory, 2), [2..4, 2..4]).await;
     let own = mk_backup(&memory, 9);
     let broker = async {
         for sequence in 9..3000 {
