@@ -59,7 +59,7 @@ struct Table {
     responded: Responded,
     /// The partitions that this broker leads, and that still need an entry with the claim `Covered`.
     pending: BTreeSet<Key>,
-    /// One `Pending` partition, and the time at which it was first seen here. A warning names it if it stays `Pending`.
+    /// One partition that is `Pending` or has old uncommitted records, and since when. A warning names it if it stays so.
     delayed: Option<(Key, Timestamp)>,
     /// For each partition with uncommitted records: a log end above the high watermark, and the tick that saw it.
     uncommitted: BTreeMap<Key, (Offset, Timestamp)>,
@@ -141,8 +141,11 @@ impl Leaders {
 
 impl Table {
     fn warn_if_delayed(&mut self, time: Timestamp) {
-        let continued = self.delayed.filter(|(key, _)| self.pending.contains(key));
-        self.delayed = continued.or_else(|| self.pending.first().map(|key| (*key, time)));
+        let old =
+            self.uncommitted.iter().filter(|(_, (_, since))| time.ms_since(*since) >= WARNING_INTERVAL_MS);
+        let mut waiting = self.pending.iter().chain(old.map(|(key, _)| key));
+        let continued = self.delayed.filter(|(key, _)| waiting.clone().any(|it| it == key));
+        self.delayed = continued.or_else(|| waiting.next().map(|key| (*key, time)));
         if let Some((key, _)) =
             self.delayed.take_if(|(_, since)| time.ms_since(*since) >= WARNING_INTERVAL_MS)
             && let Some(topic) = self.image.topic_by_id(key.topic_id)
