@@ -63,7 +63,7 @@ fn compaction_during_an_outage_fails_the_copy_only_after_the_delete_retention() 
 }
 
 #[test]
-fn restore_does_not_hide_the_length_of_an_outage() {
+fn restored_copy_counts_the_outage_from_its_last_records() {
     compact_during_an_outage(Some(&ObjectStorage::directory().unwrap()));
 }
 

@@ -98,7 +98,7 @@ fn with_initial_users(
     if !is_clone {
         tracing::warn!(
             ?users,
-            "not creating the initial users that the backup lacks; only a restore with restore.from does"
+            "not creating the initial users that the backup lacks; create those that you need with kafka-configs"
         );
         return restored;
     }
