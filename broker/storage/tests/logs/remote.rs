@@ -321,3 +321,14 @@ fn producers_are_replayed_from_the_later_of_seed_and_snapshot() {
     assert_eq!(replayed(21, 20), Some(vec![20]));
     assert_eq!((replayed(11, 11), replayed(22, 20)), (None, None));
 }
+
+#[test]
+fn restored_log_is_no_newer_than_its_backup_or_its_records() {
+    for (timestamp, modified) in [(5, 5), (50, 10), (-1, 10)] {
+        let disk = MemDisk::new();
+        let log = try_open(&disk, None).unwrap();
+        append(&log, &mk_plain(timestamp), 0).unwrap();
+        log.finish_restored(Offset::ZERO, &[], Timestamp(10)).unwrap();
+        assert_eq!(try_open(&disk, None).unwrap().last_modified().unwrap(), Some(Timestamp(modified)));
+    }
+}
