@@ -173,7 +173,9 @@ proptest! {
         let lines = crate::vector::lines("metadata_frames");
         let bytes = mutated(&crate::vector::hex(&which.get(&lines)[1]), &mutations);
         if let Ok(record) = MetadataRecord::from_bytes(bytes) {
-            prop_assert_eq!(MetadataRecord::from_bytes(record.to_bytes()), Ok(record));
+            // Compared as text, because a quota can be NaN, which does not equal itself.
+            let again = MetadataRecord::from_bytes(record.to_bytes());
+            prop_assert_eq!(format!("{again:?}"), format!("Ok({record:?})"));
         }
     }
 
