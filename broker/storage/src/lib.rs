@@ -8,6 +8,7 @@
 //! failed change is either undone or closes the log. Flushed records survive a machine crash, and all appended records survive a
 //! process crash. Bytes from the disk never cause a panic.
 
+pub mod checked_line;
 pub mod dir;
 pub mod disk;
 pub mod log;

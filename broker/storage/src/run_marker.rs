@@ -25,9 +25,9 @@
 
 use std::path::Path;
 
-use crc_fast::{CrcAlgorithm, checksum};
 use milena_protocol::Uuid;
 
+use crate::checked_line;
 use crate::dir::{CleanShutdown, META_PROPERTIES, read_optional};
 use crate::disk::{Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
@@ -38,8 +38,6 @@ const REVOKED: &str = ".milena_run.revoked";
 const CLOSED: &str = ".milena_run.closed";
 const POWER_LOSS: &str = "power-loss";
 const STOPPED: &str = "stopped";
-/// The marker is padded with spaces to this size, so that it fits in one sector and can be overwritten in place.
-const MARKER_BYTES: usize = 256;
 /// The placeholder for an empty field.
 const EMPTY_FIELD: &str = "-";
 
@@ -64,11 +62,10 @@ struct MarkerFields<'a> {
 
 impl<'a> MarkerFields<'a> {
     fn parse(contents: &'a [u8]) -> Option<Self> {
-        let mut line = std::str::from_utf8(contents).ok()?.strip_suffix('\n')?;
-        if contents.len() == MARKER_BYTES {
-            let (words, stored) = line.trim_end().rsplit_once(' ')?;
-            line = Some(words).filter(|words| crc(words) == stored)?;
-        }
+        let line = match contents.len() {
+            checked_line::BYTES => checked_line::decode(contents)?,
+            _ => std::str::from_utf8(contents).ok()?.strip_suffix('\n')?,
+        };
         let mut words = line.split_ascii_whitespace();
         let (boot_id, broker_epoch) = (words.next()?, words.next()?.parse().ok()?);
         let registers_as = match words.next() {
@@ -216,7 +213,7 @@ impl BrokerRun {
         let stopped = if is_stopped { STOPPED } else { EMPTY_FIELD };
         let words =
             format!("{boot_id} {} {incarnation} {file} {mount} {power_loss} {stopped}", self.broker_epoch);
-        let line = format!("{:<width$}\n", format!("{words} {}", crc(&words)), width = MARKER_BYTES - 1);
+        let line = checked_line::encode(&words);
         let path = dir.join(RUN);
         let overwrite = || {
             let file = disk.open(&path, Open::Existing)?;
@@ -304,10 +301,6 @@ pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError
     Ok(MarkerFields::parse(&contents).is_some_and(is_remounted) && CleanShutdown::read(disk, dir)?.is_none())
 }
 
-fn crc(words: &str) -> String {
-    format!("{:08x}", checksum(CrcAlgorithm::Crc32Iscsi, words.as_bytes()))
-}
-
 fn mount_id(disk: &dyn Disk, dir: &Path) -> String {
     disk.mount_id(dir).unwrap_or_else(|| EMPTY_FIELD.to_owned())
 }
@@ -342,7 +335,7 @@ mod tests {
         let after_power_loss = disk.crash(Survival::None);
         assert_eq!(
             after_power_loss.read(&dir.join(RUN)).unwrap().len(),
-            MARKER_BYTES,
+            checked_line::BYTES,
             "the file keeps its size"
         );
     }
