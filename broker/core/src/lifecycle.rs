@@ -211,6 +211,13 @@ impl Lifecycle {
         self.next_request(now)
     }
 
+    /// Restarts the timeout of the first registration, because the broker waits for a known reason.
+    pub fn extend_registration(&mut self, now: Timestamp) {
+        if let (State::Starting, Some(at)) = (self.state, &mut self.timeout_at) {
+            *at = now.plus_ms(self.settings.registration_timeout_ms);
+        }
+    }
+
     fn start(&mut self, now: Timestamp) {
         self.state = State::Starting;
         self.timeout_at = Some(Timestamp(now.0.saturating_add(self.settings.registration_timeout_ms)));

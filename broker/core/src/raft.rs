@@ -56,6 +56,7 @@ pub use leader::{Progress, QuorumView};
 pub use message::{
     FetchContent, FetchRequest, PeerRequest, PeerResponse, ResponseStatus, SnapshotChunk, VoteRequest,
 };
+pub use recovering::Survey;
 pub use voters::{Address, Endpoint, Voter, VoterHistory, VoterSet};
 
 use ballot::Ballot;
@@ -157,6 +158,8 @@ pub struct Settings {
     pub auto_join: bool,
     /// True if the log was newly created in this directory and has never caught up with a leader. See [`Output::CaughtUp`].
     pub has_new_log: bool,
+    /// The end of the records that were committed in earlier runs. They are never truncated.
+    pub committed: Offset,
 }
 
 #[derive(Debug, Clone)]

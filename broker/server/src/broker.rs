@@ -114,6 +114,9 @@ impl Broker {
 
     /// Returns `Ok` if this node is ready, or else the reason why it is not.
     pub(crate) fn readiness(&self) -> Result<(), &'static str> {
+        if self.quorum.blocked_reason().is_some() {
+            return Err("no quorum has this node's metadata history");
+        }
         if !self.config.roles.is_broker {
             if self.disk_io.dir(&self.config.metadata_dir).is_stalled() {
                 return Err("the metadata directory is stalled");

@@ -161,6 +161,9 @@ async fn ready(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     while is_kubelet && state.broker.get().is_none_or(is_starting) && Instant::now() < deadline {
         tokio::time::sleep(PROBE_POLL_INTERVAL).await;
     }
+    if let Some(reason) = state.broker.get().and_then(|broker| broker.quorum.blocked_reason()) {
+        return (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response();
+    }
     match state.broker.get().map_or(Err("recovering"), |broker| broker.readiness()) {
         Ok(()) => "ok\n".into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),

@@ -26,7 +26,9 @@ use milena_bucket::BucketError;
 use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
 use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
-use milena_core::raft::{Input, PeerRequest, PeerResponse, QuorumView, RequestFailure, RequestId, VoterSet};
+use milena_core::raft::{
+    Input, PeerRequest, PeerResponse, QuorumView, RequestFailure, RequestId, Survey, VoterSet,
+};
 use milena_core::remote::ClockOffset;
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, NodeId, Offset, Uuid};
@@ -38,6 +40,7 @@ use crate::disk_io::DirIo;
 use crate::metrics::ObjectStorageMetrics;
 use crate::runtime::{mailbox, task};
 pub(crate) use format::{Directory, random_id as random_directory_id};
+use history::LocalHistory;
 use node::Node;
 use peer_reader::{PeerReader, ReplicaState};
 use peers::Peers;
@@ -46,9 +49,11 @@ use restore::{RestoreError, Restorer};
 pub(crate) use voters::is_alone;
 
 mod clock;
+mod committed;
 mod download;
 mod election_file;
 mod format;
+pub(crate) mod history;
 mod log;
 mod new_log;
 mod node;
@@ -61,6 +66,7 @@ mod serve;
 mod snapshot;
 mod snapshots;
 mod snapshotting;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod unsynced;
@@ -77,6 +83,7 @@ enum Command {
     PeerRequest { request: PeerRequest, response: oneshot::Sender<PeerResponse> },
     PeerResponse { id: RequestId, response: Result<PeerResponse, RequestFailure> },
     Bootstrap { epoch: LeaderEpoch, restored: Option<Vec<MetadataRecord>> },
+    Survey { survey: Survey, blocked: Option<String> },
     View { view: oneshot::Sender<Option<(QuorumView, VoterSet)>> },
     Stop { stopped: oneshot::Sender<()> },
 }
@@ -95,6 +102,7 @@ struct Shared {
     leader: watch::Receiver<QuorumLeader>,
     replica: watch::Receiver<ReplicaState>,
     failure: watch::Receiver<Option<String>>,
+    blocked: watch::Receiver<Option<String>>,
     restore_error: watch::Receiver<Option<RestoreError>>,
     bucket_metrics: Arc<ObjectStorageMetrics>,
     clock: watch::Receiver<Option<ClockOffset>>,
@@ -164,8 +172,10 @@ pub(crate) async fn start(
         let restorer = Restorer { config: config.clone(), cluster_id, mailbox, committed, metrics, error };
         task::spawn_essential("restore", restorer.run(publisher.restore_epoch.subscribe()));
     }
-    let clock = publisher.clock.subscribe();
-    let transport = Peers::new(&config, identity.cluster_id.clone()).into_transport();
+    let (clock, blocked) = (publisher.clock.subscribe(), publisher.blocked.subscribe());
+    task::spawn_essential("quorum report", history::report(blocked.clone()));
+    let (cluster_id, history) = (identity.cluster_id.clone(), LocalHistory(replica.clone()));
+    let transport = Peers::new(&config, cluster_id, history, publisher.blocked.clone()).into_transport();
     let reader = PeerReader { config, dir: dir.clone(), replica: replica.clone(), publisher, transport };
     task::spawn_essential("peer metadata reader", reader.run());
     let (applied, _) = watch::channel(Offset(0));
@@ -181,6 +191,7 @@ pub(crate) async fn start(
         leader,
         replica,
         failure,
+        blocked,
         restore_error,
         bucket_metrics,
         clock,
@@ -204,8 +215,15 @@ fn open(
         directories: dir.directories.clone(),
     };
     let mut node = Node::open(config, disk, dir, seed, worker::now())?;
+    let needs_survey = survey::is_needed(&node.config, &node.state());
+    if needs_survey {
+        node.raft.set_survey(Survey::default());
+    }
     node.step(worker::now(), Input::Start)?;
     let mut worker = worker::Worker::new(node, channels);
+    if needs_survey {
+        worker.start_survey()?;
+    }
     worker.execute_actions();
     Ok((worker, identity))
 }
@@ -264,9 +282,21 @@ impl QuorumHandle {
         !self.0.replica.borrow().voters.voters.is_empty()
     }
 
-    /// Returns the reason why a new cluster waits for its backup. Only the quorum leader knows it.
+    pub(crate) fn history(&self) -> LocalHistory {
+        LocalHistory(self.0.replica.clone())
+    }
+
+    /// Returns the reason why this node neither joins nor forms a quorum, with the remedies.
+    pub(crate) fn blocked_reason(&self) -> Option<String> {
+        self.0.blocked.borrow().clone()
+    }
+
+    /// Returns the reason why a new cluster waits for its backup. After an election, only the leader knows it.
     pub(crate) fn restore_error(&self) -> Option<String> {
-        self.0.restore_error.borrow().as_ref().map(|error| error.message.clone())
+        let error = self.0.restore_error.borrow().as_ref().map(|error| error.message.clone());
+        error.or_else(|| {
+            self.blocked_reason().filter(|_| self.0.replica.borrow().log_end.offset == Offset::ZERO)
+        })
     }
 
     /// Returns the bucket's error if that is the reason in [`Self::restore_error`].

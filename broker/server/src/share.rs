@@ -74,7 +74,7 @@ impl Shares {
         Arc::new(Self {
             dead_letters: DeadLetters::new(
                 BrokerChannel::new(local.clone(), quorum.clone(), &config),
-                ControllerChannel::new(local_controller, quorum.leader(), &config),
+                ControllerChannel::new(local_controller, quorum.leader(), quorum.history(), &config),
             ),
             persister: Persister::new(local, quorum.clone(), &config),
             table: Mutex::new(Table { sessions: Sessions::new(max), share_partitions: BTreeMap::new() }),

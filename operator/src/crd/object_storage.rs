@@ -69,6 +69,7 @@ pub(crate) struct Backup {
 
 /// The backup that a cluster with empty volumes starts from.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Restore {
     /// Defaults to true. If false, a new cluster starts empty even if there is a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,6 +89,9 @@ pub(crate) struct Restore {
     /// Whether to restore all records of an incomplete backup. Transactions may then be incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) partial: Option<bool>,
+    /// Defaults to true. If false, an automatic restore begins without the stopped voters, and their data cannot join it later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) require_all_voters: Option<bool>,
 }
 
 /// The state of a cluster's bucket.

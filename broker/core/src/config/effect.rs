@@ -221,6 +221,7 @@ const SUPPORTED: &[&str] = &[
     "restore.enable",
     "restore.from",
     "restore.partial",
+    "restore.require.all.voters",
     "restore.time",
     "restore.timeline",
     "sasl.enabled.mechanisms",

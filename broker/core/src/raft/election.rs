@@ -171,12 +171,13 @@ impl Raft {
             Role::Candidate { ballot, deadline } => (ballot.clone(), *deadline, false),
             _ => return None,
         };
+        if pre_vote && ballot.is_won(self.voters.current()) && self.may_be_candidate(deadline <= context.now)
+        {
+            self.become_candidate(context);
+            return Some(context.now);
+        }
         if deadline <= context.now {
-            if pre_vote && ballot.is_won(self.voters.current()) && self.may_be_candidate(true) {
-                self.become_candidate(context);
-            } else {
-                self.end_election(context, pre_vote);
-            }
+            self.end_election(context, pre_vote);
             return Some(context.now);
         }
         if !ballot.is_lost(self.voters.current()) {

@@ -111,7 +111,8 @@ pub enum Output {
     /// The new log has caught up. Before executing later outputs, record on disk that [`super::Settings::has_new_log`] is now
     /// false.
     CaughtUp,
-    /// The process must exit, because the leader asked this node to truncate committed records, or because the epoch cannot
-    /// increase.
+    /// The leader lacks records that this node has committed, from this offset on. The node keeps its log, and retries.
+    Diverged(Offset),
+    /// The process must exit, because the epoch cannot increase.
     Fail(String),
 }

@@ -215,6 +215,15 @@ impl Raft {
         if response.error != ErrorCode::None || !is_current || !is_leader {
             return self.peers.back_off(from, context.now, self.settings.retry_backoff_ms);
         }
+        let kept_end = match &content {
+            FetchContent::Diverging(end) => Some(end.offset.min(context.log.end_of_epoch(end.epoch).offset)),
+            FetchContent::Snapshot(id) => Some(id.offset),
+            FetchContent::Records(_) | FetchContent::ReadFrom(_) => None,
+        };
+        if let Some(end) = kept_end.filter(|end| *end < self.committed.max(self.settings.committed)) {
+            context.outputs.push(Output::Diverged(end));
+            return self.peers.back_off(from, context.now, FETCH_WAIT_MS_MAX);
+        }
         follower.on_fetch_success(context.now, self.settings.fetch_timeout_ms);
         self.failed_elections = 0;
         self.discovery_until = None;
@@ -229,18 +238,11 @@ impl Raft {
                     context.outputs.push(Output::Append(records));
                 }
             }
-            FetchContent::Diverging(end) if end.offset < self.committed => {
-                let reason = format!(
-                    "the leader requests truncation to offset {}, but all records below {} are committed",
-                    end.offset, self.committed
-                );
-                context.outputs.push(Output::Fail(reason));
-            }
             FetchContent::Diverging(end) => {
                 follower.is_appending = true;
                 context.outputs.push(Output::Truncate(end));
             }
-            FetchContent::Snapshot(id) if id.offset >= self.committed && id.epoch.0 >= 0 => {
+            FetchContent::Snapshot(id) if id.epoch.0 >= 0 => {
                 follower.snapshot = Some((id, 0));
             }
             FetchContent::Snapshot(_) | FetchContent::ReadFrom(_) => {

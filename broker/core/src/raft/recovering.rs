@@ -15,6 +15,8 @@
 //! - It voted for a candidate without records, and that candidate is elected.
 //! - It has all records that its leader has committed.
 //!
+//! Its voter set can be outdated too. The caller can therefore ask other controllers, and pass the result as a [`Survey`].
+//!
 //! Apache Kafka has no such protection: static voters, and controllers that were formatted with their previous directory id, vote
 //! with whatever log they have.
 
@@ -35,12 +37,22 @@ enum LogExtent {
     Unknown,
 }
 
+/// The result of asking all known controllers for their logs, including those that are not in this node's voter set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// True if this node may become a candidate.
+    pub may_lead: bool,
+    /// The end of the longest log, if all have responded. A candidate outside the voter set must have it.
+    pub longest: Option<LogEnd>,
+}
+
 /// The state of a recovering voter.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RecoveringVoter {
     others: BTreeMap<NodeId, LogExtent>,
     /// The epoch in which this voter voted for a candidate without records.
     bootstrap_epoch: Option<LeaderEpoch>,
+    survey: Option<Survey>,
 }
 
 fn has_no_more(extent: Option<LogExtent>, than: LogEnd) -> bool {
@@ -52,6 +64,18 @@ fn is_empty(log: LogEnd) -> bool {
 }
 
 impl Raft {
+    /// Returns true while the log may lack records that this node once acknowledged.
+    pub fn is_recovering(&self) -> bool {
+        self.recovering.is_some()
+    }
+
+    /// Restricts a recovering voter from the next step on.
+    pub fn set_survey(&mut self, survey: Survey) {
+        if let Some(recovering) = &mut self.recovering {
+            recovering.survey = Some(survey);
+        }
+    }
+
     /// Records a voter's response to a pre-vote.
     pub(super) fn record_pre_vote(&mut self, id: NodeId, granted: bool) {
         let own = self.log_end;
@@ -99,6 +123,11 @@ impl Raft {
         if is_empty(request.log_end) {
             return is_empty(self.log_end) && !self.has_seen_records(recovering);
         }
+        let survey =
+            recovering.survey.filter(|_| self.voters.current().by_id(request.candidate.id).is_none());
+        if survey.is_some_and(|it| it.longest.is_none_or(|end| !request.log_end.is_up_to_date_with(end))) {
+            return false;
+        }
         let extents = self.log_extents(recovering);
         extents
             .iter()
@@ -109,6 +138,9 @@ impl Raft {
     /// timed out.
     pub(super) fn may_be_candidate(&self, is_over: bool) -> bool {
         let Some(recovering) = &self.recovering else { return true };
+        if recovering.survey.is_some_and(|survey| !survey.may_lead) {
+            return false;
+        }
         let extents = self.log_extents(recovering);
         if !is_empty(self.log_end) {
             return extents.iter().all(|(_, extent)| has_no_more(*extent, self.log_end));

@@ -11,6 +11,7 @@ use milena_protocol::{ByteString, DecodeError, LeaderEpoch, NodeId};
 
 use super::TIMELINE_KEY;
 use crate::metadata::features::METADATA_VERSION;
+use crate::metadata::history::HISTORY_KEY;
 use crate::metadata::topic_name::TopicNameError;
 use crate::metadata::{ConfigResource, MetadataImage, PartitionImage, ReplayError, ResourceType};
 use crate::placement::PlacementError;
@@ -52,7 +53,7 @@ pub enum MetadataError {
 
 /// Returns true for the configuration keys that only the controller writes.
 pub(crate) fn is_state_key(name: &str) -> bool {
-    [TIMELINE_KEY, IMPORTING_KEY, RESTORED_KEY].contains(&name)
+    [HISTORY_KEY, TIMELINE_KEY, IMPORTING_KEY, RESTORED_KEY].contains(&name)
 }
 
 /// Returns the record that sets or removes the key `name`.

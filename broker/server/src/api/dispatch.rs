@@ -33,6 +33,7 @@ mod messages {
     };
     pub(super) use milena_protocol::messages::*;
 
+    pub(super) use crate::quorum::history::DescribeHistoryRequest;
     pub(super) use crate::transactions::WriteTxnMarkersRequest;
 }
 
@@ -328,6 +329,7 @@ apis! {
     StreamsGroupTopologyDescriptionUpdateRequest, 0..=0, B => streams_group_topology_description_update;
     UnregisterControllerRequest, 0..=0, A => unregister_controller;
     DescribeMirrorsRequest, 0..=0, B => describe_mirrors;
+    DescribeHistoryRequest, 0..=0, C => describe_history;
 }
 
 /// Returns true if brokers forward requests with this API key to the active controller.

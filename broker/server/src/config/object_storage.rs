@@ -80,6 +80,13 @@ impl Config {
             && (self.backs_up() || selects_backup(&self.properties))
     }
 
+    /// Returns true if a backup is restored only once all voters run and are empty.
+    pub(crate) fn restore_needs_all_voters(&self) -> bool {
+        self.restores()
+            && !selects_backup(&self.properties)
+            && self.properties.boolean(&tier::RESTORE_REQUIRE_ALL_VOTERS)
+    }
+
     /// Returns the keys that select the backup.
     pub(crate) fn restore_settings(&self) -> anyhow::Result<RestoreSettings> {
         restore_settings(&self.properties)

@@ -241,6 +241,9 @@ impl Member {
                 response = next_response(&mut in_flight) => response,
                 () = until(due) => Input::Deadline,
             };
+            if self.quorum.blocked_reason().is_some() {
+                machine.extend_registration(now());
+            }
             let before = machine.state();
             let output = machine.step(now(), input);
             let (state, epoch) = (machine.state(), machine.epoch());

@@ -153,6 +153,16 @@ impl MetadataLog {
         Ok(())
     }
 
+    /// Replays the records that an earlier run has committed. In a copy of a running node, the log can end before `committed`.
+    pub(super) fn replay_stored(
+        &mut self,
+        loader: &mut MetadataLoader,
+        committed: LogEnd,
+    ) -> anyhow::Result<()> {
+        let end = committed.offset.min(self.log.end_offset());
+        if self.log.epoch_of(end + -1) == Some(committed.epoch) { self.replay(loader, end) } else { Ok(()) }
+    }
+
     /// Returns the end of the records that `loader` has replayed.
     pub(super) fn replayed_end(&self, loader: &MetadataLoader) -> LogEnd {
         let offset = loader.current().next_offset();

@@ -15,6 +15,7 @@
 //! Requests that arrive during a flush share the next flush.
 
 mod bootstrap;
+mod history;
 mod levels;
 mod stalls;
 mod voting;
@@ -37,6 +38,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
 use milena_storage::Disk;
 
 use super::clock::LeaderClock;
+use super::committed::CommittedFile;
 use super::download::Download;
 use super::election_file::ElectionFile;
 use super::format::LogDir;
@@ -63,6 +65,8 @@ pub(super) enum Action {
     Restore(Option<LeaderEpoch>),
     /// Publish a new estimate of the leader's time minus this node's.
     Clock(ClockOffset),
+    /// Publish the reason why this node does not follow the leader.
+    Blocked(String),
 }
 
 /// A response that waits until all records below `end` are committed.
@@ -91,6 +95,7 @@ pub(super) struct Node {
     /// `None` without backups, and until this node has caught up once: the batches before that can have any age.
     leader_clock: Option<LeaderClock>,
     election_file: ElectionFile,
+    committed_file: CommittedFile,
     pending_replies: VecDeque<PendingReply>,
     download: Option<Download>,
     actions: Vec<Action>,
@@ -110,13 +115,16 @@ impl Node {
     ) -> anyhow::Result<Self> {
         new_log::mark_if_new(&*disk, &config, &dir.metadata)?;
         let mut log = MetadataLog::open(disk.clone(), &dir.metadata, &config.properties, now)?;
-        let (loader, history) = log.open_state()?;
+        let (mut loader, history) = log.open_state()?;
+        let (committed_file, committed) = CommittedFile::open(&*disk, &dir.metadata)?;
+        committed.map_or(Ok(()), |committed| log.replay_stored(&mut loader, committed))?;
+        let committed = loader.current().next_offset();
         let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
         let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
         let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
         let has_new_log = new_log::is_marked(&*disk, &dir.metadata)?;
         let history = VoterHistory::new(base, history.recorded);
-        let settings = Settings { has_new_log, ..settings(&config, dir.meta.directory_id) };
+        let settings = Settings { has_new_log, committed, ..settings(&config, dir.meta.directory_id) };
         let election = election_file.read()?;
         let half = u64::try_from(seed >> 64).expect("the upper half has 64 bits");
         let raft = Raft::new(settings, election, log.end(), history, half);
@@ -132,6 +140,7 @@ impl Node {
             restore_epoch: None,
             leader_clock: None,
             election_file,
+            committed_file,
             pending_replies: VecDeque::new(),
             download: None,
             actions: Vec::new(),
@@ -253,10 +262,6 @@ impl Node {
             self.log.flush(now)?;
             inputs.push_back(Input::Flushed(self.log.end()));
         }
-        if let Some(rejection) = self.reject_old_replica(&input) {
-            self.actions.push(rejection);
-            return self.step_through(now, inputs);
-        }
         let leader_committed = levels::leader_committed(&input);
         inputs.push_back(input);
         self.step_through(now, inputs)?;
@@ -342,6 +347,7 @@ impl Node {
             Output::Commit(offset) => self.commit(offset, now, inputs)?,
             Output::LeaderChanged => self.actions.push(Action::LeaderChanged),
             Output::CaughtUp => new_log::unmark(&*self.disk, &self.dir.metadata)?,
+            Output::Diverged(offset) => self.on_diverged(offset)?,
             Output::Fail(reason) => anyhow::bail!(reason),
         }
         Ok(())
@@ -378,6 +384,7 @@ impl Node {
 
     fn publish(&mut self) -> anyhow::Result<()> {
         registration::check(self.loader.published())?;
+        self.store_committed()?;
         self.actions.push(Action::Publish(Arc::new(self.loader.published().clone())));
         Ok(())
     }
@@ -402,6 +409,7 @@ impl Node {
         if self.image().features().is_empty() {
             self.append_first_records(now, restored)?;
         }
+        self.append_activation(now)?;
         let own = registration::controller(&self.config);
         let is_known = self.loader.published().controllers().any(|known| {
             known.controller_id == own.controller_id
@@ -472,5 +480,6 @@ fn settings(config: &Config, directory_id: Uuid) -> Settings {
         retry_backoff_ms: milliseconds(&quorum::CONTROLLER_QUORUM_RETRY_BACKOFF_MS),
         auto_join: config.properties.boolean(&quorum::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
         has_new_log: false,
+        committed: Offset::ZERO,
     }
 }

@@ -55,6 +55,8 @@ pub(super) struct Replayed {
 pub(super) struct ReplicaState {
     pub(super) replayed: Replayed,
     pub(super) voters: VoterSet,
+    pub(super) log_end: LogEnd,
+    pub(super) is_recovering: bool,
 }
 
 pub(super) struct PeerReader {

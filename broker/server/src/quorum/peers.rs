@@ -13,10 +13,14 @@ use futures::FutureExt as _;
 use milena_client::{ClientError, Connection, Dialer, Options, address};
 use milena_core::clamp;
 use milena_core::config::broker::quorum;
-use milena_core::raft::{Address, PeerRequest, PeerResponse, RequestFailure};
+use milena_core::metadata::history::Activation;
+use milena_core::raft::{Address, FetchContent, PeerRequest, PeerResponse, RequestFailure};
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
 use milena_sync::Mutex;
+use tokio::sync::watch;
 
+use super::history::{self, DescribeHistoryResponse, LocalHistory, REMEDIES};
 use super::peer_reader::Transport;
 use super::wire;
 use crate::config::{Config, dialer};
@@ -45,13 +49,26 @@ struct Inner {
     dialer: Dialer,
     fetch_bytes_max: i32,
     snapshot_bytes_max: i32,
-    connections: Mutex<HashMap<(Address, Lane), Connection>>,
+    history: LocalHistory,
+    blocked: watch::Sender<Option<String>>,
+    connections: Mutex<HashMap<(Address, Lane), Arc<Link>>>,
     /// The last error of each unreachable replica. Removed when the replica responds.
     failures: Mutex<HashMap<Address, String>>,
 }
 
+struct Link {
+    connection: Connection,
+    /// The peer's last activation, if the previous fetch continued the log. While it is also this node's, fetches need no check.
+    checked: Mutex<Option<Activation>>,
+}
+
 impl Peers {
-    pub(super) fn new(config: &Config, cluster_id: ByteString) -> Self {
+    pub(super) fn new(
+        config: &Config,
+        cluster_id: ByteString,
+        history: LocalHistory,
+        blocked: watch::Sender<Option<String>>,
+    ) -> Self {
         let timeout_ms = config.properties.int(&quorum::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
         let timeout = clamp::millis(timeout_ms.max(1));
         let fetch_bytes_max = config.properties.int(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES);
@@ -73,6 +90,8 @@ impl Peers {
             ),
             fetch_bytes_max,
             snapshot_bytes_max,
+            history,
+            blocked,
             connections: Mutex::default(),
             failures: Mutex::default(),
         }))
@@ -94,7 +113,7 @@ impl Peers {
         let is_fetch = matches!(request, PeerRequest::Fetch(_) | PeerRequest::FetchSnapshot { .. });
         let lane = if is_fetch { Lane::Fetch } else { Lane::Control };
         let started_at = Instant::now();
-        let response = self.send(to, lane, request).await;
+        let response = self.check_and_send(to, lane, request).await;
         self.log_failure(to, response.as_ref().err());
         response.map_err(|error| {
             match error {
@@ -119,33 +138,65 @@ impl Peers {
         if failures.len() >= FAILURES_MAX {
             failures.clear();
         }
-        let reason = error.to_string();
+        // Omit the details in parentheses, because the offsets of a history change with each request.
+        let reason: String = error.to_string().chars().take_while(|it| *it != '(').collect();
         if failures.get(to) != Some(&reason) {
             tracing::warn!(host = %to.host, port = to.port, %error, "no response from quorum replica");
             failures.insert(to.clone(), reason);
         }
     }
 
-    async fn connection(&self, to: &Address, lane: Lane) -> Result<Connection, ClientError> {
-        let key = (to.clone(), lane);
-        let open = self.0.connections.lock().get(&key).cloned();
-        if let Some(connection) = open.filter(|connection| !connection.is_closed()) {
-            return Ok(connection);
-        }
-        let connection = self.0.dialer.dial(&address(&to.host, to.port)).await?;
-        let mut connections = self.0.connections.lock();
-        connections.retain(|_, connection| !connection.is_closed());
-        connections.insert(key, connection.clone());
-        Ok(connection)
+    pub(super) async fn describe_history(
+        &self,
+        to: &Address,
+    ) -> Result<Option<DescribeHistoryResponse>, ClientError> {
+        let response =
+            async { history::describe(&self.link(to, Lane::Control).await?.connection).await }.await;
+        self.log_failure(to, response.as_ref().err());
+        response
     }
 
-    async fn send(
+    async fn link(&self, to: &Address, lane: Lane) -> Result<Arc<Link>, ClientError> {
+        let key = (to.clone(), lane);
+        let open = self.0.connections.lock().get(&key).cloned();
+        if let Some(link) = open.filter(|link| !link.connection.is_closed()) {
+            return Ok(link);
+        }
+        let connection = self.0.dialer.dial(&address(&to.host, to.port)).await?;
+        let link = Arc::new(Link { connection, checked: Mutex::default() });
+        let mut connections = self.0.connections.lock();
+        connections.retain(|_, link| !link.connection.is_closed());
+        connections.insert(key, link.clone());
+        Ok(link)
+    }
+
+    async fn check_and_send(
         &self,
         to: &Address,
         lane: Lane,
         request: PeerRequest,
     ) -> Result<PeerResponse, ClientError> {
-        let connection = self.connection(to, lane).await?;
+        let link = self.link(to, lane).await?;
+        let mut checked = link.checked.lock().take();
+        if checked != self.0.history.current().last() {
+            let needs_leader = matches!(request, PeerRequest::Fetch(_) | PeerRequest::Vote(_));
+            checked = self.0.history.check(&link.connection).await.inspect_err(|error| {
+                if needs_leader && matches!(error, ClientError::Dial { .. }) {
+                    self.0.blocked.send_replace(Some(format!("{error}; {REMEDIES}")));
+                }
+            })?;
+        }
+        let response = self.send(&link.connection, request).await?;
+        if let PeerResponse::Fetch { status, content: FetchContent::Records(_), .. } = &response
+            && status.error == ErrorCode::None
+        {
+            *link.checked.lock() = checked;
+            self.0.blocked.send_if_modified(|reason| reason.take().is_some());
+        }
+        Ok(response)
+    }
+
+    async fn send(&self, connection: &Connection, request: PeerRequest) -> Result<PeerResponse, ClientError> {
         let (cluster, listener) = (&self.0.cluster_id, &self.0.listener);
         Ok(match request {
             PeerRequest::Vote(request) => {

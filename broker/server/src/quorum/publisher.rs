@@ -22,9 +22,17 @@ pub(super) struct Publisher {
     pub(super) restore_epoch: watch::Sender<Option<LeaderEpoch>>,
     /// The leader's quorum time minus this node's.
     pub(super) clock: watch::Sender<Option<ClockOffset>>,
+    /// The reason why this node neither follows nor leads, if only an administrator may be able to remove it.
+    pub(super) blocked: watch::Sender<Option<String>>,
 }
 
 impl Publisher {
+    pub(super) fn publish_blocked(&self, reason: Option<String>) {
+        self.blocked.send_if_modified(|published| {
+            std::mem::replace(published, reason).is_some() != published.is_some()
+        });
+    }
+
     pub(super) fn publish_image(&self, mut image: Arc<MetadataImage>) {
         self.images.send_if_modified(|published| {
             let is_newer = image.next_offset() > published.next_offset();

@@ -128,7 +128,7 @@ pub(crate) fn is_alone(config: &Config) -> bool {
 
 /// Returns true if `address` refers to this node's controller listener. The host may be a loopback address, the advertised host
 /// or the bind host.
-fn is_own(own: &Listener, address: &Address) -> bool {
+pub(super) fn is_own(own: &Listener, address: &Address) -> bool {
     let host = &*address.host;
     let is_here = matches!(host, "localhost" | "127.0.0.1" | "::1");
     address.port == own.advertised_port && (is_here || host == own.advertised_host || host == own.bind_host)

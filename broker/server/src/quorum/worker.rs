@@ -19,11 +19,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::Command;
+use super::history::LocalHistory;
 use super::node::{Action, Node};
 use super::peer_reader::ReplicaState;
 use super::peers::Peers;
 use super::publisher::Publisher;
 use super::snapshotting::Snapshotting;
+use super::survey::Surveyor;
 use crate::disk_io::DirStatus;
 use crate::runtime::task;
 
@@ -61,7 +63,9 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(node: Node, channels: Channels) -> Self {
         channels.state.send_replace(node.state());
-        let peers = Peers::new(&node.config, node.dir.meta.cluster_id.as_str().into());
+        let (history, blocked) =
+            (LocalHistory(channels.state.subscribe()), channels.publisher.blocked.clone());
+        let peers = Peers::new(&node.config, node.dir.meta.cluster_id.as_str().into(), history, blocked);
         Self {
             node,
             peers,
@@ -72,6 +76,15 @@ impl Worker {
             busy_since: now(),
             stopping: None,
         }
+    }
+
+    /// Starts the task that sends [`Command::Survey`].
+    pub(super) fn start_survey(&self) -> anyhow::Result<()> {
+        let (config, peers) = (self.node.config.clone(), self.peers.clone());
+        let (replica, mailbox) = (self.channels.state.subscribe(), self.channels.mailbox.clone());
+        let surveyor = Surveyor { bucket: config.open_bucket()?, config, peers, replica, mailbox };
+        task::spawn_essential("survey", surveyor.run());
+        Ok(())
     }
 
     /// Runs until a stop command arrives or the log fails. `dir` is the status of the metadata directory.
@@ -168,6 +181,13 @@ impl Worker {
                 self.node.step(now(), Input::Response { id, response })?
             }
             Command::Bootstrap { epoch, restored } => self.node.bootstrap(now(), epoch, restored)?,
+            Command::Survey { survey, blocked } => {
+                if blocked.is_some() && self.node.raft.is_recovering() {
+                    self.channels.publisher.publish_blocked(blocked);
+                }
+                self.node.raft.set_survey(survey);
+                self.node.step(now(), Input::Deadline)?;
+            }
             Command::View { view } => drop(view.send(self.node.view(now()))),
             Command::Stop { stopped } => {
                 self.stopping = Some((stopped, Instant::now() + HANDOVER_TIMEOUT));
@@ -223,8 +243,16 @@ impl Worker {
                 Action::Clock(offset) => {
                     self.channels.publisher.clock.send_replace(Some(offset));
                 }
+                Action::Blocked(reason) => self.channels.publisher.publish_blocked(Some(reason)),
                 Action::LeaderChanged => self.channels.publisher.publish_leader(self.node.leader()),
             }
+        }
+        self.channels.state.send_if_modified(|state| {
+            (state.log_end, state.is_recovering) = (self.node.log.end(), self.node.raft.is_recovering());
+            false
+        });
+        if self.node.raft.is_leader() {
+            self.channels.publisher.publish_blocked(None);
         }
         let level = self.node.raft.voters().kraft_version;
         if level != self.channels.publisher.leader.borrow().kraft_version {

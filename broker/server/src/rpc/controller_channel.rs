@@ -34,6 +34,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::{Config, dialer};
 use crate::quorum::QuorumLeader;
+use crate::quorum::history::LocalHistory;
 use crate::request::LocalChannel;
 
 /// Default time limit for getting a response from the active controller, including retries.
@@ -95,6 +96,7 @@ to_controller_by_item! {
 pub(crate) struct ControllerChannel {
     local: LocalChannel,
     dialer: Arc<Dialer>,
+    history: LocalHistory,
     leader: watch::Receiver<QuorumLeader>,
     connection: Arc<Mutex<Option<Dial>>>,
 }
@@ -115,7 +117,12 @@ impl Dial {
 
 impl ControllerChannel {
     /// Creates a channel that follows `leader`. `local` handles the requests while this node is the active controller.
-    pub(crate) fn new(local: LocalChannel, leader: watch::Receiver<QuorumLeader>, config: &Config) -> Self {
+    pub(crate) fn new(
+        local: LocalChannel,
+        leader: watch::Receiver<QuorumLeader>,
+        history: LocalHistory,
+        config: &Config,
+    ) -> Self {
         let timeout_ms = config.properties.int(&quorum::CONTROLLER_SOCKET_TIMEOUT_MS);
         let options = Options {
             client_id: format!("broker-{}", config.node_id).into(),
@@ -125,7 +132,7 @@ impl ControllerChannel {
             ..Options::default()
         };
         let dialer = Arc::new(dialer::dialer(config, &config.controller_listener_name(), options));
-        Self { local, dialer, leader, connection: Arc::default() }
+        Self { local, dialer, history, leader, connection: Arc::default() }
     }
 
     /// Returns a function that sends requests like [`ControllerChannel::send`], on a separate connection.
@@ -217,10 +224,15 @@ impl ControllerChannel {
         let result = {
             let mut current = self.connection.lock();
             current.take_if(|dial| !dial.may_reach(&address));
-            let dialer = self.dialer.clone();
+            let (dialer, history) = (self.dialer.clone(), self.history.clone());
             let dial = || Dial {
                 address: address.clone(),
-                result: async move { dialer.dial(&address).await }.boxed().shared(),
+                result: async move {
+                    let connection = dialer.dial(&address).await?;
+                    history.check(&connection).await.map(|_| connection)
+                }
+                .boxed()
+                .shared(),
             };
             current.get_or_insert_with(dial).result.clone()
         };
@@ -321,6 +333,7 @@ mod tests {
         ControllerChannel::new(
             LocalChannel::controller(Weak::<RejectingHandler>::new(), &config),
             leader,
+            LocalHistory::empty(),
             &config,
         )
     }

@@ -61,7 +61,8 @@ impl Broker {
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local_controller = || LocalChannel::controller(broker.clone(), &config);
             let local_broker = || LocalChannel::broker(broker.clone(), &config);
-            let controller = ControllerChannel::new(local_controller(), quorum.leader(), &config);
+            let controller =
+                ControllerChannel::new(local_controller(), quorum.leader(), quorum.history(), &config);
             let images = quorum.clone();
             let context = coordinator::CoordinatorContext {
                 node_id: config.node_id,

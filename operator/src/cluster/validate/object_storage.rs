@@ -60,6 +60,7 @@ fn keys(storage: &ObjectStorage) -> Result<BTreeMap<String, String>, ValidationE
         ("restore.from", restore.from),
         ("restore.timeline", restore.timeline),
         ("restore.time", time.map(|it| it.to_string())),
+        ("restore.require.all.voters", restore.require_all_voters.map(|it| it.to_string())),
         ("restore.partial", restore.partial.map(|it| it.to_string())),
     ];
     Ok(keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())

@@ -95,6 +95,8 @@ keys! {
     RESTORE_FROM "restore.from" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
     /// Whether each partition is restored as far as its backup goes. Transactions can then be incomplete.
     RESTORE_PARTIAL "restore.partial" Boolean = Some("false"), Valid::Any, ReadOnly, Low internal;
+    /// Whether an automatic restore waits until all voters run. A stopped voter can have newer data than the backup.
+    RESTORE_REQUIRE_ALL_VOTERS "restore.require.all.voters" Boolean = Some("true"), Valid::Any, ReadOnly, Low internal;
     /// Time of the state to restore, in RFC 3339 format; the latest state if not set.
     RESTORE_TIME "restore.time" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
     /// Timeline to restore, as `milena backup list` prints it; the newest one if not set.

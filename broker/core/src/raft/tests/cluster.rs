@@ -44,6 +44,7 @@ pub(super) fn settings(id: i32) -> Settings {
         retry_backoff_ms: 20,
         auto_join: false,
         has_new_log: false,
+        committed: Offset::ZERO,
     }
 }
 
@@ -290,6 +291,7 @@ impl Cluster {
             Output::Commit(offset) => self.committed(id, offset),
             Output::LeaderChanged => {}
             Output::CaughtUp => node.has_new_log = false,
+            Output::Diverged(offset) => panic!("{id}: the leader lacks committed records from {offset}"),
             Output::Fail(reason) => panic!("{id}: {reason}"),
         }
     }

@@ -10,9 +10,10 @@ use milena_protocol::messages::create_acls::AclCreationResult;
 use milena_protocol::messages::delete_acls::DeleteAclsFilterResult;
 use milena_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
 use milena_protocol::messages::kafka_4_4::ApiVersionsRequest;
-use milena_protocol::messages::{self, *};
+use milena_protocol::messages::*;
 
 use super::{Access, CLUSTER_DENIED, Guard, GuardOutcome, message};
+use crate::quorum::history::DescribeHistoryRequest;
 
 /// Implements `Guard` for requests that need no permission.
 macro_rules! open {
@@ -32,7 +33,7 @@ macro_rules! whole_request {
         $(whole_request! { @each $operation [$($message)?] $($request)* })*
     };
     (@each $operation:ident $message:tt $($request:ident)*) => {
-        $(impl Guard for messages::$request {
+        $(impl Guard for $request {
             fn guard(&mut self, access: &Access) -> GuardOutcome<Self::Response> {
                 match access.authorize_cluster(Operation::$operation) {
                     true => GuardOutcome::Proceed(None),
@@ -42,11 +43,11 @@ macro_rules! whole_request {
         })*
     };
     (@response [error_message] $request:ident) => {{
-        type Response = <messages::$request as milena_protocol::Request>::Response;
+        type Response = <$request as milena_protocol::Request>::Response;
         Response { error_code: CLUSTER_DENIED, error_message: message(CLUSTER_DENIED), ..Default::default() }
     }};
     (@response [] $request:ident) => {{
-        type Response = <messages::$request as milena_protocol::Request>::Response;
+        type Response = <$request as milena_protocol::Request>::Response;
         Response { error_code: CLUSTER_DENIED, ..Default::default() }
     }};
 }
@@ -61,7 +62,7 @@ whole_request! {
         UnregisterControllerRequest, AddRaftVoterRequest, RemoveRaftVoterRequest;
     ClusterAction: EnvelopeRequest, VoteRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest,
         UpdateRaftVoterRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, BrokerHeartbeatRequest,
-        AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest;
+        AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest, DescribeHistoryRequest;
 }
 
 impl Guard for DescribeClusterRequest {

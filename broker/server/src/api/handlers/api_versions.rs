@@ -12,7 +12,7 @@
 //!   metadata, but the response omits it so that clients do not rely on it. For example, transactional producers choose their
 //!   protocol by `transaction.version`. Only `milena migrate check` gets all levels, because Kafka must support them.
 //! - Versions below 4 omit features whose minimum level is 0, because older clients cannot read them (KAFKA-17492).
-//! - DescribeMirrors is listed only for Milena's own client, so that other clients see only the APIs of Apache Kafka.
+//! - The keys from 20000 are listed only for Milena's own client, so that other clients see only the APIs of Apache Kafka.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub(crate) async fn handle(
             .into_iter()
             .filter(|api| api.scope.includes(&context.listener))
             .filter(|api| {
-                api.key != DescribeMirrorsRequest::KEY || request.client_software_name == OWN_SOFTWARE_NAME
+                api.key < DescribeMirrorsRequest::KEY || request.client_software_name == OWN_SOFTWARE_NAME
             })
             .map(|api| ApiVersion {
                 api_key: api.key,

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use bytestring::ByteString;
 use milena_core::config::broker::log::MIN_INSYNC_REPLICAS;
-use milena_core::raft::{FetchContent, Input, PeerRequest, PeerResponse, ResponseStatus};
-use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, Offset, Timestamp};
+use milena_protocol::{LeaderEpoch, MetadataRecord, Timestamp};
 
 use super::{Action, Node};
 use crate::quorum::format;
@@ -34,29 +32,6 @@ impl Node {
         }
         self.set_restore_epoch(None);
         self.activate_controller(now, restored)
-    }
-
-    /// Until the search for a backup ends, rejects the fetches of a replica that has committed more than this leader has. Raft's
-    /// response would stop that node, and the search would then conclude that the old cluster is gone.
-    pub(super) fn reject_old_replica(&self, input: &Input) -> Option<Action> {
-        let Input::Request { call_id, request: PeerRequest::Fetch(fetch) } = input else { return None };
-        let is_inactive_leader = self.activate_at.is_some() || self.restore_epoch.is_some();
-        let may_restore = is_inactive_leader && self.image().features().is_empty() && self.config.restores();
-        // The maximum stands for a request version without a high watermark.
-        let is_ahead =
-            fetch.high_watermark > self.log.end().offset && fetch.high_watermark != Offset(i64::MAX);
-        if !(may_restore && is_ahead && fetch.epoch == self.raft.epoch()) {
-            return None;
-        }
-        let status = ResponseStatus {
-            error: ErrorCode::LeaderNotAvailable,
-            leader: None,
-            epoch: fetch.epoch,
-            endpoints: Vec::new(),
-        };
-        let content = FetchContent::Records(Bytes::new());
-        let response = PeerResponse::Fetch { status, high_watermark: Offset::NONE, content };
-        Some(Action::Respond { call_id: *call_id, response })
     }
 
     pub(super) fn set_restore_epoch(&mut self, epoch: Option<LeaderEpoch>) {

@@ -10,7 +10,12 @@ impl Node {
     /// Returns the state from which `peer_reader` continues if a later disk call blocks.
     pub(in crate::quorum) fn state(&self) -> ReplicaState {
         let replayed = Replayed { loader: self.loader.clone(), end: self.log.replayed_end(&self.loader) };
-        ReplicaState { replayed, voters: self.raft.voters().clone() }
+        ReplicaState {
+            replayed,
+            voters: self.raft.voters().clone(),
+            log_end: self.log.end(),
+            is_recovering: self.raft.is_recovering(),
+        }
     }
 
     /// Makes an active controller write a record, even if `metadata.max.idle.interval.ms` is 0. If the write blocks for the fetch

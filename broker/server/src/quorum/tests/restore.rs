@@ -5,18 +5,17 @@ use std::time::Duration;
 use milena_backup::{Attempt, Backup};
 use milena_bucket::MemoryBucket;
 use milena_core::controller::feature_records;
-use milena_core::machine::CallId;
-use milena_core::raft::{FetchRequest, Input, LogEnd, PeerRequest, PeerResponse, ReplicaKey, SnapshotChunk};
+use milena_core::raft::{Input, LogEnd, SnapshotChunk};
 use milena_core::remote::{Restoration, TIMELINE_KEY, Timeline, is_importing, restored_records};
 use milena_protocol::messages::metadata_records::{ConfigRecord, UserScramCredentialRecord};
-use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Timestamp, Uuid};
+use milena_protocol::{LeaderEpoch, Timestamp};
 use tokio::sync::{oneshot, watch};
 
 use super::*;
 use crate::metrics::BucketOperation;
 use crate::quorum::download::Download;
 use crate::quorum::format::LogDir;
-use crate::quorum::node::{Action, Node};
+use crate::quorum::node::Node;
 use crate::quorum::restore::discard_if_unused;
 use crate::quorum::snapshot;
 
@@ -79,32 +78,6 @@ fn adds_missing_user(overrides: &[&str]) -> bool {
     assert!(is_importing(image));
     assert_eq!((image.credential("old", 1), image.credential("old", 2)), (Some(&old), None));
     image.credential("new", 1).is_some()
-}
-
-#[test]
-fn broker_of_the_old_cluster_is_not_asked_to_truncate_until_the_search_ends() {
-    let config = config(&["object.storage.url=file:///unused"]);
-    let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
-    let now = Timestamp(1);
-    let dir = LogDir::open(&config, &disk, now).unwrap();
-    let mut node = Node::open(config, disk, dir, 1, now).unwrap();
-    node.step(now, Input::Start).unwrap();
-    let epoch = node.raft.epoch();
-    let fetch = |node: &mut Node, high_watermark: Offset| {
-        let replica = ReplicaKey { id: NodeId(77), directory_id: Uuid::from_u128(77) };
-        let log_end = LogEnd { offset: Offset(500), epoch };
-        let request =
-            PeerRequest::Fetch(FetchRequest { replica, epoch, log_end, high_watermark, wait_ms_max: 0 });
-        node.step(now, Input::Request { call_id: CallId(1), request }).unwrap();
-        node.take_actions().into_iter().find_map(|action| match action {
-            Action::Respond { response: PeerResponse::Fetch { status, .. }, .. } => Some(status.error),
-            _ => None,
-        })
-    };
-    assert_eq!(fetch(&mut node, Offset(500)), Some(ErrorCode::LeaderNotAvailable));
-    assert_eq!(fetch(&mut node, Offset::NONE), Some(ErrorCode::None));
-    node.bootstrap(now, epoch, None).unwrap();
-    assert_eq!(fetch(&mut node, Offset(500)), Some(ErrorCode::None));
 }
 
 #[test]

@@ -1,0 +1,51 @@
+//! `.milena_committed`: the end of the committed metadata, so that a restarted node knows its history and does not truncate it.
+//!
+//! The file has one line with the offset, the epoch and their checksum. It is overwritten at each commit, but synced only for a
+//! new activation. A power loss can therefore lower the offset by the writes that the kernel has not flushed.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use milena_core::metadata::history::Activation;
+use milena_core::raft::LogEnd;
+use milena_protocol::{LeaderEpoch, Offset};
+use milena_storage::{Disk, DiskFile, Open, checked_line};
+
+const NAME: &str = ".milena_committed";
+
+pub(super) struct CommittedFile {
+    file: Arc<dyn DiskFile>,
+    synced: Option<Activation>,
+}
+
+impl CommittedFile {
+    /// Opens or creates the file. Also returns the stored end, unless the file is new or damaged.
+    pub(super) fn open(disk: &dyn Disk, dir: &Path) -> anyhow::Result<(Self, Option<LogEnd>)> {
+        let open = || -> std::io::Result<_> {
+            let (file, mut line) = (disk.open(&dir.join(NAME), Open::Create)?, [0; checked_line::BYTES]);
+            if file.read_at(&mut line, 0)? == 0 {
+                // Allocate the block now, so that no commit needs free space.
+                file.write_all_at(&[&line], 0)?;
+                disk.sync_dir(dir)?;
+            }
+            Ok((Self { file, synced: None }, parse(&line)))
+        };
+        open().with_context(|| format!("open {}", dir.join(NAME).display()))
+    }
+
+    pub(super) fn write(&mut self, end: LogEnd, activation: Option<Activation>) -> anyhow::Result<()> {
+        let line = checked_line::encode(&format!("{} {}", end.offset, end.epoch));
+        self.file.write_all_at(&[line.as_bytes()], 0).with_context(|| format!("write {NAME}"))?;
+        if std::mem::replace(&mut self.synced, activation) != activation {
+            self.file.sync().with_context(|| format!("sync {NAME}"))?;
+        }
+        Ok(())
+    }
+}
+
+fn parse(line: &[u8]) -> Option<LogEnd> {
+    let (offset, epoch) = checked_line::decode(line)?.split_once(' ')?;
+    let offset = offset.parse().ok().filter(|offset| *offset > 0)?;
+    Some(LogEnd { offset: Offset(offset), epoch: LeaderEpoch(epoch.parse().ok()?) })
+}
