@@ -4,6 +4,7 @@ use bytestring::ByteString;
 use imbl::ordmap::DiffItem;
 use milena_protocol::{NodeId, PartitionIndex};
 
+use super::history::HISTORY_KEY;
 use super::{ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage};
 
 /// The difference between two images. The cost of computing it is proportional to its size.
@@ -32,6 +33,12 @@ impl MetadataDelta {
             delta.topic(difference);
         }
         delta.changed_configs = old.configs.diff(&new.configs).map(|item| key(item).clone()).collect();
+        // Each election of a controller extends the history. Brokers must not update all their partitions for that.
+        delta.changed_configs.retain(|resource| {
+            let [old, new] = [old, new]
+                .map(|it| it.config(resource).into_iter().flatten().filter(|it| *it.0 != HISTORY_KEY));
+            !old.eq(new)
+        });
         delta.changed_brokers = old.brokers.diff(&new.brokers).map(|item| *key(item)).collect();
         delta.quotas_changed = old.quotas.differs(&new.quotas);
         delta
