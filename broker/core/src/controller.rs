@@ -9,7 +9,7 @@
 //! | CreateTopics | TopicRecord, ConfigRecord of each value, PartitionRecord of each partition |
 //! | DeleteTopics | RemoveTopicRecord |
 //! | CreatePartitions | PartitionRecord |
-//! | IncrementalAlterConfigs, RecordTimeline, FinishImport | ConfigRecord |
+//! | IncrementalAlterConfigs, RecordTimeline, ReplaceTimeline, FinishImport | ConfigRecord |
 //! | AlterConfigs | ConfigRecord, also to delete the values that the request omits |
 //! | UpdateFeatures | FeatureLevelRecord |
 //! | AllocateProducerIds | ProducerIdsRecord |
@@ -81,7 +81,7 @@ pub use request::{
     Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,
     CreatedTopic, CredentialRemoval, DeleteAcls, DeleteTopics, DeletedTopic, DirectoryResults, ElectLeaders,
     ExpireToken, FinishImport, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, RecordTimeline,
-    Rejection, RenewToken, TopicIdResults, TopicReference, TopicResults, UnregisterBroker,
+    Rejection, RenewToken, ReplaceTimeline, TopicIdResults, TopicReference, TopicResults, UnregisterBroker,
     UnregisterController, UpdateFeatures,
 };
 pub use settings::Settings;
@@ -285,6 +285,7 @@ impl Controller {
             ControllerRequest::RenewToken(request) => self.renew_token(now, &request),
             ControllerRequest::ExpireToken(request) => self.expire_token(now, &request),
             ControllerRequest::RecordTimeline(RecordTimeline { proposed }) => self.record_timeline(proposed),
+            ControllerRequest::ReplaceTimeline(request) => self.replace_timeline(request),
             ControllerRequest::FinishImport(FinishImport) => tier::finish_import(),
         }
     }

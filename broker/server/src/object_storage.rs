@@ -3,6 +3,8 @@
 //! | module | job |
 //! |---|---|
 //! | `timeline` | creates the cluster's timeline, and checks that the bucket has it |
+//! | `witness` | detects that the metadata is older than the timeline |
+//! | `ancestors` | copies the chunks that a new timeline needs from the one that it replaces |
 //! | `catalogs` | lists and caches the chunks of each partition |
 //! | `schedule`, `job` | run the periodic job of each replica, which uploads chunks and applies retention |
 //! | `chunk` | builds a chunk from the local log |
@@ -19,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::bail;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytestring::ByteString;
 use milena_bucket::{Bucket, BucketError};
 use milena_core::clamp;
@@ -27,9 +29,11 @@ use milena_core::config::broker::tier::{
     BACKUP_ENABLE, REMOTE_LOG_MANAGER_TASK_INTERVAL_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS,
     REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS,
 };
+use milena_core::metadata::MetadataImage;
 use milena_core::remote::Timeline;
 use milena_protocol::{ErrorCode, TopicId};
 use milena_sync::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -42,6 +46,7 @@ use crate::replica::registry::Partitions;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
+mod ancestors;
 mod backoff;
 pub(crate) mod backup;
 mod catalogs;
@@ -52,6 +57,7 @@ pub(crate) mod restore;
 mod schedule;
 pub(crate) mod tiering;
 mod timeline;
+mod witness;
 
 use backoff::Backoff;
 use backup::status;
@@ -77,6 +83,14 @@ pub(crate) struct RemoteStorage {
     /// Set once this process has read the timeline's `start` object.
     timeline: OnceLock<Timeline>,
     start_trailer: OnceLock<timeline::Trailer>,
+    /// Set by [`Self::start`].
+    quorum: OnceLock<QuorumHandle>,
+    /// The image of the last witness that this process has stored.
+    witnessed: ArcSwapOption<MetadataImage>,
+    /// Has one permit, so that concurrent uploads share a witness.
+    witness_uploads: Semaphore,
+    /// Set if another metadata history has written to the open timeline. This process then stops using it.
+    conflict: OnceLock<String>,
     catalogs: catalogs::Catalogs,
     requests: schedule::Requests,
     /// The partitions whose new leader has no baseline yet. Journals cannot include their records until it has one.
@@ -118,6 +132,10 @@ impl RemoteStorage {
             topics_with_compacted_copies: ArcSwap::default(),
             timeline: OnceLock::new(),
             start_trailer: OnceLock::new(),
+            quorum: OnceLock::new(),
+            witnessed: ArcSwapOption::empty(),
+            witness_uploads: Semaphore::new(1),
+            conflict: OnceLock::new(),
             catalogs: catalogs::Catalogs::new(),
             requests: schedule::Requests::default(),
             baseline_requests: schedule::Requests::default(),
@@ -127,12 +145,13 @@ impl RemoteStorage {
 
     /// Starts the task that opens the timeline, and then runs the import and garbage collection.
     pub(crate) fn start(self: &Arc<Self>, quorum: QuorumHandle, stop: CancellationToken) {
+        self.quorum.get_or_init(|| quorum.clone());
         let remote = self.clone();
         task::spawn_essential("object storage", async move {
             let run = async {
                 remote.open_timeline(&quorum).await;
                 remote.start_import(stop.clone());
-                remote.watch_bucket(&quorum).await;
+                futures::future::join(remote.watch_bucket(&quorum), remote.renew_witnesses(&quorum)).await;
             };
             stop.run_until_cancelled(run).await;
         });

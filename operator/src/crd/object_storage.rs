@@ -38,6 +38,10 @@ pub(crate) struct ObjectStorage {
     /// The backup that a cluster with empty volumes starts from. Defaults to the newest one at url, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) restore: Option<Restore>,
+    /// A timeline that the cluster must not continue, for example because its bucket is lost. The cluster begins a new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern("^[0-9]{13}-[0-9a-f]{16}$"))]
+    pub(crate) abandon_timeline: Option<String>,
 }
 
 impl ObjectStorage {

@@ -174,6 +174,7 @@ const SUPPORTED: &[&str] = &[
     "num.recovery.threads.per.data.dir",
     "num.replica.alter.log.dirs.threads",
     "num.replica.fetchers",
+    "object.storage.abandon.timeline",
     "object.storage.cache.bytes",
     "object.storage.credentials",
     "object.storage.endpoint",

@@ -97,6 +97,8 @@ requests! {
     /// Stores the cluster's timeline. The first proposal stays. The request always writes a record, so its response proves that
     /// this controller was still active after the request was sent.
     RecordTimeline { proposed: Timeline } -> TimelineRecorded(());
+    /// Replaces the cluster's timeline if that is still `parent`.
+    ReplaceTimeline { parent: Timeline, proposed: Timeline } -> TimelineRecorded(());
     /// Changes finalized feature levels.
     UpdateFeatures { updates: Vec<FeatureUpdateKey>, validate_only: bool } -> Done(Result<(), Rejection>);
     /// Allocates a block of producer ids to a broker.
@@ -238,6 +240,7 @@ pub enum ControllerRequest {
     RenewToken(RenewToken),
     ExpireToken(ExpireToken),
     RecordTimeline(RecordTimeline),
+    ReplaceTimeline(ReplaceTimeline),
     FinishImport(FinishImport),
 }
 

@@ -8,12 +8,15 @@
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::metadata_records::MetadataRecord;
 
-use super::{Controller, ControllerReply, Decision, Rejection};
+use super::{Controller, ControllerReply, Decision, Rejection, ReplaceTimeline};
 use crate::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Key, topic};
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
-use crate::remote::{IMPORTING_KEY, RESTORED_KEY, TIMELINE_KEY, Timeline, state_record};
+use crate::remote::{ANCESTORS_KEY, IMPORTING_KEY, RESTORED_KEY, TIMELINE_KEY, Timeline, state_record};
+
+/// Above this number, the second oldest ancestor is forgotten.
+const ANCESTORS_MAX: usize = 64;
 
 /// The topic keys that the rules read.
 static CHECKED_KEYS: [&Key; 9] = [
@@ -44,6 +47,25 @@ impl Controller {
         let record =
             state_record(&ConfigResource::new(ResourceType::Broker, ""), TIMELINE_KEY, Some(timeline));
         (vec![record], ControllerReply::TimelineRecorded(()))
+    }
+
+    pub(super) fn replace_timeline(&self, ReplaceTimeline { parent, proposed }: ReplaceTimeline) -> Decision {
+        if Timeline::of(&self.image).as_ref() != Some(&parent) {
+            return self.record_timeline(proposed);
+        }
+        let mut ancestors: Vec<_> =
+            [parent].iter().chain(&Timeline::ancestors(&self.image)).map(Timeline::to_string).collect();
+        if ancestors.len() > ANCESTORS_MAX {
+            ancestors.remove(ancestors.len() - 2);
+        }
+        let cluster = ConfigResource::new(ResourceType::Broker, "");
+        let records = vec![
+            // The replay rejects a direct change, which marks a log from before a restore.
+            state_record(&cluster, TIMELINE_KEY, None),
+            state_record(&cluster, TIMELINE_KEY, Some(proposed.to_string())),
+            state_record(&cluster, ANCESTORS_KEY, Some(ancestors.join(","))),
+        ];
+        (records, ControllerReply::TimelineRecorded(()))
     }
 
     /// If `values` turn off the tier of a restored topic, returns the record that lets its replicas discard their remote records.

@@ -225,6 +225,11 @@ impl MetadataImage {
         self.topic_names.ptr_eq(&other.topic_names)
     }
 
+    /// Returns true if both images have the same partitions, with the same leader epochs. False does not prove a difference.
+    pub fn shares_partitions_with(&self, other: &Self) -> bool {
+        self.topics.ptr_eq(&other.topics)
+    }
+
     /// Returns true if both images have the same contents for a backup. False does not prove a difference. The comparisons skip
     /// shared entries.
     pub(crate) fn shares_durable_state_with(&self, other: &Self) -> bool {

@@ -9,6 +9,8 @@
 //! <timeline>/horizon/<time>
 //! <timeline>/pins/<timeline>-<renewed>
 //! <timeline>/imported
+//! <timeline>/witnesses/<position>
+//! <timeline>/continued/<topic id>/<partition>
 //! ```
 
 use std::fmt;
@@ -21,6 +23,8 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
 /// The cluster-wide configuration key that stores the timeline. Only the controller writes it.
 pub const TIMELINE_KEY: &str = "object.storage.timeline";
+/// The cluster-wide configuration key with the earlier timelines of this metadata log, newest first and separated by commas.
+pub(crate) const ANCESTORS_KEY: &str = "object.storage.ancestors";
 /// The text of the timestamp -1 in a key. A minus sign would be read as a separator.
 const NO_TIMESTAMP: &str = "none";
 
@@ -52,6 +56,27 @@ impl Timeline {
         // A cluster that was migrated from Apache Kafka can have any value here, so reject one that is unsafe in an object's key.
         let is_segment = !stored.is_empty() && stored.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         is_segment.then(|| Self(stored.to_string()))
+    }
+
+    /// Returns the timelines that the cluster has replaced without a restore, newest first. The last one was its first timeline.
+    pub fn ancestors(image: &MetadataImage) -> Vec<Self> {
+        let values = image.config(&ConfigResource::new(ResourceType::Broker, ""));
+        values
+            .and_then(|it| it.get(ANCESTORS_KEY))
+            .into_iter()
+            .flat_map(|it| it.split(','))
+            .filter_map(Self::parse)
+            .collect()
+    }
+
+    /// Returns the prefix of all witnesses.
+    pub fn witnesses_prefix(&self) -> String {
+        format!("{self}/witnesses/")
+    }
+
+    /// Returns the key of the object that shows that a partition needs no more chunks of an ancestor.
+    pub fn continued_key(&self, key: Key) -> String {
+        format!("{self}/continued/{}/{}", key.topic_id, key.partition)
     }
 
     /// Returns the key of the `start` object, which has the cluster id.

@@ -100,8 +100,12 @@ impl Config {
 
 /// Returns the reasons why keys are rejected.
 pub(super) fn errors(properties: &Properties) -> Vec<String> {
-    let errors =
-        [check_urls(properties).err(), restore_settings(properties).err(), restore_brokers(properties).err()];
+    let errors = [
+        check_urls(properties).err(),
+        restore_settings(properties).err(),
+        restore_brokers(properties).err(),
+        timeline(properties, &tier::OBJECT_STORAGE_ABANDON_TIMELINE).err(),
+    ];
     errors.into_iter().flatten().map(|error| format!("{error:#}")).collect()
 }
 
@@ -129,11 +133,15 @@ fn selects_backup(properties: &Properties) -> bool {
         .any(|key| properties.text(key).is_some())
 }
 
-fn restore_settings(properties: &Properties) -> anyhow::Result<RestoreSettings> {
-    let timeline = properties.text(&tier::RESTORE_TIMELINE).map(|text| {
+fn timeline(properties: &Properties, key: &Key) -> anyhow::Result<Option<Timeline>> {
+    let parse = |text| {
         Timeline::parse(text)
-            .with_context(|| format!("restore.timeline={text} is not a timeline; see `milena backup list`"))
-    });
+            .with_context(|| format!("{}={text} is not a timeline; see `milena backup list`", key.name))
+    };
+    properties.text(key).map(parse).transpose()
+}
+
+fn restore_settings(properties: &Properties) -> anyhow::Result<RestoreSettings> {
     let time = properties.text(&tier::RESTORE_TIME).map(|text| {
         let time = text.parse::<jiff::Timestamp>().ok().map(|time| Timestamp(time.as_millisecond()));
         time.with_context(|| {
@@ -142,7 +150,7 @@ fn restore_settings(properties: &Properties) -> anyhow::Result<RestoreSettings> 
     });
     Ok(RestoreSettings {
         from: properties.text(&tier::RESTORE_FROM).map(str::to_owned),
-        timeline: timeline.transpose()?,
+        timeline: timeline(properties, &tier::RESTORE_TIMELINE)?,
         time: time.transpose()?,
         is_partial: properties.boolean(&tier::RESTORE_PARTIAL),
     })

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use futures::future::Shared;
 use milena_bucket::{BucketError, Reply};
 use milena_core::fetcher::Key;
-use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, History};
+use milena_core::remote::{CHUNKS_MAX, Catalog, Chunk, History, Timeline};
 use milena_protocol::{LeaderEpoch, Offset};
 use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
@@ -134,6 +134,7 @@ impl RemoteStorage {
         entry: &Entry,
         partition: &Partition,
     ) -> Result<Vec<Chunk>, BucketError> {
+        self.continue_ancestors(entry, partition).await?;
         let id = entry.begin_listing();
         let listed = self.list_chunks(partition.key(), None).await;
         entry.end_listing(partition, id, listed.as_deref().ok());
@@ -191,13 +192,23 @@ impl RemoteStorage {
 
     async fn list_own_chunks(&self, key: Key, after: Option<&str>) -> Result<Vec<Chunk>, BucketError> {
         let timeline = self.timeline()?;
+        let chunks = self.list_stored_chunks(&timeline, key, after).await?;
+        // Check the `start` object, because an unmounted `file://` directory can still be listed and written without an error.
+        self.verify_start(&timeline).await?;
+        Ok(chunks)
+    }
+
+    pub(super) async fn list_stored_chunks(
+        &self,
+        timeline: &Timeline,
+        key: Key,
+        after: Option<&str>,
+    ) -> Result<Vec<Chunk>, BucketError> {
         let prefix = timeline.partition_prefix(key);
         let objects = self.bucket.list(&prefix, after, OBJECTS_MAX + 1).await?;
         if objects.len() > OBJECTS_MAX {
             return Err(self.failed_check(format!("{prefix} has more than {OBJECTS_MAX} objects")));
         }
-        // Check the `start` object, because an unmounted `file://` directory can still be listed and written without an error.
-        self.verify_start(&timeline).await?;
         Ok(objects.iter().filter_map(|object| Chunk::parse(&object.name, object.size_bytes)).collect())
     }
 }

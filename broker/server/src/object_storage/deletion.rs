@@ -85,7 +85,7 @@ impl RemoteStorage {
         Protected::clone(&self.protected.load_full())
     }
 
-    async fn delete_objects(&self, keys: &[String]) -> Result<(), BucketError> {
+    pub(super) async fn delete_objects(&self, keys: &[String]) -> Result<(), BucketError> {
         for group in keys.chunks(DELETES_MAX) {
             let deletes: Vec<_> = group.iter().map(|key| self.bucket.delete(key)).collect();
             try_join_all(deletes).await?;

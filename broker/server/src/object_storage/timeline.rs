@@ -2,19 +2,24 @@
 //!
 //! The active controller first writes the `start` object, and then commits the timeline to the metadata log. If a committed
 //! timeline has no `start` object, the node is therefore using the wrong bucket. It must not treat that bucket as empty.
+//!
+//! The active controller replaces the timeline if a witness shows a rollback, or if `object.storage.abandon.timeline` names it.
+//! Both follow a restart of the nodes, so a process opens only one timeline.
 
 use std::ops::Range;
 use std::time::Duration;
 
+use milena_backup::Backup;
 use milena_bucket::BucketError;
-use milena_core::config::broker::tier::BACKUP_ENABLE;
+use milena_core::config::broker::tier::{BACKUP_ENABLE, BACKUP_INTERVAL_MS, OBJECT_STORAGE_ABANDON_TIMELINE};
 use milena_core::config::topic::REMOTE_STORAGE_ENABLE;
-use milena_core::controller::RecordTimeline;
+use milena_core::controller::{RecordTimeline, ReplaceTimeline};
 use milena_core::metadata::{MetadataImage, ResourceType};
-use milena_core::remote::Timeline;
+use milena_core::remote::{Timeline, is_importing};
 use milena_storage::pack;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::witness::contains_all;
 use super::{Backoff, RemoteStorage, TaskError};
 use crate::quorum::QuorumHandle;
 use crate::runtime::clock::now;
@@ -26,6 +31,8 @@ const BACKUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// The shortest and the longest pause between two `NO_TIMELINE` warnings.
 const REPORT_DELAY_MIN: Duration = Duration::from_secs(10);
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
+/// Running brokers retry a failed upload within this time.
+const WRITER_RETRY_MAX: Duration = Duration::from_secs(6);
 const NO_TIMELINE: &str = "the active controller has not created a timeline; check its log, and set object.storage.url and \
                            backup.enable to the same values on all brokers and controllers";
 
@@ -33,6 +40,15 @@ const NO_TIMELINE: &str = "the active controller has not created a timeline; che
 pub(super) struct Trailer {
     range: Range<u64>,
     bytes: Vec<u8>,
+}
+
+/// The state between two attempts to begin a timeline.
+#[derive(Default)]
+struct Proposal {
+    /// A failed PUT may have stored the `start` object of this timeline.
+    timeline: Option<Timeline>,
+    /// See [`milena_backup::check_stopped`].
+    extra_wait: Duration,
 }
 
 impl Trailer {
@@ -46,25 +62,84 @@ impl RemoteStorage {
     /// Returns the cluster's timeline. Fails until this process has verified the timeline's `start` object.
     pub(crate) fn timeline(&self) -> Result<Timeline, BucketError> {
         let unverified = || BucketError::Unreachable("the cluster's timeline is not verified yet".to_owned());
+        self.check_current()?;
         self.timeline.get().cloned().ok_or_else(unverified)
+    }
+
+    /// Fails if this process must no longer use the timeline that it has opened.
+    fn check_current(&self) -> Result<(), BucketError> {
+        let committed = self.quorum.get().and_then(|quorum| Timeline::of(&quorum.committed()));
+        if let Some((_, new)) = self.timeline.get().zip(committed).filter(|(open, new)| *open != new) {
+            return Err(BucketError::Damaged(format!(
+                "the cluster has begun timeline {new}; restart this node to use it"
+            )));
+        }
+        self.conflict.get().map_or(Ok(()), |reason| Err(BucketError::Damaged(reason.clone())))
     }
 
     /// Completes when the cluster has a timeline and this process has verified it.
     pub(super) async fn open_timeline(&self, quorum: &QuorumHandle) {
-        let timeline = self.committed_timeline(quorum).await;
-        let mut backoff = self.retry_backoff();
-        while let Err(error) = self.verify_start(&timeline).await {
-            self.report_access(Some(&error));
-            tracing::warn!(%timeline, %error, "cannot open the timeline in object storage; retrying");
-            sleep(backoff.advance()).await;
-        }
+        let (mut backoff, mut proposal) = (self.retry_backoff(), Proposal::default());
+        let timeline = loop {
+            let timeline = self.committed_timeline(quorum).await;
+            match self.verify_or_replace(&timeline, quorum, &mut proposal).await {
+                Ok(()) if Timeline::of(&quorum.committed()).as_ref() == Some(&timeline) => break timeline,
+                Ok(()) => continue,
+                Err(error) => self.report_failure(&error),
+            }
+            let replaced = quorum.committed_where(|image| Timeline::of(image).as_ref() != Some(&timeline));
+            timeout(backoff.advance(), replaced).await.ok();
+        };
         tracing::info!(%timeline, "object storage is ready");
         self.report_access(None);
         self.timeline.get_or_init(|| timeline);
     }
 
+    fn report_failure(&self, error: &TaskError) {
+        if let TaskError::Bucket(error) = error {
+            self.report_access(Some(error));
+        }
+        tracing::warn!(%error, "cannot open the timeline in object storage; retrying");
+    }
+
+    /// Succeeds if this node may use `timeline`, or has replaced it.
+    async fn verify_or_replace(
+        &self,
+        timeline: &Timeline,
+        quorum: &QuorumHandle,
+        proposal: &mut Proposal,
+    ) -> Result<(), TaskError> {
+        let abandoned = self.live.current().text(&OBJECT_STORAGE_ABANDON_TIMELINE).and_then(Timeline::parse);
+        let is_active = quorum.leader().borrow().is_local;
+        let mut reason = "object.storage.abandon.timeline names it";
+        if abandoned.as_ref() != Some(timeline) {
+            let witnesses = self.list_witnesses(timeline, &quorum.committed()).await?;
+            if is_active && !contains_all(&quorum.committed(), &witnesses) {
+                // After this commit, the image is newer than the listing.
+                quorum
+                    .submit_for_image(RecordTimeline { proposed: timeline.clone() })
+                    .await
+                    .map_err(|it| it.code)?;
+            }
+            let caught_up = quorum.committed_where(|image| contains_all(image, &witnesses));
+            if timeout(if is_active { Duration::ZERO } else { POLL_INTERVAL_MAX }, caught_up).await.is_ok() {
+                return Ok(());
+            }
+            reason = "it has newer data than this node's metadata, as after a rollback of the volumes";
+        }
+        if !is_active {
+            let waiting =
+                format!("waiting for the active controller to replace timeline {timeline}, because {reason}");
+            return Err(BucketError::Unreachable(waiting).into());
+        }
+        self.begin_timeline(quorum, Some(timeline), proposal).await?;
+        tracing::warn!(%timeline, reason, "replaced the timeline; its objects stay in the bucket");
+        Ok(())
+    }
+
     /// Checks that the bucket has the `start` object of this cluster.
     pub(super) async fn verify_start(&self, timeline: &Timeline) -> Result<(), BucketError> {
+        self.check_current()?;
         let key = timeline.start_key();
         // Read only the trailer if possible. Each listing runs this check, and a restore's plan can make the object large.
         if let Some(trailer) = self.start_trailer.get() {
@@ -84,7 +159,10 @@ impl RemoteStorage {
                 Err(error) => format!("cannot be decoded: {error}"),
             },
             Err(BucketError::NotFound) => {
-                "is missing; object.storage.url must name the same storage on all nodes".to_owned()
+                format!(
+                    "is missing; object.storage.url must name the same storage on all nodes; to continue without the objects that \
+                 it lacks, restart all nodes with object.storage.abandon.timeline={timeline}"
+                )
             }
             Err(error) => return Err(error),
         };
@@ -93,7 +171,7 @@ impl RemoteStorage {
 
     /// Waits until the metadata has a timeline. On the active controller, creates it if backups are enabled or a topic is tiered.
     async fn committed_timeline(&self, quorum: &QuorumHandle) -> Timeline {
-        let (mut backoff, mut proposal) = (self.retry_backoff(), None);
+        let (mut backoff, mut proposal) = (self.retry_backoff(), Proposal::default());
         let backs_up = self.live.current().boolean(&BACKUP_ENABLE);
         let poll_interval_max = if backs_up { BACKUP_POLL_INTERVAL_MAX } else { POLL_INTERVAL_MAX };
         let mut reports = Backoff::new(REPORT_DELAY_MIN, REPORT_DELAY_MAX);
@@ -113,11 +191,8 @@ impl RemoteStorage {
                 sleep(self.interval.min(poll_interval_max)).await;
                 continue;
             }
-            if let Err(error) = self.create_timeline(quorum, &mut proposal).await {
-                if let TaskError::Bucket(error) = &error {
-                    self.report_access(Some(error));
-                }
-                tracing::warn!(%error, "cannot create the timeline in object storage; retrying");
+            if let Err(error) = self.begin_timeline(quorum, None, &mut proposal).await {
+                self.report_failure(&error);
             }
             backoff.advance();
         }
@@ -135,16 +210,42 @@ impl RemoteStorage {
         }
     }
 
-    /// Writes the `start` object and commits the timeline. If the PUT fails, `proposal` keeps the timeline for the retry.
-    async fn create_timeline(
+    /// Writes the `start` object of a new timeline, and commits the timeline. Fails while another cluster writes a backup here.
+    async fn begin_timeline(
         &self,
         quorum: &QuorumHandle,
-        proposal: &mut Option<Timeline>,
+        parent: Option<&Timeline>,
+        proposal: &mut Proposal,
     ) -> Result<(), TaskError> {
-        let proposed = proposal.get_or_insert_with(|| Timeline::new(now(), rand::random())).clone();
-        self.bucket.put(&proposed.start_key(), vec![pack::encode_start(&self.cluster_id)]).await?;
-        *proposal = None;
-        quorum.submit(RecordTimeline { proposed }).await.map_err(|rejection| rejection.code.into())
+        let backup = |timeline: &Timeline| Backup { bucket: self.bucket.clone(), timeline: timeline.clone() };
+        // A timeline sorts after its parent, whatever the clocks say.
+        let new =
+            || Timeline::new(parent.map_or(now(), |it| now().max(it.started().plus_ms(1))), rand::random());
+        let interval_ms = self.live.current().long(&BACKUP_INTERVAL_MS);
+        let stopped = milena_backup::check_stopped(&backup(&new()), interval_ms, proposal.extra_wait).await;
+        stopped.map_err(|error| {
+            *proposal = Proposal { timeline: None, extra_wait: WRITER_RETRY_MAX };
+            self.count_backup_error(error)
+        })?;
+        let proposed = proposal.timeline.get_or_insert_with(new).clone();
+        if let Some(parent) = parent
+            && self.has_object(&parent.start_key()).await?
+        {
+            backup(parent).pin(&proposed, now()).await.map_err(|error| self.count_backup_error(error))?;
+        }
+        match parent.filter(|_| is_importing(&quorum.committed())) {
+            // The import starts again, with the same plan.
+            Some(parent) => self.bucket.copy(&parent.start_key(), &proposed.start_key()).await?,
+            None => {
+                self.bucket.put(&proposed.start_key(), vec![pack::encode_start(&self.cluster_id)]).await?
+            }
+        }
+        proposal.timeline = None;
+        let committed = match parent.cloned() {
+            Some(parent) => quorum.submit_for_image(ReplaceTimeline { parent, proposed }).await,
+            None => quorum.submit_for_image(RecordTimeline { proposed }).await,
+        };
+        committed.map(drop).map_err(|rejection| rejection.code.into())
     }
 }
 

@@ -53,6 +53,7 @@ fn keys(storage: &ObjectStorage) -> Result<BTreeMap<String, String>, ValidationE
         ("object.storage.endpoint", storage.endpoint.clone()),
         ("object.storage.region", storage.region.clone()),
         ("object.storage.credentials", storage.credentials.clone()),
+        ("object.storage.abandon.timeline", storage.abandon_timeline.clone()),
         ("backup.enable", backup.enabled.map(|it| it.to_string())),
         ("backup.interval.ms", milliseconds("backup.interval", backup.interval.as_deref())?),
         ("backup.retention.ms", milliseconds("backup.retention", backup.retention.as_deref())?),

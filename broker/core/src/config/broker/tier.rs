@@ -19,6 +19,8 @@ keys! {
     BACKUP_RETENTION_MS "backup.retention.ms" Long = Some("86400000"), Valid::AtLeast(0), ReadOnly, Medium internal;
     /// Whether an empty replica starts from the last tiered offset.
     FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE "follower.fetch.last.tiered.offset.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
+    /// A timeline that the cluster must not continue. It begins a new one, or repeats a restore that ignores this one.
+    OBJECT_STORAGE_ABANDON_TIMELINE "object.storage.abandon.timeline" String = None, Valid::NonEmpty, ReadOnly, Low internal;
     /// Memory for data that is read from the bucket.
     OBJECT_STORAGE_CACHE_BYTES "object.storage.cache.bytes" Long = Some("134217728"), Valid::AtLeast(16 << 20), ReadOnly, Medium internal;
     /// Source of the bucket's credentials: the provider's environment variables, or the metadata server of the instance.

@@ -133,6 +133,7 @@ impl Journals {
             let (uploads, uploading) = Uploads::new(store.clone());
             let run = Run {
                 sources: self.sources.clone(),
+                remote: remote.clone(),
                 timeline: timeline.clone(),
                 store: store.clone(),
                 uploads,
@@ -158,6 +159,7 @@ impl Journals {
 /// Writes the journals of one run. Each journal depends on the earlier ones, so any error ends the run.
 struct Run {
     sources: Arc<JournalSources>,
+    remote: Arc<RemoteStorage>,
     timeline: Timeline,
     store: Store,
     uploads: Uploads,
@@ -191,6 +193,7 @@ impl Run {
         let quorum = self.sources.quorum.clone();
         let image = self.leaders.begin(tick, self.responded.clone(), move || quorum.committed()).await?;
         let (taken, clock) = (now().max(tick.time), self.sources.quorum.clock_offset());
+        self.store.retry(|| self.remote.ensure_witness()).await;
         let metadata = self.store_metadata(image.clone()).await?;
         loop {
             let room = self.uploads.reserve().await?;

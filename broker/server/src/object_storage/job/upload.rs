@@ -160,6 +160,7 @@ impl Job {
     }
 
     pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
+        self.remote.ensure_witness().await?;
         self.resources.throttle.record(parts.iter().map(Bytes::len).sum());
         let mut backoff = self.remote.retry_backoff();
         for _ in 1..PUT_ATTEMPTS_MAX {

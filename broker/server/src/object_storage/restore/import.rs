@@ -158,10 +158,10 @@ impl Import {
 
     async fn importer(&self) -> Result<Arc<Importer>, BackupError> {
         let _permit = self.opening.acquire().await;
-        if let Some(importer) = self.importer.load_full() {
+        let timeline = Timeline::of(&self.quorum.committed()).ok_or_else(not_restored)?;
+        if let Some(importer) = self.importer.load_full().filter(|it| it.own.timeline == timeline) {
             return Ok(importer);
         }
-        let timeline = Timeline::of(&self.quorum.committed()).ok_or_else(not_restored)?;
         let own = Backup { bucket: self.bucket.clone(), timeline };
         let plan = own.plan().await?.ok_or_else(not_restored)?;
         let source = Source::open(self.bucket.clone(), &self.opener, plan).await?;

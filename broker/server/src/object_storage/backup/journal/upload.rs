@@ -129,11 +129,18 @@ impl Store {
 
     /// Like [`Self::put`], but each attempt waits until `may_send` is true.
     async fn put_when(&self, key: &str, parts: Vec<Bytes>, may_send: impl Fn(Status) -> bool) {
-        let (mut pause, mut status) = (RETRY_PAUSE_MIN, self.status.subscribe());
-        loop {
+        self.retry(|| async {
             // The wait cannot fail, because `self` has a sender.
-            status.wait_for(|status| may_send(*status)).await.ok();
-            let Err(error) = self.bucket.put(key, parts.clone()).await else { return };
+            self.status.subscribe().wait_for(|status| may_send(*status)).await.ok();
+            self.bucket.put(key, parts.clone()).await
+        })
+        .await;
+    }
+
+    /// Repeats `attempt` until it succeeds, and reports each error.
+    pub(super) async fn retry<F: Future<Output = Result<(), BucketError>>>(&self, attempt: impl Fn() -> F) {
+        let mut pause = RETRY_PAUSE_MIN;
+        while let Err(error) = attempt().await {
             self.failed(&error);
             sleep(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);

@@ -1,0 +1,109 @@
+//! Witnesses let a cluster see that its volumes were rolled back while its bucket was not.
+//!
+//! A witness is an empty object whose name is a position in the metadata history. A node stores one before it uploads records of
+//! a new partition or leader epoch. A cluster whose metadata contains all witnesses therefore cannot repeat an epoch of the
+//! timeline's chunks. Any other cluster must not use that timeline.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join;
+use milena_bucket::BucketError;
+use milena_core::metadata::MetadataImage;
+use milena_core::metadata::history::{MetadataHistory, Position};
+use milena_core::remote::{Timeline, is_importing};
+use milena_storage::pack;
+use tokio::time::sleep;
+
+use super::RemoteStorage;
+use crate::quorum::QuorumHandle;
+
+/// A listing fails above this number of witnesses.
+const WITNESSES_MAX: usize = 1 << 20;
+
+/// Returns true if `image` has all the metadata that the witnesses name.
+pub(super) fn contains_all(image: &MetadataImage, witnesses: &[Position]) -> bool {
+    let history = MetadataHistory::of(image);
+    witnesses.iter().all(|it| it.end <= history.end && !history.excludes(*it))
+}
+
+impl RemoteStorage {
+    /// Lists the witnesses, and verifies the `start` object. Stores a lost one again if a witness shows that the bucket is right.
+    pub(super) async fn list_witnesses(
+        &self,
+        timeline: &Timeline,
+        image: &MetadataImage,
+    ) -> Result<Vec<Position>, BucketError> {
+        let (prefix, start) = (timeline.witnesses_prefix(), timeline.start_key());
+        let (objects, verified) =
+            join(self.bucket.list(&prefix, None, WITNESSES_MAX), self.verify_start(timeline)).await;
+        let objects = objects?;
+        if objects.len() >= WITNESSES_MAX {
+            return Err(self.failed_check(format!("{prefix} has {WITNESSES_MAX} objects or more")));
+        }
+        let witnesses: Vec<_> = objects.iter().filter_map(|it| Position::parse(&it.name)).collect();
+        // An import needs the plan in the lost object.
+        let can_repair =
+            matches!(verified, Err(BucketError::Damaged(_))) && !witnesses.is_empty() && !is_importing(image);
+        if !can_repair || self.bucket.get(&start, None).await != Err(BucketError::NotFound) {
+            return verified.map(|()| witnesses);
+        }
+        tracing::error!(
+            key = start,
+            "storing a lost object again; check the bucket's expiry rules, and run `milena backup verify`"
+        );
+        self.bucket.put(&start, vec![pack::encode_start(&self.cluster_id)]).await?;
+        Ok(witnesses)
+    }
+
+    /// Makes sure that a witness covers all partitions and leader epochs that this node knows. Call it before an upload.
+    pub(super) async fn ensure_witness(&self) -> Result<(), BucketError> {
+        let Some(quorum) = self.quorum.get() else { return Ok(()) };
+        let (timeline, needed) = (self.timeline()?, quorum.committed());
+        let covers = |it: &Arc<MetadataImage>| {
+            it.next_offset() >= needed.next_offset() || it.shares_partitions_with(&needed)
+        };
+        let _permit = self.witness_uploads.acquire().await;
+        if !self.witnessed.load().as_ref().is_some_and(covers) {
+            self.store_witness(&timeline, quorum).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of the witnesses that the new one makes unnecessary.
+    async fn store_witness(
+        &self,
+        timeline: &Timeline,
+        quorum: &QuorumHandle,
+    ) -> Result<Vec<String>, BucketError> {
+        let mut older = self.list_witnesses(timeline, &quorum.committed()).await?;
+        let image = quorum.committed();
+        let history = MetadataHistory::of(&image);
+        if older.iter().any(|it| history.excludes(*it)) {
+            let reason = format!(
+                "a copy of this cluster has written to timeline {timeline}; stop that copy, and restart all nodes of this cluster"
+            );
+            return Err(self.failed_check(self.conflict.get_or_init(|| reason).clone()));
+        }
+        let key = |position: Position| format!("{}{position}", timeline.witnesses_prefix());
+        match history.position() {
+            Some(position) => self.bucket.put(&key(position), vec![Bytes::new()]).await?,
+            None => older.clear(),
+        }
+        self.witnessed.store(Some(image));
+        Ok(older.into_iter().filter(|it| it.end < history.end).map(key).collect())
+    }
+
+    /// On the active controller, replaces the witnesses once in each task interval. Runs until the future is dropped.
+    pub(super) async fn renew_witnesses(&self, quorum: &QuorumHandle) {
+        loop {
+            sleep(self.interval).await;
+            let renewal =
+                async { self.delete_objects(&self.store_witness(&self.timeline()?, quorum).await?).await };
+            let is_active = quorum.leader().borrow().is_local;
+            if is_active && let Err(error) = renewal.await {
+                tracing::warn!(%error, "cannot renew the witness in object storage; retrying");
+            }
+        }
+    }
+}
