@@ -3,6 +3,7 @@
 //! A restore first calls [`prepare()`], and then reads records through [`Source`]. `docs/development/style.md` defines the terms.
 //! This crate spawns no task, and never treats a failed request as a missing object.
 
+mod choices;
 mod choose;
 mod delete;
 mod index;

@@ -36,7 +36,8 @@ pub struct RestoreSettings {
 }
 
 impl RestoreSettings {
-    fn is_automatic(&self) -> bool {
+    /// Returns true if no key selects a backup.
+    pub fn is_automatic(&self) -> bool {
         self.from.is_none() && self.timeline.is_none() && self.time.is_none()
     }
 }

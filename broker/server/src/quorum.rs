@@ -215,6 +215,11 @@ fn open(
         directories: dir.directories.clone(),
     };
     let mut node = Node::open(config, disk, dir, seed, worker::now())?;
+    if node.log.end().offset > Offset::ZERO && !node.config.restore_settings()?.is_automatic() {
+        tracing::warn!(
+            "restore.from, restore.timeline and restore.time apply only to a cluster without metadata; remove them after a restore"
+        );
+    }
     let needs_survey = survey::is_needed(&node.config, &node.state());
     if needs_survey {
         node.raft.set_survey(Survey::default());

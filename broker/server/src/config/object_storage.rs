@@ -92,6 +92,10 @@ impl Config {
         restore_settings(&self.properties)
     }
 
+    pub(crate) fn abandoned_timeline(&self) -> anyhow::Result<Option<Timeline>> {
+        timeline(&self.properties, &tier::OBJECT_STORAGE_ABANDON_TIMELINE)
+    }
+
     /// Returns `restore.brokers`, which is empty by default.
     pub(crate) fn restore_brokers(&self) -> anyhow::Result<BTreeSet<NodeId>> {
         restore_brokers(&self.properties)

@@ -108,6 +108,7 @@ impl Restorer {
         let (stopped, prepared) =
             join(stopped, Box::pin(milena_backup::prepare(&own, &opener, &settings))).await;
         stopped?;
+        own.check_choice(&settings, self.config.abandoned_timeline()?.as_ref()).await?;
         let Some((attempt, plan, backup)) = prepared? else {
             tracing::info!("object storage has no backup; creating an empty cluster");
             return Ok(None);
@@ -124,6 +125,7 @@ impl Restorer {
             self.committed.clone(),
             DISCARD_PAUSES_SECONDS,
         ));
+        attempt.own.store_choice(&settings).await?;
         attempt.begin(&plan, &self.cluster_id).await?;
         submit.send(()).ok();
         tracing::info!(source = %plan.source, time_ms = plan.point.time.0, %timeline, "restoring the cluster from a backup");
