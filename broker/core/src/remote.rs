@@ -23,7 +23,7 @@ pub(crate) use keys::ANCESTORS_KEY;
 pub use keys::{Chunk, TIMELINE_KEY, Timeline};
 pub use metadata::{
     IMPORTING_KEY, MetadataError, RESTORED_KEY, Restoration, awaits_first_leader, decode_metadata,
-    durable_records, encode_metadata, has_durable_change, is_importing, restored_records,
+    durable_records, encode_metadata, has_durable_change, is_importing, pause_mirrors, restored_records,
 };
 pub(crate) use metadata::{is_state_key, state_record, timeline_records};
 pub use plan::{PartitionCut, Plan, Point};

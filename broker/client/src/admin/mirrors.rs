@@ -53,6 +53,7 @@ impl Admin {
     }
 
     /// Creates a mirror, or replaces all its settings. The keys have no prefix: `bootstrap.servers`, `sasl.mechanism`.
+    /// A paused mirror stays paused, unless `settings` has `paused=false`.
     pub async fn set_mirror(
         &self,
         name: &str,
@@ -135,6 +136,9 @@ fn replacement(
     let prefix = format!("mirror.{name}.");
     let mut changes: Changes =
         stored.filter(|key| key.starts_with(&prefix)).map(|key| (key, ConfigChange::Delete)).collect();
+    if !settings.is_empty() {
+        changes.remove(&format!("{prefix}paused"));
+    }
     changes.extend(
         settings.iter().map(|(key, value)| (format!("{prefix}{key}"), ConfigChange::Set(value.clone()))),
     );
@@ -160,7 +164,8 @@ mod tests {
     #[test]
     fn replacement_changes_only_the_keys_of_its_mirror() {
         let stored =
-            ["mirror.a.acls", "mirror.a.topics", "mirror.ab.acls", "log.retention.ms"].map(str::to_owned);
+            ["mirror.a.acls", "mirror.a.paused", "mirror.a.topics", "mirror.ab.acls", "log.retention.ms"]
+                .map(str::to_owned);
         let settings = BTreeMap::from([("topics".to_owned(), "x".to_owned())]);
         let expected = Changes::from([
             ("mirror.a.acls".to_owned(), ConfigChange::Delete),

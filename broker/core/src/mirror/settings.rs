@@ -104,10 +104,18 @@ impl MirrorSettings {
     }
 }
 
-/// Returns the settings of all mirrors by name.
+/// Returns the settings of all mirrors by name, or the reason why a mirror must not read its source.
 pub fn mirrors(cluster_wide: &Values) -> BTreeMap<ByteString, Result<MirrorSettings, ConfigError>> {
-    let names = mirror_names(cluster_wide).into_iter();
-    names.map(|name| (name.into(), MirrorSettings::parse(name, cluster_wide))).collect()
+    let settings = |name: &str| {
+        if is_true(cluster_wide, name, &cluster::PAUSED) {
+            return Err(ConfigError(format!(
+                "Mirror {name} is paused. To follow the source, including its deletions, run kafka-configs --alter \
+                 --entity-type brokers --entity-default --delete-config mirror.{name}.paused"
+            )));
+        }
+        MirrorSettings::parse(name, cluster_wide)
+    };
+    mirror_names(cluster_wide).into_iter().map(|name| (name.into(), settings(name))).collect()
 }
 
 /// Returns the names of all mirrors. A mirror exists while it has at least one key.
@@ -117,8 +125,12 @@ pub fn mirror_names(cluster_wide: &Values) -> BTreeSet<&str> {
 
 /// Returns true if the mirror `name` is set to copy ACLs, even if its other settings are invalid.
 pub fn copies_acls(cluster_wide: &Values, name: &str) -> bool {
-    let value = cluster_wide.get(keys::setting(name, cluster::ACLS.name).as_str());
-    value.is_some_and(|value| cluster::ACLS.parse(value) == Ok(Value::Boolean(true)))
+    is_true(cluster_wide, name, &cluster::ACLS)
+}
+
+fn is_true(cluster_wide: &Values, name: &str, key: &Key) -> bool {
+    let value = cluster_wide.get(keys::setting(name, key.name).as_str());
+    value.is_some_and(|value| key.parse(value) == Ok(Value::Boolean(true)))
 }
 
 /// Returns false for the names of internal topics.

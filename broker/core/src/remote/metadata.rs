@@ -18,7 +18,7 @@ use crate::placement::PlacementError;
 
 mod restored;
 
-pub use restored::{Restoration, restored_records};
+pub use restored::{Restoration, pause_mirrors, restored_records};
 
 /// A cluster-wide configuration key that exists until the import ends. Its value is [`Restoration::epoch`].
 pub const IMPORTING_KEY: &str = "object.storage.importing";

@@ -15,7 +15,7 @@ use milena_backup::{Attempt, Backup, BackupError};
 use milena_bucket::BucketError;
 use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
-use milena_core::remote::{Restoration, Timeline, restored_records};
+use milena_core::remote::{Restoration, Timeline, pause_mirrors, restored_records};
 use milena_protocol::{LeaderEpoch, MetadataRecord};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -109,10 +109,13 @@ impl Restorer {
             join(stopped, Box::pin(milena_backup::prepare(&own, &opener, &settings))).await;
         stopped?;
         own.check_choice(&settings, self.config.abandoned_timeline()?.as_ref()).await?;
-        let Some((attempt, plan, backup)) = prepared? else {
+        let Some((attempt, plan, mut backup)) = prepared? else {
             tracing::info!("object storage has no backup; creating an empty cluster");
             return Ok(None);
         };
+        if plan.url.is_some() || settings.time.is_some() {
+            pause_mirrors(&mut backup)?;
+        }
         let (timeline, epoch, next_producer_id) = (own.timeline, plan.epoch, plan.next_producer_id);
         let restoration = Restoration { timeline: timeline.clone(), now, epoch, next_producer_id, brokers };
         let records = task::spawn_blocking(move || checked_records(&backup, &restoration)).await?;

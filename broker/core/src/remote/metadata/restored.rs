@@ -12,9 +12,11 @@ use milena_protocol::{LeaderEpoch, NodeId, Timestamp};
 
 use super::{IMPORTING_KEY, MetadataError, RESTORED_KEY, durable_records, state_record};
 use crate::clamp;
+use crate::config::mirror::cluster::PAUSED;
 use crate::metadata::directory::UNASSIGNED;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, TopicImage, topic_name};
+use crate::mirror::{keys, mirror_names};
 use crate::placement::{self, Candidate};
 use crate::remote::{TIMELINE_KEY, Timeline};
 
@@ -76,6 +78,16 @@ pub fn restored_records(
         EndTransactionRecord {}.into(),
     ]);
     Ok(records)
+}
+
+/// Pauses the mirrors in the metadata of a backup. They would repeat the source's later deletions in the restored topics.
+pub fn pause_mirrors(backup: &mut MetadataImage) -> Result<(), MetadataError> {
+    let cluster = ConfigResource::new(ResourceType::Broker, "");
+    for name in mirror_names(&backup.config(&cluster).cloned().unwrap_or_default()) {
+        let record = state_record(&cluster, &keys::setting(name, PAUSED.name), Some(true.to_string()));
+        backup.replay(backup.next_offset(), &record)?;
+    }
+    Ok(())
 }
 
 fn check(topic: &TopicImage) -> Result<(), MetadataError> {
