@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_core::clamp;
 use milena_core::metadata::topic_name;
@@ -22,12 +23,16 @@ use milena_protocol::messages::delete_records::{
     DeleteRecordsTopic, DeleteRecordsTopicResult,
 };
 use milena_protocol::{ErrorCode, Offset, PartitionIndex};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::broker::Broker;
 use crate::replica::registry::NewStart;
 use crate::request::HandlerResult;
 use crate::request::RequestContext;
+
+/// With a backup, a deletion waits this long. A restore undoes the commits of the last two margins, and their input must then
+/// still exist. Kafka Streams deletes it right after the commit.
+const BACKUP_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -36,9 +41,14 @@ pub(crate) async fn handle(
 ) -> HandlerResult<DeleteRecordsResponse> {
     // Resolve the offsets before the first await, so that records produced after this request are not deleted.
     let requested: Vec<_> = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).collect();
-    let deadline = Instant::now() + clamp::millis(request.timeout_ms);
     let plans: Vec<_> = requested.iter().flat_map(|topic| plan_topic(broker, topic)).collect();
     let planned: Vec<_> = plans.iter().map(|plan| plan.as_ref().ok().cloned()).collect();
+    if broker.config.backs_up()
+        && planned.iter().flatten().any(|new| new.offset > new.partition.log_start_offset())
+    {
+        sleep(BACKUP_DELAY).await;
+    }
+    let deadline = Instant::now() + clamp::millis(request.timeout_ms);
     let moved = move_starts(broker, plans).await;
     let mut low_watermarks = Vec::with_capacity(moved.len());
     for (planned, moved) in planned.into_iter().zip(moved) {
