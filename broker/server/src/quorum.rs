@@ -207,7 +207,8 @@ fn open(
     disk: Arc<dyn Disk>,
     channels: worker::Channels,
 ) -> anyhow::Result<(worker::Worker, Identity)> {
-    let dir = LogDir::open(&config, &disk, worker::now())?;
+    let mut dir = LogDir::open(&config, &disk, worker::now())?;
+    dir.renew_stamps(&*disk, &config.metadata_dir)?;
     let seed = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
     let identity = Identity {
         cluster_id: dir.meta.cluster_id.as_str().into(),

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use milena_protocol::{Records, Timestamp};
 
@@ -51,6 +52,17 @@ pub struct DirEntry {
     pub size_bytes: u64,
 }
 
+/// The times that a file system keeps for a file.
+#[derive(Debug, Clone, Copy)]
+pub struct FileTimes {
+    /// The creation of the file.
+    pub created: SystemTime,
+    /// The last write. A program can set this time.
+    pub modified: SystemTime,
+    /// The last write, or the last change of the name, the owner, the mode or the modification time.
+    pub changed: SystemTime,
+}
+
 /// A file system.
 pub trait Disk: Send + Sync + Debug {
     /// Opens a file for reading and writing.
@@ -77,6 +89,11 @@ pub trait Disk: Send + Sync + Debug {
     /// Returns an id, without whitespace, for the current mount of the file system that contains `path`, or `None` if the id is
     /// unknown. A volume snapshot that is mounted at the same path has a different id. Ids are only comparable within one boot.
     fn mount_id(&self, path: &Path) -> Option<String>;
+
+    /// Returns the times of a file, or `None` if they are unknown.
+    fn file_times(&self, _path: &Path) -> Option<FileTimes> {
+        None
+    }
 
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

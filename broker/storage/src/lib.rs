@@ -13,6 +13,7 @@ pub mod dir;
 pub mod disk;
 pub mod log;
 pub mod pack;
+pub mod stamp;
 
 mod aborted;
 mod checkpoint;

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use milena_protocol::{Records, Timestamp};
-use milena_storage::disk::{DirEntry, Disk, DiskFile, Open, is_nonblocking};
+use milena_storage::disk::{DirEntry, Disk, DiskFile, FileTimes, Open, is_nonblocking};
 
 use super::descriptors::DroppedFile;
 use super::{DirIo, DiskIo};
@@ -88,6 +88,10 @@ impl Disk for MonitoredDisk {
 
     fn file_id(&self, path: &Path) -> Option<String> {
         self.dirs.dir(path).calls.track(|| self.disk.file_id(path))
+    }
+
+    fn file_times(&self, path: &Path) -> Option<FileTimes> {
+        self.dirs.dir(path).calls.track(|| self.disk.file_times(path))
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

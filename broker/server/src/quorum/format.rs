@@ -33,7 +33,7 @@ use milena_protocol::messages::metadata_records::{
     FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord,
 };
 use milena_protocol::{Offset, Timestamp, TopicId, Uuid};
-use milena_storage::{Disk, MetaProperties, StorageError, dir};
+use milena_storage::{Disk, MetaProperties, StorageError, dir, stamp};
 
 use super::{registration, snapshot, voters};
 use crate::config::{Config, InitialController, InitialUser};
@@ -92,24 +92,29 @@ impl LogDir {
         };
         let mut ids = HashMap::from([(dir, meta.directory_id)]);
         for (other, known) in others {
-            ids.extend(join_or_mark_offline(config, &**disk, &meta, other, known)?.map(|id| (other, id)));
+            let id = known.and_then(|known| join(config, &**disk, &meta, other, known));
+            ids.extend(unless_offline(other, id)?.map(|id| (other, id)));
         }
         let directory = |dir: &PathBuf| Directory { path: dir.clone(), id: ids.get(dir.as_path()).copied() };
         let directories = config.log_dirs.iter().map(directory).collect();
         let (metadata, bootstrap) = (dir.join(METADATA_PARTITION_DIR), dir.join(BOOTSTRAP));
         Ok(Self { meta, directories, metadata, bootstrap })
     }
+
+    /// Checks and renews the stamp of each directory except `metadata_dir`, which `new_log` handles.
+    pub(super) fn renew_stamps(&mut self, disk: &dyn Disk, metadata_dir: &Path) -> anyhow::Result<()> {
+        for Directory { path, id } in self.directories.iter_mut().filter(|it| it.path != metadata_dir) {
+            let Some(known) = *id else { continue };
+            let renewed = stamp::detect_restore(disk, path).and_then(|_| stamp::open(disk, path));
+            *id = unless_offline(path, renewed.map(|()| known).map_err(Into::into))?;
+        }
+        Ok(())
+    }
 }
 
 /// Returns the id of a partition log directory, or `None` if an I/O error takes the directory offline.
-fn join_or_mark_offline(
-    config: &Config,
-    disk: &dyn Disk,
-    meta: &MetaProperties,
-    dir: &Path,
-    known: anyhow::Result<Option<MetaProperties>>,
-) -> anyhow::Result<Option<Uuid>> {
-    match known.and_then(|known| join(config, disk, meta, dir, known)) {
+fn unless_offline(dir: &Path, id: anyhow::Result<Uuid>) -> anyhow::Result<Option<Uuid>> {
+    match id {
         Ok(id) => Ok(Some(id)),
         // Running out of file descriptors is not a fault of the directory, so it fails the startup instead.
         Err(error) if matches!(error.downcast_ref(), Some(io @ StorageError::Io { .. }) if !io.is_out_of_files()) =>

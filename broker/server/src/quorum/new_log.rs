@@ -18,7 +18,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context as _;
-use milena_storage::{Disk, Open, StorageError, may_be_snapshot};
+use milena_storage::{Disk, Open, StorageError, may_be_snapshot, stamp};
 
 use crate::config::Config;
 
@@ -43,6 +43,7 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     };
     let is_own_other = is_other(&own)?;
     let mut is_restored = is_own_other == Some(true) || may_be_snapshot(disk, &config.metadata_dir)?;
+    is_restored |= stamp::detect_restore(disk, &config.metadata_dir)?;
     let mut id_files = Vec::new();
     for id_file in
         config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME_FILE))
@@ -63,6 +64,7 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
         disk.create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
         write(disk, &directory.join(MARKER_FILE), b"")?;
     }
+    stamp::open(disk, &config.metadata_dir)?;
     if is_own_other != Some(false) {
         write(disk, &own, meta_file_id.as_bytes())?;
     }

@@ -11,7 +11,7 @@ use milena_protocol::{FileSlice, Records, Timestamp};
 use rustix::fs::OFlags;
 
 use super::page_cache::{self, ColdRange};
-use super::{DirEntry, Disk, DiskFile, Open, check_may_block, is_nonblocking};
+use super::{DirEntry, Disk, DiskFile, FileTimes, Open, check_may_block, is_nonblocking};
 
 /// A slice of at most this size is assumed to be cached, because the caller has just read its first batch header.
 const UNTESTED_SLICE_BYTES_MAX: u64 = 16 * 1024;
@@ -66,6 +66,17 @@ impl Disk for FsDisk {
         let metadata = fs::metadata(path).ok()?;
         let created_at = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
         Some(format!("{}.{}", metadata.ino(), created_at.as_nanos()))
+    }
+
+    fn file_times(&self, path: &Path) -> Option<FileTimes> {
+        let metadata = fs::metadata(path).ok()?;
+        let changed =
+            Duration::new(metadata.ctime().try_into().ok()?, metadata.ctime_nsec().try_into().ok()?);
+        Some(FileTimes {
+            created: metadata.created().ok()?,
+            modified: metadata.modified().ok()?,
+            changed: UNIX_EPOCH + changed,
+        })
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

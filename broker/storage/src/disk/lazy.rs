@@ -19,7 +19,7 @@ use arc_swap::ArcSwapOption;
 use milena_protocol::{Records, Timestamp};
 use milena_sync::Mutex;
 
-use super::{DirEntry, Disk, DiskFile, Open, check_may_block};
+use super::{DirEntry, Disk, DiskFile, FileTimes, Open, check_may_block};
 use crate::error::StorageError;
 
 mod location;
@@ -108,6 +108,10 @@ impl Disk for LazyDisk {
 
     fn file_id(&self, path: &Path) -> Option<String> {
         self.0.disk.file_id(path)
+    }
+
+    fn file_times(&self, path: &Path) -> Option<FileTimes> {
+        self.0.disk.file_times(path)
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

@@ -14,7 +14,7 @@ use milena_protocol::{Records, Timestamp};
 use milena_sync::Mutex;
 use rustix::fs::FallocateFlags;
 
-use super::{DirEntry, Disk, DiskFile, FsDisk, Open};
+use super::{DirEntry, Disk, DiskFile, FileTimes, FsDisk, Open};
 
 const RESERVE_FILE: &str = ".milena_reserve";
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
@@ -156,6 +156,10 @@ impl Disk for ReservingDisk {
 
     fn file_id(&self, path: &Path) -> Option<String> {
         FsDisk.file_id(path)
+    }
+
+    fn file_times(&self, path: &Path) -> Option<FileTimes> {
+        FsDisk.file_times(path)
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
-use milena_storage::{BrokerRun, CleanShutdown, StorageError, dir};
+use milena_storage::{BrokerRun, CleanShutdown, StorageError, dir, stamp};
 
 use super::{Inner, LogDir, Partitions};
 use crate::replica::log_dir::File;
@@ -119,6 +119,7 @@ impl Inner {
         is_recovered: bool,
         closed_all_logs: bool,
     ) -> Result<(), StorageError> {
+        stamp::close(&*self.disk, &dir.path)?;
         let Some(run) = self.dirs.ending_run(dir, broker_epoch) else { return Ok(()) };
         let mark_stopped = || self.dirs.mark_stopped(&*self.disk, dir, run);
         if dir.clean_shutdown.is_none() && !is_recovered {

@@ -1,0 +1,94 @@
+//! The stamp, `.milena_stamp`, shows that a copy was written over a log directory, for example with `cp -a` or `rsync`.
+//!
+//! It has its own file id, and whether the directory is open. Each start and each shutdown creates a new file, so an earlier
+//! stamp has the wrong id. After a kill, a copy from the last run has the right one. The file times then show the restore.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use crate::checked_line;
+use crate::dir::{CleanShutdown, PartitionKey, read_optional};
+use crate::disk::{Disk, Open, remove_if_exists};
+use crate::error::{Context, StorageError};
+use crate::run_marker::BrokerRun;
+
+const STAMP: &str = ".milena_stamp";
+const OPEN: &str = "open";
+const CLOSED: &str = "closed";
+
+/// Returns true if the directory was restored. For a copy of a running broker, also invalidates the markers of its last run.
+///
+/// # Errors
+/// Disk errors. The call can be repeated until [`open`] is called.
+pub fn detect_restore(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let contents = read_optional(disk, &dir.join(STAMP))?.unwrap_or_default();
+    let line = contents.get(..checked_line::BYTES).and_then(checked_line::decode);
+    let Some((id, state)) = line.and_then(|it| it.split_once(' ')) else { return Ok(false) };
+    let is_restored = disk.file_id(&dir.join(STAMP)).as_deref() != Some(id)
+        || (state == OPEN && has_copied_file(disk, dir)?);
+    if is_restored && state == OPEN {
+        BrokerRun::revoke(disk, dir)?;
+        // `cp -a` leaves the marker of a later shutdown in place.
+        CleanShutdown::remove(disk, dir)?;
+    }
+    Ok(is_restored)
+}
+
+/// Creates the stamp of a directory that is in use.
+///
+/// # Errors
+/// Disk errors, except a lack of space or file descriptors. The directory then has no stamp.
+pub fn open(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    write(disk, dir, OPEN)
+}
+
+/// Replaces the stamp, if there is one, after the last change of the directory.
+///
+/// # Errors
+/// The same as [`open`].
+pub fn close(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    disk.file_id(&dir.join(STAMP)).map_or(Ok(()), |_| write(disk, dir, CLOSED))
+}
+
+fn write(disk: &dyn Disk, dir: &Path, state: &str) -> Result<(), StorageError> {
+    let path = dir.join(STAMP);
+    let written = disk.replace(&path, b"", false).and_then(|()| {
+        let Some(id) = disk.file_id(&path) else { return Ok(()) };
+        // The state is repeated to change the size: `rsync` skips a file that has the same size and the same second.
+        let text = checked_line::encode(&format!("{id} {state}")) + state;
+        disk.open(&path, Open::Existing)
+            .and_then(|file| file.write_all_at(&[text.as_bytes()], 0))
+            .context("write", &path)
+    });
+    match written {
+        Err(error) if error.is_full() || error.is_out_of_files() => remove_if_exists(disk, &path),
+        written => written,
+    }
+}
+
+/// `cp -a` changes every file, but not its modification time. `rsync -a` creates a file with an earlier modification time for each
+/// one that differs. The broker does the latter only for cleaned and restored segments, which are not last or predate the stamp.
+fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let Some(stamp) = disk.file_times(&dir.join(STAMP)) else { return Ok(false) };
+    let is_copied = |path: &Path, since: SystemTime| {
+        disk.file_times(path)
+            .is_some_and(|it| it.created > stamp.created && (since..it.created).contains(&it.modified))
+    };
+    for entry in disk.list(dir).context("list", dir)? {
+        let path = dir.join(&entry.name);
+        let found = if entry.is_dir && PartitionKey::from_dir_name(&entry.name).is_some() {
+            // Recovery handles a log that cannot be listed.
+            let names = disk.list(&path).unwrap_or_default().into_iter().map(|it| it.name);
+            names
+                .filter(|name| name.ends_with(".log"))
+                .max()
+                .is_some_and(|last| is_copied(&path.join(last), stamp.created))
+        } else {
+            entry.name.ends_with("-checkpoint") && is_copied(&path, SystemTime::UNIX_EPOCH)
+        };
+        if found {
+            return Ok(true);
+        }
+    }
+    Ok(stamp.changed != stamp.modified)
+}
