@@ -11,6 +11,7 @@ mod decided;
 mod dirs;
 mod failing;
 mod failover;
+mod histories;
 mod in_place;
 mod leaders;
 mod limits;
@@ -27,6 +28,7 @@ mod stalls;
 mod storage;
 mod tiered;
 mod tools;
+mod volumes;
 mod voters;
 
 /// Timeout for each step, long enough for a busy machine.

@@ -29,7 +29,7 @@ fn await_voters(cluster: &TestCluster, broker: i32, voters: &[i32]) {
 }
 
 /// Adds the node `id`, whose directory and listeners the tool reads from its properties.
-fn add(cluster: &TestCluster, id: i32) {
+pub(crate) fn add(cluster: &TestCluster, id: i32) {
     let properties = cluster.node(id).dir().join("server.properties");
     let properties = properties.to_string_lossy();
     let bootstrap = cluster.node(1).bootstrap();

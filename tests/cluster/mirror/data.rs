@@ -20,7 +20,7 @@ pub(crate) fn only<K, V>(results: PerItem<K, V>) -> anyhow::Result<V> {
 }
 
 /// Creates a topic with one partition, and waits for its leader.
-pub(super) fn create_topic(cluster: &TestCluster, name: &str, configs: &[(&str, &str)]) {
+pub(crate) fn create_topic(cluster: &TestCluster, name: &str, configs: &[(&str, &str)]) {
     let topics = [client::topic(name, 1, None, configs)];
     retry("create a topic", async || only(cluster.admin().create_topics(&topics, false).await?));
     eventually(&format!("the empty topic {name}"), TIMEOUT, || {
@@ -29,12 +29,12 @@ pub(super) fn create_topic(cluster: &TestCluster, name: &str, configs: &[(&str, 
 }
 
 /// Appends one batch with a record for each number. Returns its base offset.
-pub(super) fn append(cluster: &TestCluster, partition: (&str, i32), numbers: Range<i32>) -> i64 {
+pub(crate) fn append(cluster: &TestCluster, partition: (&str, i32), numbers: Range<i32>) -> i64 {
     cluster.append(partition, &numbers.map(|number| number.to_string()).collect::<Vec<_>>())
 }
 
 /// Reads all records below the high watermark, including aborted records and markers.
-pub(super) fn read(cluster: &TestCluster, partition: (&str, i32)) -> Vec<ReadRecord> {
+pub(crate) fn read(cluster: &TestCluster, partition: (&str, i32)) -> Vec<ReadRecord> {
     eventually(&format!("the records of {partition:?}"), TIMEOUT, || {
         cluster.leader(partition)?.read(partition).ok()?.ok()
     })

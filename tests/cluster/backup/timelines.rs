@@ -1,0 +1,125 @@
+//! Rollbacks, old nodes, lost objects and leftover keys: each timeline must keep one history.
+
+use std::fs;
+
+use milena_tests::eventually;
+
+use super::fixture::{backup_tool, directory, start};
+use crate::TIMEOUT;
+use crate::mirror::data::{append, read};
+use crate::tiered::fixture::{Tiered, old, recent};
+use crate::tiered::{PARTITION, TOPIC};
+use crate::volumes::{CP, RSYNC, await_not_ready, put_back, save, wipe};
+
+const ABANDON: &str = "object.storage.abandon.timeline";
+
+fn restore(tiered: &mut Tiered, keys: &[(&str, &str)]) {
+    tiered.lose_disks();
+    tiered.cluster.configure(1, keys).unwrap();
+    tiered.start_all();
+}
+
+/// Writes 100 records after a copy, puts the copy back, and writes 50 others at the same offsets.
+fn roll_back(tiered: &mut Tiered, tool: &[&str], before: impl FnOnce(&Tiered)) {
+    tiered.create_offloaded(TOPIC, 30);
+    tiered.cluster.stop_all();
+    tiered.cluster.nodes().iter().for_each(save);
+    tiered.start_all();
+    append(&tiered.cluster, PARTITION, 1000..1100);
+    tiered.await_remote(PARTITION, 0..130);
+    before(tiered);
+    tiered.cluster.stop_all();
+    for node in tiered.cluster.nodes() {
+        if tool == CP {
+            wipe(node);
+        }
+        put_back(tool, node);
+    }
+    tiered.start_all();
+    tiered.append(PARTITION, 30..80, old);
+    tiered.await_remote(PARTITION, 0..80);
+    tiered.assert_reads(PARTITION, 0..80);
+}
+
+#[test]
+fn tiered_topic_keeps_the_records_from_after_a_rollback() {
+    roll_back(&mut Tiered::start(3, &[("log.retention.ms", "-1")]), CP, |_| {});
+}
+
+#[test]
+fn both_sides_of_a_rollback_can_be_restored() {
+    let (mut tiered, mut time) = (start(directory(), 1, &[("log.retention.ms", "-1")]), String::new());
+    roll_back(&mut tiered, RSYNC, |tiered| time = tiered.await_backup());
+    tiered.await_backup();
+    restore(&mut tiered, &[]);
+    tiered.assert_reads(PARTITION, 0..80);
+    restore(&mut tiered, &[("restore.time", &time)]);
+    assert_eq!(read(&tiered.cluster, PARTITION).len(), 130);
+}
+
+#[test]
+fn restore_waits_for_the_last_voter_which_cannot_take_over_after_an_override() {
+    let mut tiered = start(directory(), 3, &[("restore.brokers", "1,2")]);
+    tiered.create_with(TOPIC, 1, &[]);
+    tiered.append(PARTITION, 0..10, recent);
+    tiered.await_backup();
+    tiered.cluster.kill_all();
+    for id in [1, 2] {
+        wipe(tiered.cluster.node(id));
+        tiered.cluster.launch(id).unwrap();
+    }
+    tiered.await_blocked_restore("restore.require.all.voters=false");
+    for id in [1, 2] {
+        tiered.cluster.configure(id, &[("restore.require.all.voters", "false")]).unwrap();
+        tiered.cluster.launch(id).unwrap();
+    }
+    tiered.append(PARTITION, 10..20, recent);
+    tiered.cluster.launch(3).unwrap();
+    await_not_ready(tiered.cluster.node(3), "another metadata history");
+    tiered.cluster.kill(3);
+    wipe(tiered.cluster.node(3));
+    tiered.restart(3);
+    tiered.assert_reads(PARTITION, 0..20);
+}
+
+#[test]
+fn backup_continues_after_the_loss_of_its_start_and_of_its_bucket() {
+    let mut tiered = start(directory(), 1, &[]);
+    tiered.create_with(TOPIC, 1, &[]);
+    tiered.append(PARTITION, 0..10, recent);
+    tiered.await_backup();
+    let (timeline, object) = (tiered.timeline(), tiered.storage.files("/start").unwrap().remove(0));
+    fs::remove_file(&object).unwrap();
+    eventually("the start object", TIMEOUT, || object.exists().then_some(()));
+    backup_tool(&tiered.storage, &["verify"]).unwrap();
+
+    tiered.cluster.stop(1);
+    tiered.storage = directory();
+    tiered.restart(1);
+    tiered.await_status("the remedy", |status| {
+        status["error"].to_string().contains(&format!("{ABANDON}={timeline}"))
+    });
+    tiered.cluster.stop(1);
+    tiered.cluster.configure(1, &[(ABANDON, &timeline)]).unwrap();
+    tiered.restart(1);
+    tiered.await_backup();
+    restore(&mut tiered, &[]);
+    tiered.assert_reads(PARTITION, 0..10);
+}
+
+#[test]
+fn leftover_restore_time_needs_a_confirmation() {
+    let mut tiered = start(directory(), 1, &[]);
+    tiered.create_with(TOPIC, 1, &[]);
+    tiered.append(PARTITION, 0..10, recent);
+    let time = tiered.await_backup();
+    restore(&mut tiered, &[("restore.time", &time)]);
+    tiered.append(PARTITION, 10..20, recent);
+    tiered.await_backup();
+    let timeline = tiered.timeline();
+    tiered.lose_disks();
+    tiered.cluster.launch(1).unwrap();
+    tiered.await_blocked_restore(&format!("{ABANDON}={timeline}"));
+    restore(&mut tiered, &[(ABANDON, &timeline)]);
+    tiered.assert_reads(PARTITION, 0..10);
+}

@@ -1,0 +1,112 @@
+//! Nodes start on empty or old volumes, and must not replace the committed data of the others.
+
+use milena_protocol::ErrorCode;
+use milena_tests::{Role, TestCluster, eventually};
+
+use crate::TIMEOUT;
+use crate::mirror::data::{append, create_topic, read};
+use crate::requests::create;
+use crate::volumes::{CP, RSYNC, await_not_ready, copy, put_back, save, wipe};
+
+const OTHER_HISTORY: &str = "another metadata history";
+const PARTITION: (&str, i32) = ("orders", 0);
+
+fn start_controller_and_broker() -> TestCluster {
+    let mut cluster = TestCluster::prepare_dynamic(&[Role::Controller, Role::Broker], &[]).unwrap();
+    cluster.start_all().unwrap();
+    cluster
+}
+
+fn write_three_records(cluster: &TestCluster) {
+    create_topic(cluster, PARTITION.0, &[]);
+    append(cluster, PARTITION, 0..3);
+}
+
+#[test]
+fn broker_keeps_its_metadata_while_the_controller_runs_on_an_empty_mount_point() {
+    let mut cluster = start_controller_and_broker();
+    write_three_records(&cluster);
+    cluster.stop(1);
+    save(cluster.node(1));
+    wipe(cluster.node(1));
+    cluster.launch(1).unwrap();
+    await_not_ready(cluster.node(2), OTHER_HISTORY);
+    cluster.kill(2);
+    cluster.launch(2).unwrap();
+    await_not_ready(cluster.node(2), OTHER_HISTORY);
+
+    cluster.stop(1);
+    put_back(RSYNC, cluster.node(1));
+    cluster.launch(1).unwrap();
+    assert_eq!(read(&cluster, PARTITION).len(), 3);
+}
+
+#[test]
+fn only_voter_from_an_old_copy_continues_with_the_metadata_log_of_a_broker() {
+    for tool in [CP, RSYNC] {
+        let mut cluster = start_controller_and_broker();
+        save(cluster.node(1));
+        write_three_records(&cluster);
+        cluster.stop_all();
+        put_back(tool, cluster.node(1));
+        cluster.launch_all().unwrap();
+        await_not_ready(cluster.node(2), OTHER_HISTORY);
+
+        cluster.stop_all();
+        let log = |id| cluster.node(id).dir().join("data/__cluster_metadata-0");
+        copy(RSYNC, &log(2), &log(1));
+        cluster.start_all().unwrap();
+        assert_eq!(read(&cluster, PARTITION).len(), 3);
+    }
+}
+
+#[test]
+fn first_voter_waits_for_the_later_ones_if_its_volume_is_empty_or_old() {
+    let settings = [("default.replication.factor", "3")];
+    let mut cluster = TestCluster::prepare_growing(1, &[Role::Combined; 3], &settings).unwrap();
+    cluster.start_all().unwrap();
+    save(cluster.node(1));
+    [2, 3].into_iter().for_each(|id| crate::voters::add(&cluster, id));
+    write_three_records(&cluster);
+    for lose_data in [wipe, |node: &_| put_back(RSYNC, node)] {
+        await_full_isr(&cluster);
+        cluster.kill_all();
+        lose_data(cluster.node(1));
+        cluster.launch(1).unwrap();
+        await_not_ready(cluster.node(1), "may have newer metadata");
+        cluster.launch(2).unwrap();
+        await_not_ready(cluster.node(1), "node 2 has newer metadata");
+        cluster.start_all().unwrap();
+        assert_eq!(read(&cluster, PARTITION).len(), 3);
+    }
+}
+
+#[test]
+fn broker_that_was_restored_in_place_does_not_lead() {
+    for (tool, is_killed) in [(CP, false), (CP, true), (RSYNC, false), (RSYNC, true)] {
+        let roles = [Role::Controller, Role::Broker, Role::Broker, Role::Broker];
+        let mut cluster = TestCluster::prepare_dynamic(&roles, &[("min.insync.replicas", "2")]).unwrap();
+        cluster.start_all().unwrap();
+        assert_eq!(create(cluster.node(2), PARTITION.0, 1, 3), ErrorCode::None);
+        append(&cluster, PARTITION, 0..3);
+        let id = cluster.leader(PARTITION).unwrap().id();
+        save(cluster.node(id));
+        append(&cluster, PARTITION, 3..6);
+        (2..=4).filter(|other| *other != id).for_each(|other| cluster.stop(other));
+        if is_killed {
+            cluster.kill(id)
+        } else {
+            cluster.stop(id)
+        }
+        put_back(tool, cluster.node(id));
+        cluster.restart(id).unwrap();
+        cluster.start_all().unwrap();
+        await_full_isr(&cluster);
+        assert_eq!(append(&cluster, PARTITION, 6..9), 6, "{tool:?}, killed: {is_killed}");
+    }
+}
+
+fn await_full_isr(cluster: &TestCluster) {
+    let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == 3);
+    eventually("three replicas in sync", TIMEOUT, || is_full().then_some(()));
+}
