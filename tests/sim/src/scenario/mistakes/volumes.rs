@@ -30,7 +30,7 @@ impl Method {
         let restored = match self {
             Self::Mount => mount(disk, dir, volume),
             Self::NewFiles => disk.remove_dir_all(dir).and_then(|()| self.copy(&source, disk, dir)),
-            Self::Cp | Self::Rsync => self.copy(&source, disk, dir),
+            Self::Cp | Self::Rsync => remove_stamp(disk, dir).and_then(|()| self.copy(&source, disk, dir)),
         };
         restored.and_then(|()| disk.sync_all(dir)).expect("the disk has no faults");
     }
@@ -69,5 +69,16 @@ fn mount(disk: &MemDisk, dir: &Path, volume: &Volume) -> io::Result<()> {
     match disk.open(&dir.join(NEW_LOG_MARKER), Open::Create) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         created => created.map(drop),
+    }
+}
+
+/// After a kill, only file times show a restore from the same run, and `MemDisk` has none. A new file for the stamp has the same
+/// effect. `tests/cluster/histories.rs` covers the times.
+fn remove_stamp(disk: &MemDisk, dir: &Path) -> io::Result<()> {
+    let path = dir.join(".milena_stamp");
+    if disk.read(&path).is_ok_and(|stamp| stamp.ends_with(b"open")) {
+        disk.remove_file(&path)
+    } else {
+        Ok(())
     }
 }
