@@ -19,7 +19,7 @@ pub use codec::Malformed;
 pub use journal::{
     Claim, ClockOffset, Commit, CompactedCopy, EndedTransaction, Entry, Journal, JournalName, OpenTransaction,
 };
-pub(crate) use keys::ANCESTORS_KEY;
+pub(crate) use keys::PREDECESSORS_KEY;
 pub use keys::{Chunk, TIMELINE_KEY, Timeline};
 pub use metadata::{
     IMPORTING_KEY, MetadataError, RESTORED_KEY, Restoration, awaits_first_leader, decode_metadata,

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `timeline` | creates the cluster's timeline, and checks that the bucket has it |
 //! | `witness` | detects that the metadata is older than the timeline |
-//! | `ancestors` | copies the chunks that a new timeline needs from the one that it replaces |
+//! | `predecessors` | copies the chunks that a new timeline needs from the one that it replaces |
 //! | `catalogs` | lists and caches the chunks of each partition |
 //! | `schedule`, `job` | run the periodic job of each replica, which uploads chunks and applies retention |
 //! | `chunk` | builds a chunk from the local log |
@@ -46,13 +46,13 @@ use crate::replica::registry::Partitions;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
-mod ancestors;
 mod backoff;
 pub(crate) mod backup;
 mod catalogs;
 pub(crate) mod chunk;
 mod deletion;
 mod job;
+mod predecessors;
 pub(crate) mod restore;
 mod schedule;
 pub(crate) mod tiering;

@@ -13,10 +13,10 @@ use crate::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Key, topic};
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
-use crate::remote::{ANCESTORS_KEY, IMPORTING_KEY, RESTORED_KEY, TIMELINE_KEY, Timeline, state_record};
+use crate::remote::{IMPORTING_KEY, PREDECESSORS_KEY, RESTORED_KEY, TIMELINE_KEY, Timeline, state_record};
 
-/// Above this number, the second oldest ancestor is forgotten.
-const ANCESTORS_MAX: usize = 64;
+/// Above this number, the second oldest predecessor is forgotten.
+const PREDECESSORS_MAX: usize = 64;
 
 /// The topic keys that the rules read.
 static CHECKED_KEYS: [&Key; 9] = [
@@ -53,17 +53,17 @@ impl Controller {
         if Timeline::of(&self.image).as_ref() != Some(&parent) {
             return self.record_timeline(proposed);
         }
-        let mut ancestors: Vec<_> =
-            [parent].iter().chain(&Timeline::ancestors(&self.image)).map(Timeline::to_string).collect();
-        if ancestors.len() > ANCESTORS_MAX {
-            ancestors.remove(ancestors.len() - 2);
+        let mut predecessors: Vec<_> =
+            [parent].iter().chain(&Timeline::predecessors(&self.image)).map(Timeline::to_string).collect();
+        if predecessors.len() > PREDECESSORS_MAX {
+            predecessors.remove(predecessors.len() - 2);
         }
         let cluster = ConfigResource::new(ResourceType::Broker, "");
         let records = vec![
             // The replay rejects a direct change, which marks a log from before a restore.
             state_record(&cluster, TIMELINE_KEY, None),
             state_record(&cluster, TIMELINE_KEY, Some(proposed.to_string())),
-            state_record(&cluster, ANCESTORS_KEY, Some(ancestors.join(","))),
+            state_record(&cluster, PREDECESSORS_KEY, Some(predecessors.join(","))),
         ];
         (records, ControllerReply::TimelineRecorded(()))
     }

@@ -24,7 +24,7 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 /// The cluster-wide configuration key that stores the timeline. Only the controller writes it.
 pub const TIMELINE_KEY: &str = "object.storage.timeline";
 /// The cluster-wide configuration key with the earlier timelines of this metadata log, newest first and separated by commas.
-pub(crate) const ANCESTORS_KEY: &str = "object.storage.ancestors";
+pub(crate) const PREDECESSORS_KEY: &str = "object.storage.predecessors";
 /// The text of the timestamp -1 in a key. A minus sign would be read as a separator.
 const NO_TIMESTAMP: &str = "none";
 
@@ -59,10 +59,10 @@ impl Timeline {
     }
 
     /// Returns the timelines that the cluster has replaced without a restore, newest first. The last one was its first timeline.
-    pub fn ancestors(image: &MetadataImage) -> Vec<Self> {
+    pub fn predecessors(image: &MetadataImage) -> Vec<Self> {
         let values = image.config(&ConfigResource::new(ResourceType::Broker, ""));
         values
-            .and_then(|it| it.get(ANCESTORS_KEY))
+            .and_then(|it| it.get(PREDECESSORS_KEY))
             .into_iter()
             .flat_map(|it| it.split(','))
             .filter_map(Self::parse)
@@ -74,7 +74,7 @@ impl Timeline {
         format!("{self}/witnesses/")
     }
 
-    /// Returns the key of the object that shows that a partition needs no more chunks of an ancestor.
+    /// Returns the key of the object that shows that a partition needs no more chunks of a predecessor.
     pub fn continued_key(&self, key: Key) -> String {
         format!("{self}/continued/{}/{}", key.topic_id, key.partition)
     }

@@ -9,7 +9,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord, PartitionRecord};
 use milena_protocol::{ByteString, DecodeError, LeaderEpoch, NodeId};
 
-use super::{ANCESTORS_KEY, TIMELINE_KEY};
+use super::{PREDECESSORS_KEY, TIMELINE_KEY};
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::history::HISTORY_KEY;
 use crate::metadata::topic_name::TopicNameError;
@@ -53,7 +53,7 @@ pub enum MetadataError {
 
 /// Returns true for the configuration keys that only the controller writes.
 pub(crate) fn is_state_key(name: &str) -> bool {
-    [HISTORY_KEY, TIMELINE_KEY, ANCESTORS_KEY, IMPORTING_KEY, RESTORED_KEY].contains(&name)
+    [HISTORY_KEY, TIMELINE_KEY, PREDECESSORS_KEY, IMPORTING_KEY, RESTORED_KEY].contains(&name)
 }
 
 /// Returns the record that sets or removes the key `name`.

@@ -134,7 +134,7 @@ impl RemoteStorage {
         entry: &Entry,
         partition: &Partition,
     ) -> Result<Vec<Chunk>, BucketError> {
-        self.continue_ancestors(entry, partition).await?;
+        self.continue_predecessors(entry, partition).await?;
         let id = entry.begin_listing();
         let listed = self.list_chunks(partition.key(), None).await;
         entry.end_listing(partition, id, listed.as_deref().ok());

@@ -88,7 +88,9 @@ pub(super) fn check_current(image: &MetadataImage) -> anyhow::Result<()> {
 /// Checks that a snapshot has the timeline of the image that it replaces. The log's records are checked during their replay.
 pub(super) fn check_timeline(replaced: &MetadataImage, snapshot: &MetadataImage) -> anyhow::Result<()> {
     match (Timeline::of(replaced), Timeline::of(snapshot)) {
-        (Some(known), Some(loaded)) if known != loaded && !Timeline::ancestors(snapshot).contains(&known) => {
+        (Some(known), Some(loaded))
+            if known != loaded && !Timeline::predecessors(snapshot).contains(&known) =>
+        {
             Err(Inconsistency::OtherTimeline.into())
         }
         _ => Ok(()),

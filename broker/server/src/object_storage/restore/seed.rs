@@ -81,7 +81,7 @@ pub(crate) async fn seed(
 async fn find_seeds(partitions: &Partitions, image: &Arc<MetadataImage>) -> anyhow::Result<Vec<Seed>> {
     let is_restored =
         || is_importing(image) || image.configs().any(|(_, values)| values.contains_key(RESTORED_KEY));
-    let first = Timeline::ancestors(image).pop().or_else(|| Timeline::of(image));
+    let first = Timeline::predecessors(image).pop().or_else(|| Timeline::of(image));
     let Some(timeline) = first.filter(|_| is_restored()) else { return Ok(Vec::new()) };
     let (partitions, image) = (partitions.clone(), image.clone());
     task::spawn_blocking(move || partitions.prepare_seeds(&image, &timeline)).await?

@@ -1,6 +1,6 @@
-//! After the cluster has replaced its timeline, each leader copies the chunks of its remote part from an ancestor.
+//! After the cluster has replaced its timeline, each leader copies the chunks of its remote part from a predecessor.
 //!
-//! The ancestor can also have chunks from after a rollback's copy, whose epochs the cluster now uses again. So only the epochs that
+//! The predecessor can also have chunks from after a rollback's copy, whose epochs the cluster now uses again. So only the epochs that
 //! begin below the local start count. That bound holds only until the log is offloaded further, so the step runs once for each
 //! partition, and no replica lists its chunks before.
 
@@ -16,21 +16,22 @@ use super::RemoteStorage;
 use super::catalogs::Entry;
 use crate::replica::partition::{Partition, TierState};
 
-/// Limit for the ancestors that are listed.
-const ANCESTORS_MAX: usize = 8;
+/// Limit for the predecessors that are listed.
+const PREDECESSORS_MAX: usize = 8;
 /// Limit for the concurrent copies of one partition.
 const COPIES_MAX: usize = 8;
 
 impl RemoteStorage {
-    /// Succeeds once the partition needs no ancestor. On a follower, fails until the leader has copied the chunks.
-    pub(super) async fn continue_ancestors(
+    /// Succeeds once the partition needs no predecessor. On a follower, fails until the leader has copied the chunks.
+    pub(super) async fn continue_predecessors(
         &self,
         entry: &Entry,
         partition: &Partition,
     ) -> Result<(), BucketError> {
         let (own, key) = (self.timeline()?, partition.key());
-        let ancestors = self.quorum.get().map(|it| Timeline::ancestors(&it.committed())).unwrap_or_default();
-        if ancestors.is_empty() || self.has_object(&own.continued_key(key)).await? {
+        let predecessors =
+            self.quorum.get().map(|it| Timeline::predecessors(&it.committed())).unwrap_or_default();
+        if predecessors.is_empty() || self.has_object(&own.continued_key(key)).await? {
             return Ok(());
         }
         if !entry.is_leader {
@@ -43,8 +44,10 @@ impl RemoteStorage {
         history.end = later.fold(history.end.max(remote.end), Ord::min);
         history.epochs.retain(|(_, start)| *start < remote.end);
         let mut listings = Vec::new();
-        for timeline in
-            [&own].into_iter().chain(ancestors.iter().take(ANCESTORS_MAX)).filter(|_| !remote.is_empty())
+        for timeline in [&own]
+            .into_iter()
+            .chain(predecessors.iter().take(PREDECESSORS_MAX))
+            .filter(|_| !remote.is_empty())
         {
             listings
                 .push((timeline, BTreeSet::from_iter(self.list_stored_chunks(timeline, key, None).await?)));
