@@ -61,6 +61,27 @@ fn only_voter_from_an_old_copy_continues_with_the_metadata_log_of_a_broker() {
 }
 
 #[test]
+fn running_follower_does_not_truncate_for_a_voter_that_was_rolled_back() {
+    let mut cluster =
+        TestCluster::prepare_dynamic(&[Role::Combined, Role::Broker], &[("default.replication.factor", "2")])
+            .unwrap();
+    cluster.start_all().unwrap();
+    write_three_records(&cluster);
+    [2, 1].into_iter().for_each(|id| cluster.stop(id));
+    save(cluster.node(1));
+    cluster.start_all().unwrap();
+    await_isr(&cluster, 2);
+    append(&cluster, PARTITION, 3..6);
+    cluster.kill(1);
+    put_back(RSYNC, cluster.node(1));
+    cluster.launch(1).unwrap();
+    let is_rejection =
+        |line: &String| line.contains("cannot fetch from a leader") && line.contains(OTHER_HISTORY);
+    eventually("a rejected leader", TIMEOUT, || cluster.node(2).lines().into_iter().find(is_rejection));
+    assert_eq!(cluster.node(2).log_end(PARTITION).unwrap(), Ok(6));
+}
+
+#[test]
 fn first_voter_waits_for_the_later_ones_if_its_volume_is_empty_or_old() {
     let settings = [("default.replication.factor", "3")];
     let mut cluster = TestCluster::prepare_growing(1, &[Role::Combined; 3], &settings).unwrap();
@@ -69,7 +90,7 @@ fn first_voter_waits_for_the_later_ones_if_its_volume_is_empty_or_old() {
     [2, 3].into_iter().for_each(|id| crate::voters::add(&cluster, id));
     write_three_records(&cluster);
     for lose_data in [wipe, |node: &_| put_back(RSYNC, node)] {
-        await_full_isr(&cluster);
+        await_isr(&cluster, 3);
         cluster.kill_all();
         lose_data(cluster.node(1));
         cluster.launch(1).unwrap();
@@ -101,12 +122,12 @@ fn broker_that_was_restored_in_place_does_not_lead() {
         put_back(tool, cluster.node(id));
         cluster.restart(id).unwrap();
         cluster.start_all().unwrap();
-        await_full_isr(&cluster);
+        await_isr(&cluster, 3);
         assert_eq!(append(&cluster, PARTITION, 6..9), 6, "{tool:?}, killed: {is_killed}");
     }
 }
 
-fn await_full_isr(cluster: &TestCluster) {
-    let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == 3);
-    eventually("three replicas in sync", TIMEOUT, || is_full().then_some(()));
+fn await_isr(cluster: &TestCluster, count: usize) {
+    let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == count);
+    eventually("all replicas in sync", TIMEOUT, || is_full().then_some(()));
 }

@@ -329,7 +329,7 @@ apis! {
     StreamsGroupTopologyDescriptionUpdateRequest, 0..=0, B => streams_group_topology_description_update;
     UnregisterControllerRequest, 0..=0, A => unregister_controller;
     DescribeMirrorsRequest, 0..=0, B => describe_mirrors;
-    DescribeHistoryRequest, 0..=0, C => describe_history;
+    DescribeHistoryRequest, 0..=0, BC => describe_history;
 }
 
 /// Returns true if brokers forward requests with this API key to the active controller.

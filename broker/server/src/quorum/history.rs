@@ -1,4 +1,4 @@
-//! Compares this node's metadata history with that of a controller, before the node sends other requests to it.
+//! Compares this node's metadata history with that of another node, before it sends other requests there.
 //!
 //! Every sender checks, so no vote, fetch or registration passes between two histories. A node without a history joins any.
 //! Apache Kafka and earlier versions lack the request, and are not checked.
@@ -74,7 +74,7 @@ impl LocalHistory {
         }
     }
 
-    /// Returns the controller's last activation, if it is known. For another history, the error is [`ClientError::Dial`].
+    /// Returns the other node's last activation, if it is known. For another history, the error is [`ClientError::Dial`].
     pub(crate) async fn check(&self, connection: &Connection) -> Result<Option<Activation>, ClientError> {
         if self.current().last().is_none() {
             return Ok(None);
@@ -89,7 +89,7 @@ impl LocalHistory {
     }
 }
 
-/// Returns `None` if the controller does not support the request.
+/// Returns `None` if the node does not support the request.
 pub(super) async fn describe(
     connection: &Connection,
 ) -> Result<Option<DescribeHistoryResponse>, ClientError> {

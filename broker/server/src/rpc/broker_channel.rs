@@ -76,6 +76,7 @@ impl BrokerChannel {
             return Ok(open);
         }
         let connection = self.dialer.dial(address).await?;
+        self.quorum.history().check(&connection).await?;
         let mut connections = self.connections.lock();
         connections.retain(|_, connection| !connection.is_closed());
         connections.insert(to, connection.clone());

@@ -1,4 +1,4 @@
-//! DescribeHistory (key 20001, version 0, controller listener): returns this node's metadata history and the end of its metadata
+//! DescribeHistory (key 20001, version 0, on all listeners): returns this node's metadata history and the end of its metadata
 //! log. Apache Kafka does not have this API. `quorum/history.rs` has its messages and its caller.
 
 use std::sync::Arc;

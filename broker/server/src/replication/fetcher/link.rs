@@ -106,6 +106,7 @@ impl Links {
         };
         let address = address(&endpoint.host, endpoint.port);
         let connection = self.dialer.dial(&address).await?;
+        self.quorum.history().check(&connection).await?;
         self.leader_liveness.found(leader);
         Ok(Link { connection, node_id: self.node_id })
     }
