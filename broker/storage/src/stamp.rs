@@ -4,7 +4,6 @@
 //! stamp has the wrong id. After a kill, a copy from the last run has the right one. The file times then show the restore.
 
 use std::path::Path;
-use std::time::SystemTime;
 
 use crate::checked_line;
 use crate::dir::{CleanShutdown, PartitionKey, read_optional};
@@ -70,25 +69,17 @@ fn write(disk: &dyn Disk, dir: &Path, state: &str) -> Result<(), StorageError> {
 /// one that differs. The broker does the latter only for cleaned and restored segments, which are not last or predate the stamp.
 fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let Some(stamp) = disk.file_times(&dir.join(STAMP)) else { return Ok(false) };
-    let is_copied = |path: &Path, since: SystemTime| {
-        disk.file_times(path)
-            .is_some_and(|it| it.created > stamp.created && (since..it.created).contains(&it.modified))
-    };
-    for entry in disk.list(dir).context("list", dir)? {
-        let path = dir.join(&entry.name);
-        let found = if entry.is_dir && PartitionKey::from_dir_name(&entry.name).is_some() {
-            // Recovery handles a log that cannot be listed.
-            let names = disk.list(&path).unwrap_or_default().into_iter().map(|it| it.name);
-            names
-                .filter(|name| name.ends_with(".log"))
-                .max()
-                .is_some_and(|last| is_copied(&path.join(last), stamp.created))
-        } else {
-            entry.name.ends_with("-checkpoint") && is_copied(&path, SystemTime::UNIX_EPOCH)
-        };
-        if found {
+    let is_copied =
+        |path: &Path| disk.file_times(path).is_some_and(|it| it.created > stamp.created.max(it.modified));
+    let entries = disk.list(dir).context("list", dir)?;
+    for log in entries.iter().filter(|it| it.is_dir && PartitionKey::from_dir_name(&it.name).is_some()) {
+        let path = dir.join(&log.name);
+        // Recovery handles a log that cannot be listed.
+        let names = disk.list(&path).unwrap_or_default().into_iter().map(|it| it.name);
+        if names.filter(|name| name.ends_with(".log")).max().is_some_and(|last| is_copied(&path.join(last))) {
             return Ok(true);
         }
     }
-    Ok(stamp.changed != stamp.modified)
+    let mut checkpoints = entries.iter().filter(|it| it.name.ends_with("-checkpoint"));
+    Ok(stamp.changed != stamp.modified || checkpoints.any(|it| is_copied(&dir.join(&it.name))))
 }

@@ -22,7 +22,7 @@ use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_core::remote::{PartitionCut, Timeline, awaits_first_leader, is_importing};
 use milena_protocol::{LeaderEpoch, Offset};
-use milena_storage::{PartitionKey, StorageError};
+use milena_storage::{PartitionKey, StorageError, stamp};
 
 use super::lost::{HAD_RECORDS, has_other_electable, is_electable};
 use super::recover::{METADATA_TOPIC, is_out_of_files};
@@ -111,6 +111,8 @@ impl Partitions {
                 continue;
             }
             disk.sync_all(&dir.path).with_context(|| format!("sync {}", dir.path.display()))?;
+            // The segments have the times of the backup, so they must be older than the stamp.
+            stamp::open(disk, &dir.path)?;
             self.0.checkpoint_seeded(image, dir, &logs)?;
             for SeededLog { seed, .. } in logs {
                 let (from, to) = (seed.staging_path(), dir.path.join(seed.name.to_string()));
