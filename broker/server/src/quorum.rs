@@ -221,6 +221,14 @@ fn open(
             "restore.from, restore.timeline and restore.time apply only to a cluster without metadata; remove them after a restore"
         );
     }
+    if let Some(voter) = node
+        .raft
+        .voters()
+        .by_id(identity.node_id)
+        .filter(|_| node.config.roles.is_controller && !node.raft.is_voter())
+    {
+        channels.publisher.publish_blocked(Some(history::replaced_directory(voter.key)));
+    }
     let needs_survey = survey::is_needed(&node.config, &node.state());
     if needs_survey {
         node.raft.set_survey(Survey::default());

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytestring::ByteString;
 use milena_client::{ClientError, Connection, Refused};
 use milena_core::metadata::history::{Activation, MetadataHistory};
-use milena_core::raft::LogEnd;
+use milena_core::raft::{LogEnd, ReplicaKey};
+use milena_protocol::ids::base64;
 use milena_protocol::{LeaderEpoch, Message, Offset};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -100,6 +101,16 @@ pub(super) async fn describe(
         Err(ClientError::Version { .. }) => Ok(None),
         response => response.map(Some),
     }
+}
+
+/// Returns the reason why `voter` cannot vote after the loss of its volume.
+pub(super) fn replaced_directory(voter: ReplicaKey) -> String {
+    format!(
+        "voter {} has a new directory and cannot vote; start all other voters; if only this node still has the metadata, restart \
+         that voter with directory.id={} in the meta.properties beside its metadata log",
+        voter.id,
+        base64(voter.directory_id)
+    )
 }
 
 /// Logs why this node has no quorum. Runs until the quorum stops.

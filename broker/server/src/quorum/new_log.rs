@@ -22,6 +22,8 @@ use milena_storage::{Disk, Open, StorageError, may_be_snapshot, stamp};
 
 use crate::config::Config;
 
+/// `cp -a` leaves the newer segments of a log behind the restored ones.
+pub(super) const MIXED_COPY: &str = "cannot open the metadata log; if a copy was written over this directory, restore it into an empty directory instead";
 const HOME_FILE: &str = ".milena_home";
 const MARKER_FILE: &str = ".milena_new_log";
 const META_PROPERTIES: &str = "meta.properties";

@@ -114,7 +114,11 @@ impl Node {
         now: Timestamp,
     ) -> anyhow::Result<Self> {
         new_log::mark_if_new(&*disk, &config, &dir.metadata)?;
-        let mut log = MetadataLog::open(disk.clone(), &dir.metadata, &config.properties, now)?;
+        let has_new_log = new_log::is_marked(&*disk, &dir.metadata)?;
+        let explain =
+            |error: anyhow::Error| if has_new_log { error.context(new_log::MIXED_COPY) } else { error };
+        let mut log =
+            MetadataLog::open(disk.clone(), &dir.metadata, &config.properties, now).map_err(explain)?;
         let (mut loader, history) = log.open_state()?;
         let (committed_file, committed) = CommittedFile::open(&*disk, &dir.metadata)?;
         committed.map_or(Ok(()), |committed| log.replay_stored(&mut loader, committed))?;
@@ -122,7 +126,6 @@ impl Node {
         let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
         let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
         let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
-        let has_new_log = new_log::is_marked(&*disk, &dir.metadata)?;
         let history = VoterHistory::new(base, history.recorded);
         let settings = Settings { has_new_log, committed, ..settings(&config, dir.meta.directory_id) };
         let election = election_file.read()?;

@@ -186,7 +186,13 @@ impl Peers {
                 }
             })?;
         }
+        let voter = if let PeerRequest::Vote(vote) = &request { vote.voter } else { None };
         let response = self.send(&link.connection, request).await?;
+        if let (PeerResponse::Vote(status, _), Some(voter)) = (&response, voter)
+            && status.error == ErrorCode::InvalidVoterKey
+        {
+            self.0.blocked.send_replace(Some(history::replaced_directory(voter)));
+        }
         if let PeerResponse::Fetch { status, content: FetchContent::Records(_), .. } = &response
             && status.error == ErrorCode::None
         {
