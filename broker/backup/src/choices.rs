@@ -23,13 +23,10 @@ impl Backup {
         abandoned: Option<&Timeline>,
     ) -> Result<(), BackupError> {
         let Some(choice) = encode(settings) else { return Ok(()) };
-        let mut backups = Self::all(&self.bucket).await?;
-        while let Some(last) = backups.last()
-            && last.nodes().await?.is_empty()
-        {
-            backups.pop();
-        }
-        let Some(newest) = backups.pop().filter(|it| Some(&it.timeline) != abandoned) else { return Ok(()) };
+        let Some(newest) = self.newest_with_journals().await?.filter(|it| Some(&it.timeline) != abandoned)
+        else {
+            return Ok(());
+        };
         for object in self.list(PREFIX).await? {
             let is_earlier = Timeline::parse(&object.name).is_some_and(|it| it <= newest.timeline);
             if is_earlier && self.required(&format!("{PREFIX}{}", object.name)).await? == choice {

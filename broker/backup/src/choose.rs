@@ -4,7 +4,6 @@
 //! | The timeline | Result |
 //! |---|---|
 //! | has no journals, and overlaps an older timeline | skipped: it is from an abandoned attempt to restore |
-//! | ran only during a pause of an older timeline | skipped: the cluster has returned to the volumes of the older one |
 //! | has journals, and overlaps an older timeline | error: two clusters shared the URL |
 //! | has over a minute of journals after its last point, or in total if it has no point | error: too many records would be lost |
 //! | has a journal dated before its last point but written after it | error without `restore.time`: a clock was set back |
@@ -57,13 +56,7 @@ pub(super) async fn choose(
         }
         let origin = backup.plan().await?;
         match (overlapping(&backup.timeline, origin.as_ref(), newest.is_some(), &activity), newest) {
-            (Some(other), Some(newest)) => {
-                let older = Backup { bucket: bucket.clone(), timeline: other.clone() };
-                let resumed =
-                    Search::open(older, settings.time).await?.oldest(backup.timeline.started()).await?;
-                if resumed > Some(newest) {
-                    continue;
-                }
+            (Some(other), Some(_)) => {
                 return Err(backup.rejected(format!(
                     "and timeline {other} were alive at the same time; set restore.timeline"
                 )));

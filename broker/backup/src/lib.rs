@@ -76,6 +76,16 @@ impl Backup {
         Ok(timelines.map(|timeline| Self { bucket: bucket.clone(), timeline }).collect())
     }
 
+    /// Returns the newest timeline of this bucket that has journals.
+    pub async fn newest_with_journals(&self) -> Result<Option<Self>, BackupError> {
+        for backup in Self::all(&self.bucket).await?.into_iter().rev() {
+            if !backup.has_no_objects(&backup.timeline.journals_prefix()).await? {
+                return Ok(Some(backup));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns whether the timeline has no object.
     pub async fn is_empty(&self) -> Result<bool, BackupError> {
         self.has_no_objects(&self.timeline.prefix()).await

@@ -123,3 +123,25 @@ fn leftover_restore_time_needs_a_confirmation() {
     restore(&mut tiered, &[(ABANDON, &timeline)]);
     tiered.assert_reads(PARTITION, 0..10);
 }
+
+#[test]
+fn old_volume_reports_the_newer_timeline_and_does_not_hide_it() {
+    let mut tiered = start(directory(), 1, &[]);
+    tiered.await_backup();
+    tiered.cluster.stop(1);
+    save(tiered.cluster.node(1));
+    restore(&mut tiered, &[]);
+    (0..2).for_each(|_| drop(tiered.await_backup()));
+    tiered.lose_disks();
+    put_back(CP, tiered.cluster.node(1));
+    let journals = |tiered: &Tiered| tiered.storage.files("/journal/").unwrap().len();
+    let before = journals(&tiered);
+    tiered.start_all();
+    tiered.await_status("the newer timeline", |status| {
+        status["error"].to_string().contains("has the newer timeline")
+    });
+    eventually("a journal of the old volume", TIMEOUT, || (journals(&tiered) > before).then_some(()));
+    tiered.lose_disks();
+    tiered.cluster.launch(1).unwrap();
+    tiered.await_blocked_restore("set restore.timeline");
+}

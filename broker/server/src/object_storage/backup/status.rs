@@ -115,7 +115,7 @@ impl RemoteStorage {
         let mut delays = Backoff::new(SEARCH_DELAY_MIN, self.interval);
         loop {
             let time = now();
-            let result = backup.range().await.map_err(|error| self.count_backup_error(error));
+            let result = restorable_range(backup).await.map_err(|error| self.count_backup_error(error));
             if let Err(error) = &result {
                 tracing::warn!(%error, "cannot find the restorable range of the backup; retrying");
             }
@@ -123,6 +123,24 @@ impl RemoteStorage {
             sleep(delays.advance()).await;
         }
     }
+}
+
+/// Like [`Backup::range`], but also fails if a restore would not choose this timeline.
+async fn restorable_range(backup: &Backup) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
+    let problem = match (backup.range().await, backup.newest_with_journals().await?) {
+        (_, Some(newest)) if newest.timeline > backup.timeline => {
+            format!(
+                "the bucket has the newer timeline {}, from a restore or from other volumes",
+                newest.timeline
+            )
+        }
+        (Err(BackupError::Bucket(BucketError::Damaged(reason))), _) => reason,
+        (range, _) => return range,
+    };
+    Err(BackupError::Rejected(format!(
+        "{problem}; to begin a new backup from this cluster's data, restart all nodes with object.storage.abandon.timeline={}",
+        backup.timeline
+    )))
 }
 
 impl Status {
