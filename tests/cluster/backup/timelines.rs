@@ -145,3 +145,21 @@ fn old_volume_reports_the_newer_timeline_and_does_not_hide_it() {
     tiered.cluster.launch(1).unwrap();
     tiered.await_blocked_restore("set restore.timeline");
 }
+
+#[test]
+fn hot_copy_of_an_idle_cluster_does_not_continue_its_timeline() {
+    let mut tiered = start(directory(), 1, &[]);
+    tiered.await_backup();
+    let timeline = tiered.timeline();
+    save(tiered.cluster.node(1));
+    for _ in 0..2 {
+        let witnesses = || tiered.storage.files("/witnesses/").ok();
+        let before = eventually("the witnesses", TIMEOUT, || witnesses().filter(|it| !it.is_empty()));
+        eventually("a new witness", TIMEOUT, || witnesses()?.into_iter().find(|it| !before.contains(it)));
+    }
+    tiered.await_backup();
+    tiered.lose_disks();
+    put_back(CP, tiered.cluster.node(1));
+    tiered.start_all();
+    tiered.await_status("a new timeline", |status| status["timeline"].as_str() > Some(&timeline));
+}

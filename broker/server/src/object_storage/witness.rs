@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join;
 use milena_bucket::BucketError;
+use milena_core::controller::RecordTimeline;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::history::{MetadataHistory, Position};
 use milena_core::remote::{Timeline, is_importing};
@@ -28,20 +29,23 @@ pub(super) fn contains_all(image: &MetadataImage, witnesses: &[Position]) -> boo
 }
 
 impl RemoteStorage {
+    pub(super) async fn stored_witnesses(&self, timeline: &Timeline) -> Result<Vec<Position>, BucketError> {
+        let prefix = timeline.witnesses_prefix();
+        let objects = self.bucket.list(&prefix, None, WITNESSES_MAX).await?;
+        if objects.len() >= WITNESSES_MAX {
+            return Err(self.failed_check(format!("{prefix} has {WITNESSES_MAX} objects or more")));
+        }
+        Ok(objects.iter().filter_map(|it| Position::parse(&it.name)).collect())
+    }
+
     /// Lists the witnesses, and verifies the `start` object. Stores a lost one again if a witness shows that the bucket is right.
     pub(super) async fn list_witnesses(
         &self,
         timeline: &Timeline,
         image: &MetadataImage,
     ) -> Result<Vec<Position>, BucketError> {
-        let (prefix, start) = (timeline.witnesses_prefix(), timeline.start_key());
-        let (objects, verified) =
-            join(self.bucket.list(&prefix, None, WITNESSES_MAX), self.verify_start(timeline)).await;
-        let objects = objects?;
-        if objects.len() >= WITNESSES_MAX {
-            return Err(self.failed_check(format!("{prefix} has {WITNESSES_MAX} objects or more")));
-        }
-        let witnesses: Vec<_> = objects.iter().filter_map(|it| Position::parse(&it.name)).collect();
+        let (witnesses, verified) = join(self.stored_witnesses(timeline), self.verify_start(timeline)).await;
+        let (witnesses, start) = (witnesses?, timeline.start_key());
         // An import needs the plan in the lost object.
         let can_repair =
             matches!(verified, Err(BucketError::Damaged(_))) && !witnesses.is_empty() && !is_importing(image);
@@ -65,21 +69,26 @@ impl RemoteStorage {
         };
         let _permit = self.witness_uploads.acquire().await;
         if !self.witnessed.load().as_ref().is_some_and(covers) {
-            self.store_witness(&timeline, quorum).await?;
+            self.store_witness(&timeline, quorum, false).await?;
         }
         Ok(())
     }
 
     /// Returns the keys of the witnesses that the new one makes unnecessary.
+    ///
+    /// A renewal first commits a record. Any earlier copy of the volumes then lacks the witness, even if the cluster is idle.
     async fn store_witness(
         &self,
         timeline: &Timeline,
         quorum: &QuorumHandle,
+        is_renewal: bool,
     ) -> Result<Vec<String>, BucketError> {
         let mut older = self.list_witnesses(timeline, &quorum.committed()).await?;
+        let is_newest = is_renewal
+            && quorum.submit_for_image(RecordTimeline { proposed: timeline.clone() }).await.is_ok();
         let image = quorum.committed();
         let history = MetadataHistory::of(&image);
-        if older.iter().any(|it| history.excludes(*it)) {
+        if older.iter().any(|it| history.excludes(*it) || (is_newest && it.end > history.end)) {
             let reason = format!(
                 "a copy of this cluster has written to timeline {timeline}; stop that copy, and restart all nodes of this cluster"
             );
@@ -98,8 +107,9 @@ impl RemoteStorage {
     pub(super) async fn renew_witnesses(&self, quorum: &QuorumHandle) {
         loop {
             sleep(self.interval).await;
-            let renewal =
-                async { self.delete_objects(&self.store_witness(&self.timeline()?, quorum).await?).await };
+            let renewal = async {
+                self.delete_objects(&self.store_witness(&self.timeline()?, quorum, true).await?).await
+            };
             let is_active = quorum.leader().borrow().is_local;
             if is_active && let Err(error) = renewal.await {
                 tracing::warn!(%error, "cannot renew the witness in object storage; retrying");
