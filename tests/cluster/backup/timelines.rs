@@ -163,3 +163,18 @@ fn hot_copy_of_an_idle_cluster_does_not_continue_its_timeline() {
     tiered.start_all();
     tiered.await_status("a new timeline", |status| status["timeline"].as_str() > Some(&timeline));
 }
+
+#[test]
+fn tiered_records_return_after_their_timeline_was_abandoned_at_a_wrong_url() {
+    let (mut tiered, mut other) = (Tiered::start(1, &[]), directory());
+    tiered.create_offloaded(TOPIC, 30);
+    for _ in 0..2 {
+        let timeline = tiered.timeline();
+        tiered.cluster.stop(1);
+        std::mem::swap(&mut tiered.storage, &mut other);
+        tiered.cluster.configure(1, &[(ABANDON, &timeline)]).unwrap();
+        tiered.restart(1);
+        tiered.await_status("a new timeline", |status| status["timeline"].as_str() > Some(&timeline));
+    }
+    tiered.assert_reads(PARTITION, 0..30);
+}

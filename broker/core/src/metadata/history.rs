@@ -82,12 +82,21 @@ impl MetadataHistory {
         self.last().map(|activation| Position { end: self.end, activation })
     }
 
+    /// Returns true if this log is known to contain `position`.
+    pub fn contains(&self, position: Position) -> bool {
+        position.end <= self.end && self.activation_below(position.end) == Some(position.activation)
+    }
+
     /// Returns true if this log can never contain `position`.
     pub fn excludes(&self, position: Position) -> bool {
+        position.activation.offset < self.end
+            && self.activation_below(position.end).is_some_and(|own| own != position.activation)
+    }
+
+    fn activation_below(&self, end: Offset) -> Option<Activation> {
         // At the maximum length, activations can be missing after the first one.
         let known = &self.activations[usize::from(self.activations.len() == ACTIVATIONS_MAX)..];
-        let own = known.iter().rfind(|it| it.offset < position.end);
-        position.activation.offset < self.end && own.is_some_and(|own| *own != position.activation)
+        known.iter().copied().rfind(|it| it.offset < end)
     }
 
     /// Returns true if the two logs have committed different records.

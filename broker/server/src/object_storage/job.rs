@@ -15,6 +15,7 @@
 //!
 //! Each step has its own backoff, so a failure delays no other step. For example, deletion continues while the bucket is full.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -264,15 +265,19 @@ impl Job {
             // List again, because the administrator may have put the missing object back.
             self.remote.list_fully(&self.entry, partition).await?;
         }
-        let Some(gap) = self.first_gap(partition) else { return Ok(()) };
-        Err(self.failed_check(format!("no chunk has offset {gap}; restore the object or delete the records")))
+        let Some(Range { start, end }) = self.first_gap(partition) else { return Ok(()) };
+        Err(self.failed_check(format!(
+            "no chunk has offset {start}; restore the object or delete the records below {end}"
+        )))
     }
 
-    /// Returns the first offset of the remote part that is in no cached chunk.
-    fn first_gap(&self, partition: &Partition) -> Option<Offset> {
+    /// Returns the first offsets of the remote part that are in no cached chunk.
+    fn first_gap(&self, partition: &Partition) -> Option<Range<Offset>> {
         let catalog = self.entry.catalog(partition)?;
         let remote = TierState::of(partition).remote;
-        Some(catalog.covered_end(remote.start)).filter(|end| *end < remote.end)
+        let start = Some(catalog.covered_end(remote.start)).filter(|end| *end < remote.end)?;
+        let next = catalog.spans().iter().find(|span| span.base > start);
+        Some(start..next.map_or(remote.end, |span| span.base.min(remote.end)))
     }
 
     async fn offload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {

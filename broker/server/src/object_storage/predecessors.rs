@@ -4,16 +4,19 @@
 //! begin below the local start count. That bound holds only until the log is offloaded further, so the step runs once for each
 //! partition, and no replica lists its chunks before.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
 use milena_bucket::BucketError;
 use milena_core::fetcher::Key;
+use milena_core::metadata::MetadataImage;
+use milena_core::metadata::history::MetadataHistory;
 use milena_core::remote::{Catalog, Chunk, Timeline};
 
 use super::RemoteStorage;
 use super::catalogs::Entry;
+use crate::quorum::QuorumHandle;
 use crate::replica::partition::{Partition, TierState};
 
 /// Limit for the predecessors that are listed.
@@ -29,9 +32,8 @@ impl RemoteStorage {
         partition: &Partition,
     ) -> Result<(), BucketError> {
         let (own, key) = (self.timeline()?, partition.key());
-        let predecessors =
-            self.quorum.get().map(|it| Timeline::predecessors(&it.committed())).unwrap_or_default();
-        if predecessors.is_empty() || self.has_object(&own.continued_key(key)).await? {
+        let image = self.quorum.get().map(QuorumHandle::committed).unwrap_or_default();
+        if Timeline::predecessors(&image).is_empty() || self.has_object(&own.continued_key(key)).await? {
             return Ok(());
         }
         if !entry.is_leader {
@@ -43,45 +45,51 @@ impl RemoteStorage {
         let later = history.epochs.iter().map(|(_, start)| *start).filter(|start| *start >= remote.end);
         history.end = later.fold(history.end.max(remote.end), Ord::min);
         history.epochs.retain(|(_, start)| *start < remote.end);
-        let mut listings = Vec::new();
-        for timeline in [&own]
-            .into_iter()
-            .chain(predecessors.iter().take(PREDECESSORS_MAX))
-            .filter(|_| !remote.is_empty())
-        {
-            listings
-                .push((timeline, BTreeSet::from_iter(self.list_stored_chunks(timeline, key, None).await?)));
-        }
-        if let Some((source, chunks)) = self.newest_complete(key, &listings).await? {
-            let mut spans = Catalog::new(chunks.iter().copied().collect(), &history).spans().to_vec();
-            spans.retain(|span| span.end > remote.start && !listings[0].1.contains(&span.chunk));
-            for group in spans.chunks(COPIES_MAX) {
-                let copy =
-                    |chunk| self.bucket.copy(&source.chunk_key(key, chunk), &own.chunk_key(key, chunk));
-                let copies: Vec<_> = group.iter().map(|span| copy(&span.chunk)).collect();
-                try_join_all(copies).await?;
-            }
+        let sources =
+            if remote.is_empty() { BTreeMap::new() } else { self.usable_chunks(&own, key, &image).await? };
+        let mut spans = Catalog::new(sources.keys().copied().collect(), &history).spans().to_vec();
+        spans.retain(|span| span.end > remote.start && sources[&span.chunk] != own);
+        for group in spans.chunks(COPIES_MAX) {
+            let copy =
+                |chunk| self.bucket.copy(&sources[chunk].chunk_key(key, chunk), &own.chunk_key(key, chunk));
+            let copies: Vec<_> = group.iter().map(|span| copy(&span.chunk)).collect();
+            try_join_all(copies).await?;
         }
         self.verify_start(&own).await?;
         self.bucket.put(&own.continued_key(key), vec![Bytes::new()]).await
     }
 
-    /// Returns the newest timeline in which the partition may have been offloaded. The chunks of older ones are not safe to use.
-    async fn newest_complete<'a>(
+    /// Returns each chunk with its newest timeline. Once the partition may have been offloaded in a timeline, an older one counts
+    /// only if its witnesses show that the cluster was not rolled back.
+    async fn usable_chunks(
         &self,
+        own: &Timeline,
         key: Key,
-        listings: &'a [Listing<'a>],
-    ) -> Result<Option<&'a Listing<'a>>, BucketError> {
-        for (index, listing @ (timeline, chunks)) in listings.iter().enumerate() {
-            let is_copied = |chunk| listings[index + 1..].iter().any(|(_, older)| older.contains(chunk));
-            if !chunks.iter().all(is_copied)
-                || self.has_object(&timeline.continued_key(key)).await?
-                || !self.has_object(&timeline.start_key()).await?
-            {
-                return Ok(Some(listing));
-            }
+        image: &MetadataImage,
+    ) -> Result<BTreeMap<Chunk, Timeline>, BucketError> {
+        let mut listings = Vec::new();
+        for timeline in
+            [own.clone()].into_iter().chain(Timeline::predecessors(image).into_iter().take(PREDECESSORS_MAX))
+        {
+            listings
+                .push((BTreeSet::from_iter(self.list_stored_chunks(&timeline, key, None).await?), timeline));
         }
-        Ok(None)
+        let (history, mut usable, mut is_offloaded) = (MetadataHistory::of(image), BTreeMap::new(), false);
+        for (index, (chunks, timeline)) in listings.iter().enumerate() {
+            if is_offloaded {
+                let witnesses = self.stored_witnesses(timeline).await?;
+                if witnesses.is_empty() || !witnesses.iter().all(|it| history.contains(*it)) {
+                    continue;
+                }
+            }
+            chunks.iter().for_each(|chunk| _ = usable.entry(*chunk).or_insert_with(|| timeline.clone()));
+            let is_copied = |chunk| listings[index + 1..].iter().any(|(older, _)| older.contains(chunk));
+            is_offloaded = is_offloaded
+                || !chunks.iter().all(is_copied)
+                || self.has_object(&timeline.continued_key(key)).await?
+                || !self.has_object(&timeline.start_key()).await?;
+        }
+        Ok(usable)
     }
 
     pub(super) async fn has_object(&self, key: &str) -> Result<bool, BucketError> {
@@ -91,5 +99,3 @@ impl RemoteStorage {
         }
     }
 }
-
-type Listing<'a> = (&'a Timeline, BTreeSet<Chunk>);
