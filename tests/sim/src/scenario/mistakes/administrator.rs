@@ -33,7 +33,7 @@ use crate::disk::DATA;
 const MISTAKES: u64 = 0xad31_0000_0000;
 /// After this time, the responses of stopped nodes have reached the producers.
 const DELIVERY_MS: u64 = 200;
-const REMEDIES_MAX: u32 = 4;
+const REMEDIES_MAX: u32 = 6;
 const CLOCK_ERROR_MS_MAX: u64 = 20_000;
 
 /// A copy of all directories and of the bucket.
@@ -109,6 +109,7 @@ impl Administrator {
             self.points.extend(self.cluster.audit_backup(self.lacks_objects).await?);
         }
         self.changed.clear();
+        self.cluster.restored.clear();
         self.cluster.record_step(&format!("| {}", mistake.name()));
         match mistake {
             Mistake::Rollback => self.roll_back().await,
@@ -196,6 +197,7 @@ impl Administrator {
     fn put_back(&mut self, copy: &ClusterCopy, id: usize, dirs: &[&'static str], method: Method) {
         self.cluster.record_step(&format!("{method:?} of {} on {id}", copy.name));
         for dir in dirs {
+            self.cluster.restored.insert((id, dir), copy.volumes[&(id, *dir)].clone());
             method.restore(&self.cluster.node(id).disk, Path::new(dir), &copy.volumes[&(id, *dir)]);
         }
     }

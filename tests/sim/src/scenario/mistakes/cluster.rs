@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use milena_core::metadata::MetadataImage;
 use milena_sim_runtime::{HostId, Random, task};
+use milena_storage::disk::Volume;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -42,6 +43,8 @@ pub(super) struct Cluster {
     pub(super) steps: String,
     /// The last error with which each node has exited.
     pub(super) exits: BTreeMap<usize, String>,
+    /// The copies that were put back in this round, by node and directory.
+    pub(super) restored: BTreeMap<(usize, &'static str), Volume>,
     restarts: BTreeMap<usize, Instant>,
     client_host: HostId,
     workload: Workload,
@@ -85,6 +88,7 @@ impl Cluster {
             records: Rc::default(),
             steps: format!("{count} nodes, {controllers} controllers, {voters} initial voters, [{features}]"),
             exits: BTreeMap::new(),
+            restored: BTreeMap::new(),
             restarts: BTreeMap::new(),
             client_host: milena_sim_runtime::add_host(&shape.host_name(0)),
             faults: Faults::new(Random::new(seed), nodes.clone(), history.clone(), workload.clone(), false),

@@ -20,6 +20,9 @@ impl Cluster {
         self.call(voters).await.ok_or_else(|| self.problem("a controller is not a voter"))?;
         self.await_offload().await?;
         self.await_backup().await?;
+        if self.must_abandon_timeline() {
+            return Err(self.problem("the backup reports an error"));
+        }
         self.await_writes().await
     }
 

@@ -3,13 +3,19 @@
 //! A step belongs here only if the message names it, or the manual does for that message. Source: `backup.md` and
 //! `recover-a-node.md`.
 
+use std::path::Path;
+
 use milena_core::remote::Timeline;
-use milena_protocol::NodeId;
+use milena_protocol::ids::from_base64;
+use milena_protocol::{NodeId, Offset, PartitionIndex, Uuid};
+use milena_storage::MetaProperties;
 
 use super::clients::TOPICS;
 use super::cluster::Cluster;
+use super::volumes::Method;
 use crate::clients::{UNCLEAN, elect};
 use crate::counters::count;
+use crate::disk::DATA;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remedy {
@@ -23,6 +29,12 @@ pub(super) enum Remedy {
     Remove(&'static str),
     /// Restarts all nodes with their timeline in `object.storage.abandon.timeline`.
     AbandonTimeline,
+    /// Restores the last copy of this node again, into empty directories.
+    RestoreAgain(usize),
+    /// Restarts this voter with its old directory id.
+    SetDirectoryId(usize, Uuid),
+    /// Deletes the records up to the end of a lost chunk.
+    DeleteRecords,
     UncleanElection,
 }
 
@@ -38,6 +50,9 @@ impl Cluster {
     pub(super) fn find_remedy(&self) -> Option<Remedy> {
         let node_with =
             |part: &str| self.ids().into_iter().find(|id| self.messages(*id).any(|it| it.contains(part)));
+        if let Some(id) = node_with("restore it into an empty directory") {
+            return Some(Remedy::RestoreAgain(id));
+        }
         if let Some(id) = OLD_NODE.into_iter().find_map(node_with) {
             return Some(Remedy::EmptyNode(id));
         }
@@ -49,7 +64,12 @@ impl Cluster {
         if node_with("to restore that data, remove").is_some() {
             return Some(Remedy::Remove("restore.time"));
         }
-        if node_with(&format!("{ABANDON_KEY}=")).is_some() {
+        if let Some(remedy) =
+            self.ids().into_iter().flat_map(|id| self.messages(id)).find_map(|it| directory_remedy(&it))
+        {
+            return Some(remedy);
+        }
+        if self.must_abandon_timeline() {
             return Some(Remedy::AbandonTimeline);
         }
         if NO_METADATA.into_iter().find_map(node_with).is_some() {
@@ -62,7 +82,33 @@ impl Cluster {
         }
         let is_offline =
             self.image()?.topics().any(|it| it.partitions().any(|(_, it)| it.leader == NodeId::NONE));
-        is_offline.then_some(Remedy::UncleanElection)
+        let has_gap = node_with("or delete the records below").is_some();
+        is_offline.then_some(Remedy::UncleanElection).or(has_gap.then_some(Remedy::DeleteRecords))
+    }
+
+    pub(super) fn must_abandon_timeline(&self) -> bool {
+        let Some(timeline) = self.image().and_then(|image| Timeline::of(&image)) else { return false };
+        self.ids()
+            .into_iter()
+            .flat_map(|id| self.messages(id))
+            .any(|it| it.contains(&format!("{ABANDON_KEY}={timeline}")))
+    }
+
+    /// The simulation's messages do not name the topic, so this tries the offset on each topic whose remote part has it.
+    async fn delete_records(&mut self) {
+        let offset = |message: String| {
+            message.split_once("delete the records below ")?.1.trim().parse().ok().map(Offset)
+        };
+        let end =
+            self.ids().into_iter().flat_map(|id| self.messages(id)).find_map(offset).unwrap_or_default();
+        let replicas =
+            self.ids().into_iter().filter_map(|id| self.node(id).probe()).flat_map(|it| it.replicas());
+        let starts = replicas
+            .filter(|it| it.local_start >= end)
+            .map(|it| ((it.topic.to_string(), PartitionIndex(0)), end))
+            .collect();
+        let admin = self.client.admin("administrator");
+        self.call(async move { admin.delete_records(&starts).await }).await;
     }
 
     pub(super) async fn apply(&mut self, remedy: Remedy) {
@@ -73,7 +119,11 @@ impl Cluster {
             self.call(async move { elect(&admin, UNCLEAN, Some(&TOPICS.map(str::to_owned))).await }).await;
             return;
         }
-        let ids = if let Remedy::EmptyNode(id) = remedy { vec![id] } else { self.ids() };
+        let ids = match remedy {
+            Remedy::DeleteRecords => return self.delete_records().await,
+            Remedy::EmptyNode(id) | Remedy::RestoreAgain(id) | Remedy::SetDirectoryId(id, _) => vec![id],
+            _ => self.ids(),
+        };
         let timeline = self.image().and_then(|image| Timeline::of(&image));
         self.stop(&ids, true).await;
         match remedy {
@@ -84,8 +134,26 @@ impl Cluster {
                     tier.keys.extend(timeline.as_ref().map(|it| (ABANDON_KEY, it.to_string())))
                 });
             }
-            Remedy::EmptyNode(_) | Remedy::EmptyAll | Remedy::UncleanElection => self.wipe(&ids, self.dirs()),
+            Remedy::RestoreAgain(id) => {
+                for ((_, dir), volume) in self.restored.iter().filter(|((node, _), _)| *node == id) {
+                    Method::NewFiles.restore(&self.node(id).disk, Path::new(dir), volume);
+                }
+            }
+            Remedy::SetDirectoryId(id, directory_id) => {
+                let (disk, dir) = (self.node(id).disk.clone(), Path::new(DATA));
+                let known = MetaProperties::read(&disk, dir).ok().flatten().expect("the node has run");
+                MetaProperties { directory_id, ..known }.write(&disk, dir).expect("the disk has no faults");
+            }
+            _ => self.wipe(&ids, self.dirs()),
         }
         self.start(&ids);
     }
+}
+
+fn directory_remedy(message: &str) -> Option<Remedy> {
+    let word_after = |part| message.split_once(part)?.1.split(' ').next();
+    Some(Remedy::SetDirectoryId(
+        word_after("voter ")?.parse().ok()?,
+        from_base64(word_after("directory.id=")?)?,
+    ))
 }
