@@ -21,7 +21,7 @@ const ACTIVATIONS_MAX: usize = 64;
 /// The start of one controller's time as the active controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Activation {
-    /// The offset of its record, or 0 for the first controller of a cluster.
+    /// The offset after the records of earlier controllers. Raft's control records do not count.
     pub offset: Offset,
     /// A number that no other activation has.
     pub random: u64,
@@ -40,7 +40,7 @@ pub struct Position {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MetadataHistory {
     activations: Vec<Activation>,
-    /// The offset after the last committed record.
+    /// The offset after the last committed record of a controller. It can be too low directly after a snapshot.
     pub end: Offset,
 }
 
@@ -48,7 +48,10 @@ impl MetadataHistory {
     /// Returns the history of `image`.
     pub fn of(image: &MetadataImage) -> Self {
         let values = image.config(&ConfigResource::new(ResourceType::Broker, ""));
-        Self::parse(values.and_then(|it| it.get(HISTORY_KEY)).map_or("", |it| it), image.next_offset())
+        let history =
+            Self::parse(values.and_then(|it| it.get(HISTORY_KEY)).map_or("", |it| it), image.next_offset());
+        let end = image.records_end().max(history.last().map(|it| it.offset + 1));
+        Self { end: end.unwrap_or_default(), ..history }
     }
 
     /// Parses the result of [`Self::encode`]. An invalid text gives no activations: Kafka lets clients set the key to any value.
@@ -147,6 +150,8 @@ impl fmt::Display for MetadataHistory {
 
 #[cfg(test)]
 mod tests {
+    use milena_protocol::messages::metadata_records::NoOpRecord;
+
     use super::*;
 
     #[test]
@@ -166,6 +171,23 @@ mod tests {
             let other = MetadataHistory::parse(text, Offset(end));
             assert_eq!([own.conflicts_with(&other), other.conflicts_with(&own)], [conflicts; 2], "{case}");
         }
+    }
+
+    #[test]
+    fn leader_change_does_not_hide_the_loss_of_one_record() {
+        let activate = |image: &mut MetadataImage, random| {
+            let activation = Activation { offset: image.records_end().unwrap_or_default(), random };
+            image.replay(image.next_offset(), &MetadataHistory::of(image).record(activation)).unwrap();
+        };
+        let mut original = MetadataImage::default();
+        activate(&mut original, 1);
+        let mut copy = original.clone();
+        original.replay(Offset(1), &NoOpRecord {}.into()).unwrap();
+        copy.skip_to(Offset(2));
+        let follower = MetadataHistory::of(&copy);
+        activate(&mut copy, 2);
+        assert!(MetadataHistory::of(&copy).conflicts_with(&MetadataHistory::of(&original)));
+        assert!(!MetadataHistory::of(&copy).conflicts_with(&follower));
     }
 
     #[test]

@@ -16,10 +16,21 @@ use crate::acl::Acls;
 use crate::config::effective::{Layers, TopicConfig, Values};
 use crate::config::{Properties, effective};
 
+/// See [`MetadataImage::records_end`]. Comparisons ignore it, because a snapshot does not store it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct RecordsEnd(pub(super) Option<Offset>);
+
+impl PartialEq for RecordsEnd {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 /// Cluster metadata at one offset. Cloning is cheap, because the clones share their data.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MetadataImage {
     pub(super) next_offset: Offset,
+    pub(super) records_end: RecordsEnd,
     pub(super) brokers: OrdMap<NodeId, BrokerImage>,
     pub(super) controllers: OrdMap<NodeId, RegisterControllerRecord>,
     pub(super) topics: OrdMap<ByteString, TopicImage>,
@@ -239,6 +250,11 @@ impl MetadataImage {
             && self.configs == other.configs
             && self.retained == other.retained
             && !self.quotas.differs(&other.quotas)
+    }
+
+    /// The offset after the last record that is not a control record. `None` if a snapshot has that record.
+    pub fn records_end(&self) -> Option<Offset> {
+        self.records_end.0
     }
 
     /// The offset after the last record in this image.

@@ -49,6 +49,12 @@ impl MetadataLoader {
         self.current.skip_to(next_offset);
     }
 
+    /// Ends the replay of a snapshot, whose records have no offsets of their own.
+    pub fn end_snapshot(&mut self, next_offset: Offset) {
+        self.current.records_end.0 = None;
+        self.skip_to(next_offset);
+    }
+
     /// Returns the image with all replayed records, including those of an open transaction.
     pub fn current(&self) -> &MetadataImage {
         &self.current

@@ -87,6 +87,7 @@ impl MetadataImage {
     pub fn replay(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), ReplayError> {
         self.apply(offset, record).map_err(|reason| ReplayError { record: record.name(), offset, reason })?;
         self.next_offset = Offset(offset.0 + 1);
+        self.records_end.0 = Some(self.next_offset);
         Ok(())
     }
 

@@ -464,7 +464,7 @@ pub(super) fn load(snapshot: &Snapshot, next: Offset) -> anyhow::Result<Metadata
     for record in snapshot.records.iter().filter(|_| next > Offset::ZERO) {
         loader.replay(Offset(next.0 - 1), record)?;
     }
-    loader.skip_to(next);
+    loader.end_snapshot(next);
     Ok(loader)
 }
 

@@ -9,7 +9,8 @@ use crate::quorum::history::REMEDIES;
 
 impl Node {
     pub(super) fn append_activation(&mut self, now: Timestamp) -> anyhow::Result<()> {
-        let offset = if self.has_metadata() { self.log.end().offset } else { Offset::ZERO };
+        let end = self.image().records_end().or(self.log.snapshots.latest().map(|id| id.offset));
+        let offset = end.filter(|_| self.has_metadata()).unwrap_or_default();
         let random = u64::try_from(self.seed >> 64).expect("the upper half has 64 bits");
         self.append(&[MetadataHistory::of(self.image()).record(Activation { offset, random })], now)
     }
