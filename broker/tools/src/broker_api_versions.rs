@@ -4,10 +4,11 @@
 use std::io::Write as _;
 use std::time::Duration;
 
+use milena_protocol::Request as _;
 use milena_protocol::catalogue::Kind;
 use milena_protocol::messages::api_versions::ApiVersion;
 use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
-use milena_protocol::messages::{CATALOGUE, EXTENSIONS};
+use milena_protocol::messages::{CATALOGUE, DescribeMirrorsRequest};
 
 use crate::Out;
 use crate::connect::{self, Cluster};
@@ -44,7 +45,7 @@ async fn versions(cluster: &Cluster, node: &DescribeClusterBroker) -> Result<Vec
     let connection = cluster.connect(node).await?;
     let mut apis = connection.send(&connect::api_versions()).await?.api_keys;
     // Brokers do not advertise their extensions to Kafka's tool, and the output must be the same.
-    apis.retain(|api| EXTENSIONS.iter().all(|entry| entry.kind != Kind::Request(api.api_key)));
+    apis.retain(|api| api.api_key < DescribeMirrorsRequest::KEY);
     let mut lines: Vec<(i16, String)> = apis.iter().map(|api| (api.api_key, line(api))).collect();
     for entry in CATALOGUE {
         if let Kind::Request(key) = entry.kind
