@@ -127,6 +127,7 @@ fn leftover_restore_time_needs_a_confirmation() {
 #[test]
 fn old_volume_reports_the_newer_timeline_and_does_not_hide_it() {
     let mut tiered = start(directory(), 1, &[]);
+    tiered.create_with(TOPIC, 1, &[]);
     tiered.await_backup();
     tiered.cluster.stop(1);
     save(tiered.cluster.node(1));
@@ -149,6 +150,7 @@ fn old_volume_reports_the_newer_timeline_and_does_not_hide_it() {
 #[test]
 fn hot_copy_of_an_idle_cluster_does_not_continue_its_timeline() {
     let mut tiered = start(directory(), 1, &[]);
+    tiered.create_with(TOPIC, 1, &[]);
     tiered.await_backup();
     let timeline = tiered.timeline();
     save(tiered.cluster.node(1));
