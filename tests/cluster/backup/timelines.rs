@@ -83,28 +83,32 @@ fn restore_waits_for_the_last_voter_which_cannot_take_over_after_an_override() {
 }
 
 #[test]
-fn backup_continues_after_the_loss_of_its_start_and_of_its_bucket() {
+fn backup_continues_after_the_loss_of_its_bucket_and_of_its_start_object() {
     let mut tiered = start(directory(), 1, &[]);
-    tiered.create_with(TOPIC, 1, &[]);
-    tiered.append(PARTITION, 0..10, recent);
+    let abandon = |tiered: &mut Tiered| {
+        let timeline = tiered.timeline();
+        let remedy = format!("{ABANDON}={timeline}");
+        tiered.await_status("the remedy", |status| status["error"].to_string().contains(&remedy));
+        tiered.cluster.stop(1);
+        tiered.cluster.configure(1, &[(ABANDON, &timeline)]).unwrap();
+        tiered.restart(1);
+        tiered.await_backup();
+        backup_tool(&tiered.storage, &["verify"]).unwrap();
+    };
+    tiered.create_with("plain", 1, &[]);
+    tiered.append(("plain", 0), 0..10, recent);
     tiered.await_backup();
-    let (timeline, object) = (tiered.timeline(), tiered.storage.files("/start").unwrap().remove(0));
-    fs::remove_file(&object).unwrap();
-    eventually("the start object", TIMEOUT, || object.exists().then_some(()));
-    backup_tool(&tiered.storage, &["verify"]).unwrap();
-
     tiered.cluster.stop(1);
     tiered.storage = directory();
     tiered.restart(1);
-    tiered.await_status("the remedy", |status| {
-        status["error"].to_string().contains(&format!("{ABANDON}={timeline}"))
-    });
-    tiered.cluster.stop(1);
-    tiered.cluster.configure(1, &[(ABANDON, &timeline)]).unwrap();
-    tiered.restart(1);
-    tiered.await_backup();
+    abandon(&mut tiered);
+
+    tiered.create_offloaded(TOPIC, 30);
+    fs::remove_file(tiered.storage.files("/start").unwrap().remove(0)).unwrap();
+    abandon(&mut tiered);
     restore(&mut tiered, &[]);
-    tiered.assert_reads(PARTITION, 0..10);
+    tiered.assert_reads(("plain", 0), 0..10);
+    tiered.assert_reads(PARTITION, 0..30);
 }
 
 #[test]

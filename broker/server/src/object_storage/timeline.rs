@@ -113,7 +113,7 @@ impl RemoteStorage {
         let is_active = quorum.leader().borrow().is_local;
         let mut reason = "object.storage.abandon.timeline names it";
         if abandoned.as_ref() != Some(timeline) {
-            let witnesses = self.list_witnesses(timeline, &quorum.committed()).await?;
+            let witnesses = self.list_witnesses(timeline).await?;
             if is_active && !contains_all(&quorum.committed(), &witnesses) {
                 // After this commit, the image is newer than the listing.
                 quorum

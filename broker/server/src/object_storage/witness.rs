@@ -12,8 +12,7 @@ use milena_bucket::BucketError;
 use milena_core::controller::RecordTimeline;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::history::{MetadataHistory, Position};
-use milena_core::remote::{Timeline, is_importing};
-use milena_storage::pack;
+use milena_core::remote::Timeline;
 use tokio::time::sleep;
 
 use super::RemoteStorage;
@@ -38,26 +37,10 @@ impl RemoteStorage {
         Ok(objects.iter().filter_map(|it| Position::parse(&it.name)).collect())
     }
 
-    /// Lists the witnesses, and verifies the `start` object. Stores a lost one again if a witness shows that the bucket is right.
-    pub(super) async fn list_witnesses(
-        &self,
-        timeline: &Timeline,
-        image: &MetadataImage,
-    ) -> Result<Vec<Position>, BucketError> {
+    /// Lists the witnesses, and verifies the `start` object.
+    pub(super) async fn list_witnesses(&self, timeline: &Timeline) -> Result<Vec<Position>, BucketError> {
         let (witnesses, verified) = join(self.stored_witnesses(timeline), self.verify_start(timeline)).await;
-        let (witnesses, start) = (witnesses?, timeline.start_key());
-        // An import needs the plan in the lost object.
-        let can_repair =
-            matches!(verified, Err(BucketError::Damaged(_))) && !witnesses.is_empty() && !is_importing(image);
-        if !can_repair || self.bucket.get(&start, None).await != Err(BucketError::NotFound) {
-            return verified.map(|()| witnesses);
-        }
-        tracing::error!(
-            key = start,
-            "storing a lost object again; check the bucket's expiry rules, and run `milena backup verify`"
-        );
-        self.bucket.put(&start, vec![pack::encode_start(&self.cluster_id)]).await?;
-        Ok(witnesses)
+        verified.and(witnesses)
     }
 
     /// Makes sure that a witness covers all partitions and leader epochs that this node knows. Call it before an upload.
@@ -83,7 +66,7 @@ impl RemoteStorage {
         quorum: &QuorumHandle,
         is_renewal: bool,
     ) -> Result<Vec<String>, BucketError> {
-        let mut older = self.list_witnesses(timeline, &quorum.committed()).await?;
+        let mut older = self.list_witnesses(timeline).await?;
         let is_newest = is_renewal
             && quorum.submit_for_image(RecordTimeline { proposed: timeline.clone() }).await.is_ok();
         let image = quorum.committed();
