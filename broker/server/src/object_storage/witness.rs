@@ -71,16 +71,17 @@ impl RemoteStorage {
             && quorum.submit_for_image(RecordTimeline { proposed: timeline.clone() }).await.is_ok();
         let image = quorum.committed();
         let history = MetadataHistory::of(&image);
+        let key = |position: Position| format!("{}{position}", timeline.witnesses_prefix());
+        match history.position() {
+            Some(position) => self.bucket.put(&key(position), vec![Bytes::new()]).await?,
+            None => older.clear(),
+        }
+        // The PUT comes first, so that the other cluster stops too.
         if older.iter().any(|it| history.excludes(*it) || (is_newest && it.end > history.end)) {
             let reason = format!(
                 "a copy of this cluster has written to timeline {timeline}; stop that copy, and restart all nodes of this cluster"
             );
             return Err(self.failed_check(self.conflict.get_or_init(|| reason).clone()));
-        }
-        let key = |position: Position| format!("{}{position}", timeline.witnesses_prefix());
-        match history.position() {
-            Some(position) => self.bucket.put(&key(position), vec![Bytes::new()]).await?,
-            None => older.clear(),
         }
         self.witnessed.store(Some(image));
         Ok(older.into_iter().filter(|it| it.end < history.end).map(key).collect())
