@@ -4,6 +4,7 @@
 //! stamp has the wrong id. After a kill, a copy from the last run has the right one. The file times then show the restore.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::checked_line;
 use crate::dir::{CleanShutdown, PartitionKey, read_optional};
@@ -14,6 +15,8 @@ use crate::run_marker::BrokerRun;
 const STAMP: &str = ".milena_stamp";
 const OPEN: &str = "open";
 const CLOSED: &str = "closed";
+/// A truncation keeps the modification time of a segment, but rounds it down to this unit.
+const ROUNDING: Duration = Duration::from_millis(1);
 
 /// Returns true if the directory was restored. For a copy of a running broker, also invalidates the markers of its last run.
 ///
@@ -69,8 +72,9 @@ fn write(disk: &dyn Disk, dir: &Path, state: &str) -> Result<(), StorageError> {
 /// one that differs. The broker does the latter only for cleaned and restored segments, which are not last or predate the stamp.
 fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let Some(stamp) = disk.file_times(&dir.join(STAMP)) else { return Ok(false) };
-    let is_copied =
-        |path: &Path| disk.file_times(path).is_some_and(|it| it.created > stamp.created.max(it.modified));
+    let is_copied = |path: &Path| {
+        disk.file_times(path).is_some_and(|it| it.created > stamp.created.max(it.modified + ROUNDING))
+    };
     let entries = disk.list(dir).context("list", dir)?;
     for log in entries.iter().filter(|it| it.is_dir && PartitionKey::from_dir_name(&it.name).is_some()) {
         let path = dir.join(&log.name);
@@ -82,4 +86,29 @@ fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     }
     let mut checkpoints = entries.iter().filter(|it| it.name.ends_with("-checkpoint"));
     Ok(stamp.changed != stamp.modified || checkpoints.any(|it| is_copied(&dir.join(&it.name))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::FsDisk;
+
+    #[test]
+    fn rounded_time_of_a_truncated_segment_is_not_a_restore() {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, path) = (root.path(), root.path().join("topic-0/0.log"));
+        FsDisk.create_dir_all(path.parent().unwrap()).unwrap();
+        open(&FsDisk, dir).unwrap();
+        let created = |path: &Path| FsDisk.file_times(path).map(|it| it.created);
+        let stamped = created(&dir.join(STAMP)).expect("the file system has creation times");
+        while created(&path) <= Some(stamped) {
+            FsDisk.replace(&path, b"", false).unwrap();
+        }
+        let segment = FsDisk.open(&path, Open::Existing).unwrap();
+        let written = segment.modified().unwrap().unwrap();
+        for (earlier_ms, is_restored) in [(0, false), (3_600_000, true)] {
+            segment.set_modified(written.plus_ms(-earlier_ms)).unwrap();
+            assert_eq!(detect_restore(&FsDisk, dir).unwrap(), is_restored);
+        }
+    }
 }
