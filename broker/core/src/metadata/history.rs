@@ -141,10 +141,10 @@ impl fmt::Display for Position {
 
 impl fmt::Display for MetadataHistory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some((id, last)) = self.activations.first().zip(self.last()) {
-            write!(f, "id {:016x}, last activation {last}, ", id.random)?;
+        match self.activations.first().zip(self.last()) {
+            Some((id, last)) => write!(f, "id {:016x}, last activation {last}", id.random),
+            None => f.write_str("no id"),
         }
-        write!(f, "{} committed records", self.end)
     }
 }
 

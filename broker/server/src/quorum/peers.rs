@@ -138,8 +138,7 @@ impl Peers {
         if failures.len() >= FAILURES_MAX {
             failures.clear();
         }
-        // Omit the details in parentheses, because the offsets of a history change with each request.
-        let reason: String = error.to_string().chars().take_while(|it| *it != '(').collect();
+        let reason = error.to_string();
         if failures.get(to) != Some(&reason) {
             tracing::warn!(host = %to.host, port = to.port, %error, "no response from quorum replica");
             failures.insert(to.clone(), reason);
