@@ -26,12 +26,10 @@ use milena_bucket::BucketError;
 use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
 use milena_core::machine::TypedRequest;
 use milena_core::metadata::{MetadataDelta, MetadataImage};
-use milena_core::raft::{
-    Input, PeerRequest, PeerResponse, QuorumView, RequestFailure, RequestId, Survey, VoterSet,
-};
+use milena_core::raft::{PeerRequest, PeerResponse, QuorumView, RequestFailure, RequestId, Survey, VoterSet};
 use milena_core::remote::ClockOffset;
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
-use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, NodeId, Offset, Uuid};
+use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, NodeId, Offset};
 use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -41,7 +39,7 @@ use crate::metrics::ObjectStorageMetrics;
 use crate::runtime::{mailbox, task};
 pub(crate) use format::{Directory, random_id as random_directory_id};
 use history::LocalHistory;
-use node::Node;
+use open::open;
 use peer_reader::{PeerReader, ReplicaState};
 use peers::Peers;
 use publisher::Publisher;
@@ -57,6 +55,7 @@ pub(crate) mod history;
 mod log;
 mod new_log;
 mod node;
+mod open;
 mod peer_reader;
 mod peers;
 mod publisher;
@@ -199,47 +198,6 @@ pub(crate) async fn start(
         stopping,
     };
     Ok(QuorumHandle(Arc::new(shared)))
-}
-
-/// Opens the replica and runs its first step. In a single-node quorum, the node is the leader when this returns.
-fn open(
-    config: Arc<Config>,
-    disk: Arc<dyn Disk>,
-    channels: worker::Channels,
-) -> anyhow::Result<(worker::Worker, Identity)> {
-    let mut dir = LogDir::open(&config, &disk, worker::now())?;
-    dir.renew_stamps(&*disk, &config.metadata_dir)?;
-    let seed = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
-    let identity = Identity {
-        cluster_id: dir.meta.cluster_id.as_str().into(),
-        node_id: config.node_id,
-        directories: dir.directories.clone(),
-    };
-    let mut node = Node::open(config, disk, dir, seed, worker::now())?;
-    if node.log.end().offset > Offset::ZERO && !node.config.restore_settings()?.is_automatic() {
-        tracing::warn!(
-            "restore.from, restore.timeline and restore.time apply only to a cluster without metadata; remove them after a restore"
-        );
-    }
-    if let Some(voter) = node
-        .raft
-        .voters()
-        .by_id(identity.node_id)
-        .filter(|_| node.config.roles.is_controller && !node.raft.is_voter())
-    {
-        channels.publisher.publish_blocked(Some(history::replaced_directory(voter.key)));
-    }
-    let needs_survey = survey::is_needed(&node.config, &node.state());
-    if needs_survey {
-        node.raft.set_survey(Survey::default());
-    }
-    node.step(worker::now(), Input::Start)?;
-    let mut worker = worker::Worker::new(node, channels);
-    if needs_survey {
-        worker.start_survey()?;
-    }
-    worker.execute_actions();
-    Ok((worker, identity))
 }
 
 /// Formats the directories of a node that is not running. `levels` overrides the default feature levels of a new cluster, and

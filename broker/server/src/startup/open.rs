@@ -52,10 +52,9 @@ impl Broker {
         let log_dirs = lock_directories(&config, &*disk)?;
         let quorum = quorum::start(config.clone(), disk.clone(), disk_io.dir(&config.metadata_dir)).await?;
         let live = LiveProperties::new(&config, &quorum.committed());
-        let directories = &quorum.identity().directories;
+        let quorum::Identity { cluster_id, directories, .. } = quorum.identity().clone();
         let partitions =
-            Partitions::open(&config, directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
-        let cluster_id = quorum.identity().cluster_id.clone();
+            Partitions::open(&config, &directories, disk, &disk_io, live.clone(), metrics.storage.clone())?;
         let new_remote = |it| RemoteStorage::new(it, &live, cluster_id.clone(), quorum.bucket_metrics());
         let remote = bucket.map(new_remote).inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
