@@ -152,6 +152,12 @@ fn the_same_seed_produces_the_same_run_with_a_backup() {
 }
 
 #[test]
+fn clusters_survive_the_mistakes_of_an_administrator() {
+    let (has_passed, output) = sim(&["many", "--seeds", "8", "--mistakes"]);
+    assert!(has_passed && output.contains("remedies"), "{output}");
+}
+
+#[test]
 fn the_same_seed_produces_the_same_run_with_an_administrator() {
     let arguments = ["one", "--seed", "1", "--with", "backup,tiering", "--mistakes=wrong-clock"];
     let first = sim(&arguments);

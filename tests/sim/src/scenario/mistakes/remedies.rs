@@ -53,7 +53,12 @@ impl Cluster {
         if let Some(id) = node_with("restore it into an empty directory") {
             return Some(Remedy::RestoreAgain(id));
         }
-        if let Some(id) = OLD_NODE.into_iter().find_map(node_with) {
+        // A node that is ready again still has its recent messages.
+        let mut unready =
+            self.ids().into_iter().filter(|id| !self.node(*id).probe().is_some_and(|it| it.is_ready()));
+        if let Some(id) =
+            unready.find(|id| self.messages(*id).any(|it| OLD_NODE.iter().any(|part| it.contains(part))))
+        {
             return Some(Remedy::EmptyNode(id));
         }
         if let Some(id) =
