@@ -787,6 +787,12 @@ spec:
                   A bucket for tiered storage and a continuous backup. A cluster whose volumes
                   are all empty restores that backup.
                 properties:
+                  abandonTimeline:
+                    description: >-
+                      A timeline that the cluster must not continue, for example because its bucket
+                      is lost. The cluster begins a new one.
+                    pattern: ^[0-9]{13}-[0-9a-f]{16}$
+                    type: string
                   backup:
                     description: Settings of the continuous backup.
                     properties:
@@ -853,6 +859,11 @@ spec:
                         description: >-
                           Whether to restore all records of an incomplete backup. Transactions may then
                           be incomplete.
+                        type: boolean
+                      requireAllVoters:
+                        description: >-
+                          Defaults to true. If false, an automatic restore begins without the stopped
+                          voters, and their data cannot join it later.
                         type: boolean
                       time:
                         description: >-
