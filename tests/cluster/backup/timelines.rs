@@ -6,7 +6,7 @@ use milena_tests::eventually;
 
 use super::fixture::{backup_tool, directory, start};
 use crate::TIMEOUT;
-use crate::mirror::data::{append, read};
+use crate::mirror::data::append;
 use crate::tiered::fixture::{Tiered, old, recent};
 use crate::tiered::{PARTITION, TOPIC};
 use crate::volumes::{CP, RSYNC, await_not_ready, put_back, save, wipe};
@@ -54,7 +54,9 @@ fn both_sides_of_a_rollback_can_be_restored() {
     restore(&mut tiered, &[]);
     tiered.assert_reads(PARTITION, 0..80);
     restore(&mut tiered, &[("restore.time", &time)]);
-    assert_eq!(read(&tiered.cluster, PARTITION).len(), 130);
+    let records = eventually("a complete read", TIMEOUT, || tiered.cluster.read_committed(PARTITION).ok());
+    let values: Vec<_> = records.into_iter().map(|record| record.value.unwrap()).collect();
+    assert_eq!(values, (0..30).chain(1000..1100).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
 #[test]
