@@ -147,7 +147,7 @@ fn old_volume_reports_the_newer_timeline_and_does_not_hide_it() {
     tiered.await_status("the newer timeline", |status| {
         status["error"].to_string().contains("has the newer timeline")
     });
-    eventually("a journal of the old volume", TIMEOUT, || (journals(&tiered) > before).then_some(()));
+    eventually("a journal of the old volume", TIMEOUT, || (journals(&tiered) > before + 5).then_some(()));
     tiered.lose_disks();
     tiered.cluster.launch(1).unwrap();
     tiered.await_blocked_restore("set restore.timeline");

@@ -25,6 +25,10 @@ const PREDECESSORS_MAX: usize = 8;
 const COPIES_MAX: usize = 8;
 
 impl RemoteStorage {
+    pub(super) fn has_predecessors(&self) -> bool {
+        self.quorum.get().is_some_and(|quorum| !Timeline::predecessors(&quorum.committed()).is_empty())
+    }
+
     /// Succeeds once the partition needs no predecessor. On a follower, fails until the leader has copied the chunks.
     pub(super) async fn continue_predecessors(
         &self,
@@ -33,7 +37,7 @@ impl RemoteStorage {
     ) -> Result<(), BucketError> {
         let (own, key) = (self.timeline()?, partition.key());
         let image = self.quorum.get().map(QuorumHandle::committed).unwrap_or_default();
-        if Timeline::predecessors(&image).is_empty() || self.has_object(&own.continued_key(key)).await? {
+        if !self.has_predecessors() || self.has_object(&own.continued_key(key)).await? {
             return Ok(());
         }
         if !entry.is_leader {

@@ -63,7 +63,10 @@ impl RemoteStorage {
         if !entry.is_leader {
             return None;
         }
+        // After a replaced timeline, even a log without local records must wait for its listing, which copies its chunks.
         if partition.local_start_offset() == partition.log_end_offset()
+            && entry.baseline().is_none()
+            && !self.has_predecessors()
             || entry.baseline().is_none() && self.has_restored_baseline(partition, entry.epoch)
         {
             entry.lock_baseline().get_or_insert_default();
