@@ -84,9 +84,11 @@ fn await_commit(cluster: &TestCluster) {
 fn transactions_decided_by_apache_kafka_are_completed() {
     let mut cluster = prepare(Flavor::Kafka);
     let producer = begin(&mut cluster);
-    cluster.kill(LEADER);
+    // If Kafka's coordinator learns that the partition has no leader, it completes the transaction without a marker.
+    cluster.node(LEADER).process().unwrap().signal("STOP");
     commit(&cluster, producer);
     cluster.kill(COORDINATOR);
+    cluster.kill(LEADER);
     for id in [COORDINATOR, LEADER] {
         cluster.set_flavor(id, Flavor::Milena);
         cluster.restart(id).unwrap();
