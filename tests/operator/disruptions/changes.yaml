@@ -141,3 +141,5 @@
         timeline: 1700000000000-00000000000000aa
         time: "2026-01-01T00:00:00Z"
         partial: false
+        requireAllVoters: false
+      abandonTimeline: 1700000000000-00000000000000bb
