@@ -10,6 +10,8 @@ const CI_SEEDS: &str = "200";
 const CI_SECONDS: &str = "20";
 /// Number of seeds within which an injected bug or a rare event must be found.
 const SEARCH: &str = "400";
+/// Only one seed in several hundred shows a lost vote.
+const BUG_SEARCH: &str = "3000";
 /// Number of seeds within which every pair of features must occur.
 const PAIR_SEARCH: &str = "2000";
 /// Minimum number of events in every seed.
@@ -229,7 +231,7 @@ mod slow {
     #[test]
     fn every_injected_bug_is_found() {
         for flaw in ["acks", "truncation", "vote"] {
-            let (is_found, output) = sim(&["many", "--flaw", flaw, "--seeds", SEARCH, "--find"]);
+            let (is_found, output) = sim(&["many", "--flaw", flaw, "--seeds", BUG_SEARCH, "--find"]);
             assert!(is_found, "{flaw}:\n{output}");
         }
     }
