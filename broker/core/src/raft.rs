@@ -375,6 +375,7 @@ impl Raft {
         self.deadline = None;
         self.peers.expire(context.now);
         let due = match &self.role {
+            _ if matches!(context.outputs.last(), Some(Output::Fail(_))) => None,
             Role::Unattached { .. } => self.poll_unattached(context),
             Role::Prospective { .. } | Role::Candidate { .. } => self.poll_election(context),
             Role::Leader(_) => self.poll_leader(context),

@@ -50,9 +50,7 @@ fn voter_fails_when_no_epoch_is_left() {
     for epoch in [i32::MAX - 1, i32::MAX] {
         let mut node = raft(&[1], at(epoch, None, None), &log);
         for (now, input) in [(0, Input::Start), (60_000, Input::Deadline)] {
-            let mut outputs = node.step(Timestamp(now), &log, input);
-            // The process exits at the first failure.
-            outputs.dedup();
+            let outputs = node.step(Timestamp(now), &log, input);
             assert!(matches!(outputs[..], [Output::Fail(_)]), "{outputs:?}");
         }
         assert_eq!(node.epoch(), LeaderEpoch(epoch));
