@@ -39,6 +39,9 @@ pub enum BucketError {
     /// An object does not have the expected size or contents.
     #[error("an object is damaged: {0}")]
     Damaged(String),
+    /// The bucket works, but its contents do not allow the operation. No back end returns this.
+    #[error("{0}")]
+    Rejected(String),
 }
 
 /// The result of a call. The call starts when this future is first polled.

@@ -23,6 +23,7 @@ use std::time::Duration;
 use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytestring::ByteString;
+use milena_backup::Backup;
 use milena_bucket::{Bucket, BucketError};
 use milena_core::clamp;
 use milena_core::config::broker::tier::{
@@ -181,6 +182,16 @@ impl RemoteStorage {
     fn failed_check(&self, reason: String) -> BucketError {
         self.metrics.check_failed();
         BucketError::Damaged(reason)
+    }
+
+    /// Like [`Self::failed_check`], if no object is damaged.
+    fn rejected(&self, reason: String) -> BucketError {
+        self.metrics.check_failed();
+        BucketError::Rejected(reason)
+    }
+
+    fn backup(&self, timeline: &Timeline) -> Backup {
+        Backup { bucket: self.bucket.clone(), timeline: timeline.clone() }
     }
 }
 

@@ -71,7 +71,7 @@ impl RemoteStorage {
     /// Collects garbage and updates the status until the future is dropped. The timeline must be open.
     pub(super) async fn watch_bucket(&self, quorum: &QuorumHandle) {
         let Ok(timeline) = self.timeline() else { return };
-        let backup = Backup { bucket: self.bucket.clone(), timeline };
+        let backup = self.backup(&timeline);
         let collector = GarbageCollector { remote: self };
         join3(
             collector.watch_protection(&backup, quorum),
@@ -96,9 +96,8 @@ impl RemoteStorage {
     /// Converts the error. Counts it as a failed check, unless it is a failed request, which the metrics already have.
     pub(super) fn count_backup_error(&self, error: BackupError) -> BucketError {
         match error {
-            BackupError::Rejected(reason) | BackupError::Bucket(BucketError::Damaged(reason)) => {
-                self.failed_check(reason)
-            }
+            BackupError::Rejected(reason) => self.rejected(reason),
+            BackupError::Bucket(BucketError::Damaged(reason)) => self.failed_check(reason),
             BackupError::Bucket(error) => error,
         }
     }

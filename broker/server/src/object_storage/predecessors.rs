@@ -41,7 +41,7 @@ impl RemoteStorage {
             return Ok(());
         }
         if !entry.is_leader {
-            return Err(BucketError::Unreachable(
+            return Err(BucketError::Rejected(
                 "the leader has not copied the chunks to the new timeline yet".to_owned(),
             ));
         }

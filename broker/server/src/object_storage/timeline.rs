@@ -70,11 +70,11 @@ impl RemoteStorage {
     fn check_current(&self) -> Result<(), BucketError> {
         let committed = self.quorum.get().and_then(|quorum| Timeline::of(&quorum.committed()));
         if let Some((_, new)) = self.timeline.get().zip(committed).filter(|(open, new)| *open != new) {
-            return Err(BucketError::Damaged(format!(
+            return Err(BucketError::Rejected(format!(
                 "the cluster has begun timeline {new}; restart this node to use it"
             )));
         }
-        self.conflict.get().map_or(Ok(()), |reason| Err(BucketError::Damaged(reason.clone())))
+        self.conflict.get().map_or(Ok(()), |reason| Err(BucketError::Rejected(reason.clone())))
     }
 
     /// Completes when the cluster has a timeline and this process has verified it.
@@ -130,7 +130,7 @@ impl RemoteStorage {
         if !is_active {
             let waiting =
                 format!("waiting for the active controller to replace timeline {timeline}, because {reason}");
-            return Err(BucketError::Unreachable(waiting).into());
+            return Err(BucketError::Rejected(waiting).into());
         }
         self.begin_timeline(quorum, Some(timeline), proposal).await?;
         tracing::warn!(%timeline, reason, "replaced the timeline; its objects stay in the bucket");

@@ -216,7 +216,7 @@ fn describe_error(error: &BucketError) -> Value {
     let reason = match error {
         BucketError::Denied(_) => "Denied",
         BucketError::Full(_) => "Full",
-        BucketError::NotFound | BucketError::Unreachable(_) | BucketError::Damaged(_) => "Unreachable",
+        _ => "Unreachable",
     };
     json!({"reason": reason, "message": error.to_string()})
 }
