@@ -7,6 +7,7 @@
 //! | has journals, and overlaps an older timeline | error: two clusters shared the URL |
 //! | has over a minute of journals after its last point, or in total if it has no point | error: too many records would be lost |
 //! | has a journal dated before its last point but written after it | error without `restore.time`: a clock was set back |
+//! | was written by two copies of a cluster | error without `restore.time` |
 //! | has a point | its newest point is restored |
 //! | has no point, but a horizon or a finished import | error: it was in use, so older timelines are outdated |
 //! | has no journals, although its other objects show that the backup ran | error: its journals were deleted |
@@ -66,6 +67,7 @@ pub(super) async fn choose(
         }
         if let Some(restore) = own_plan(&mut search, origin.as_ref(), settings.is_partial).await? {
             if settings.time.is_none() {
+                check_no_conflict(&backup).await?;
                 check_clock(&backup, &restore.0.point).await?;
             }
             return Ok(Some(restore));
@@ -93,6 +95,12 @@ pub(super) async fn check_horizon(backup: &Backup, time: Timestamp) -> Result<()
         return Err(backup.rejected(format!("no longer keeps its backup of {}", format_time(time))));
     }
     Ok(())
+}
+
+async fn check_no_conflict(backup: &Backup) -> Result<(), BackupError> {
+    let reason =
+        "was written by two copies of a cluster; set restore.time to a time before the second one started";
+    backup.object(&backup.timeline.conflict_key()).await?.map_or(Ok(()), |_| Err(backup.rejected(reason)))
 }
 
 async fn open(backup: Backup, limit: Option<Timestamp>) -> Result<(Search, Option<Timestamp>), BackupError> {

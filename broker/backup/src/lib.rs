@@ -24,6 +24,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use milena_core::metadata::MetadataImage;
+use milena_core::metadata::history::Position;
 use milena_core::remote::{Journal, JournalName, Plan, Point, Timeline, decode_metadata};
 use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack::{self, Kind};
@@ -144,6 +145,21 @@ impl Backup {
             Ok(journal)
         } else {
             Err(damaged(&key, "the footer names another journal"))
+        }
+    }
+
+    /// Returns the position in the metadata history of each node's newest journal. Skips damaged journals.
+    pub async fn journal_positions(&self) -> Result<Vec<Position>, BackupError> {
+        let reads = self.nodes().await?.into_iter().map(|node| self.journal_position(node));
+        Ok(concurrently(READERS_MAX, reads).await?.into_iter().flatten().collect())
+    }
+
+    async fn journal_position(&self, node: NodeId) -> Result<Option<Position>, BackupError> {
+        let newest = Index::new(self.clone(), node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
+        let Some(&(name, size_bytes)) = newest.first() else { return Ok(None) };
+        match self.tail(&self.timeline.journal_key(name), size_bytes).await {
+            Err(BackupError::Bucket(error)) if source::is_damage(&error) => Ok(None),
+            tail => Ok(pack::journal_position(&tail?).and_then(Position::parse)),
         }
     }
 

@@ -269,7 +269,15 @@ async fn put_chunk(backup: &Backup, base: Offset, end: Offset) {
         aborted: Vec::new(),
     };
     let object = ChunkFooter::build(info, &Bytes::new()).unwrap().encode().unwrap();
-    let chunk = Chunk { base, end, epoch, max_timestamp: Timestamp::NONE, written: at(5), size_bytes: 0 };
+    let chunk = Chunk {
+        base,
+        end,
+        epoch,
+        max_timestamp: Timestamp::NONE,
+        written: at(5),
+        upload: None,
+        size_bytes: 0,
+    };
     put(backup, backup.timeline.chunk_key(key(1), &chunk), object).await;
 }
 

@@ -15,7 +15,7 @@ mod start;
 pub use block::{BLOCK_BYTES, Block};
 pub use chunk::{ChunkFooter, ChunkInfo};
 pub use footer::{FOOTER_BYTES_MAX, Kind, TRAILER_BYTES, footer_bytes};
-pub use payload::{checksum, unwrap_footer, wrap};
+pub use payload::{checksum, journal_position, unwrap_footer, wrap, wrap_journal};
 pub use start::{decode_start, encode_restored_start, encode_start, start_plan};
 
 /// Why an object cannot be read or built.

@@ -76,8 +76,15 @@ pub(super) async fn put_chunk(
     };
     let footer = ChunkFooter::build(info, &batches).unwrap();
     let max_timestamp = footer.max_timestamp();
-    let chunk =
-        Chunk { base, end, epoch: LeaderEpoch(0), max_timestamp, written: Timestamp(0), size_bytes: 0 };
+    let chunk = Chunk {
+        base,
+        end,
+        epoch: LeaderEpoch(0),
+        max_timestamp,
+        written: Timestamp(0),
+        upload: None,
+        size_bytes: 0,
+    };
     bucket.put(&format!("{prefix}{}", chunk.name()), vec![batches, footer.encode().unwrap()]).await.unwrap();
 }
 

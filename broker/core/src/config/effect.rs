@@ -178,6 +178,7 @@ const SUPPORTED: &[&str] = &[
     "object.storage.cache.bytes",
     "object.storage.credentials",
     "object.storage.endpoint",
+    "object.storage.format.version",
     "object.storage.region",
     "object.storage.url",
     "offset.metadata.max.bytes",

@@ -7,7 +7,7 @@ use milena_protocol::NodeId;
 
 use super::TopicNames;
 use crate::config::Properties;
-use crate::config::broker::{log, quorum, security, server};
+use crate::config::broker::{log, quorum, security, server, tier};
 
 /// The controller's configuration and the current properties of its quorum.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,7 +57,10 @@ impl Settings {
     /// Returns the idle time after which a no-op record is written, or `None` if no-op records are disabled.
     pub(super) fn idle_interval_ms(&self) -> Option<i64> {
         let interval = self.properties.int(&quorum::METADATA_MAX_IDLE_INTERVAL_MS);
-        (interval > 0 && !self.is_alone).then_some(i64::from(interval))
+        // With a backup, the records give each journal a position that an earlier copy of the volumes lacks.
+        let backs_up = self.properties.text(&tier::OBJECT_STORAGE_URL).is_some()
+            && self.properties.boolean(&tier::BACKUP_ENABLE);
+        (interval > 0 && (!self.is_alone || backs_up)).then_some(i64::from(interval))
     }
 
     pub(super) fn session_timeout_ms(&self) -> i64 {

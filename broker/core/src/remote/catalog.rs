@@ -3,7 +3,7 @@
 //! Only one leader writes in a leader epoch. So two logs with the same epoch have the same records in it, although one log can
 //! end the epoch earlier. The key of a chunk is therefore enough to classify the chunk:
 //!
-//! - A chunk is *valid* if the replica's history has its epoch.
+//! - A chunk is *valid* if the replica's history has its epoch, and it has the size in its name.
 //! - It is *clipped* if it extends beyond that epoch's end or the high watermark. The replica ignores the records beyond.
 //! - It is *replaced* if a valid, unclipped chunk of the same epoch contains all its offsets. If two chunks have equal offsets,
 //!   the one with the smaller name is replaced. All replicas thus choose the same one, and the other is not deleted too.
@@ -56,7 +56,8 @@ pub struct Catalog {
 impl Catalog {
     /// Builds the catalog. `chunks` can be in any order and can have duplicates.
     pub fn new(mut chunks: Vec<Chunk>, history: &History) -> Self {
-        chunks.sort();
+        chunks
+            .sort_by_key(|chunk| (Chunk { size_bytes: 0, ..*chunk }, !chunk.is_complete(), chunk.size_bytes));
         // An object that was listed twice with different sizes must count once, or it would replace itself.
         chunks.dedup_by_key(|chunk| Chunk { size_bytes: 0, ..*chunk });
         let mut valid: Vec<Span> = chunks.iter().filter_map(|chunk| history.valid_part(*chunk)).collect();
@@ -188,7 +189,7 @@ impl History {
         let index = self.epochs.binary_search_by_key(&chunk.epoch, |(epoch, _)| *epoch).ok()?;
         let epoch_end = self.epochs.get(index + 1).map_or(self.end, |(_, start)| *start);
         let end = chunk.end.min(epoch_end).min(self.end);
-        (chunk.base < end).then_some(Span { chunk, base: chunk.base, end })
+        (chunk.base < end && chunk.is_complete()).then_some(Span { chunk, base: chunk.base, end })
     }
 }
 

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! <timeline>/start
-//! <timeline>/chunks/<topic id>/<partition>/<base>-<end>-<epoch>-<max timestamp>-<written>
+//! <timeline>/chunks/<topic id>/<partition>/<base>-<end>-<epoch>-<max timestamp>-<written>[-<size>-<timeline number>-<position>]
 //! <timeline>/generations/<topic id>/<partition>/<id>/
 //! <timeline>/journal/<node>/<hour>/<minute>/<time>-<run>-<sequence>
 //! <timeline>/metadata/<node>/<time>
 //! <timeline>/horizon/<time>
 //! <timeline>/pins/<timeline>-<renewed>
 //! <timeline>/imported
+//! <timeline>/conflict
 //! <timeline>/witnesses/<position>
 //! <timeline>/continued/<topic id>/<partition>
 //! ```
@@ -19,6 +20,7 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
 
 use super::JournalName;
 use crate::fetcher::Key;
+use crate::metadata::history::Position;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
 /// The cluster-wide configuration key that stores the timeline. Only the controller writes it.
@@ -50,6 +52,10 @@ impl Timeline {
         Timestamp(self.0.split_once('-').and_then(|(time, _)| time.parse().ok()).unwrap_or(0))
     }
 
+    fn random(&self) -> u64 {
+        self.0.split_once('-').and_then(|(_, random)| u64::from_str_radix(random, 16).ok()).unwrap_or(0)
+    }
+
     /// Returns the timeline of the cluster, if it has one.
     pub fn of(image: &MetadataImage) -> Option<Self> {
         let stored = image.config(&ConfigResource::new(ResourceType::Broker, ""))?.get(TIMELINE_KEY)?;
@@ -77,6 +83,11 @@ impl Timeline {
     /// Returns the key of the object that shows that a partition needs no more chunks of a predecessor.
     pub fn continued_key(&self, key: Key) -> String {
         format!("{self}/continued/{}/{}", key.topic_id, key.partition)
+    }
+
+    /// Returns the key of the object that shows that two metadata histories have written to the timeline.
+    pub fn conflict_key(&self) -> String {
+        format!("{self}/conflict")
     }
 
     /// Returns the key of the `start` object, which has the cluster id.
@@ -196,16 +207,62 @@ pub struct Chunk {
     pub max_timestamp: Timestamp,
     /// The leader's time when it built the chunk.
     pub written: Timestamp,
-    /// The size of the object, including its footer. It is not part of the name.
+    /// `None` in format version 1, and if an import has built the chunk.
+    pub upload: Option<Upload>,
+    /// The listed size of the object, including its footer.
     pub size_bytes: u64,
 }
 
+/// The part of a chunk's name that format version 2 adds. A copy in another timeline keeps it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Upload {
+    size_bytes: u64,
+    /// The random number of the timeline.
+    timeline: u64,
+    /// This metadata has the election of the uploader. Unlike a leader epoch, a position cannot repeat.
+    position: Position,
+}
+
+impl Upload {
+    fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.splitn(3, '-');
+        Some(Self {
+            size_bytes: fields.next()?.parse().ok()?,
+            timeline: u64::from_str_radix(fields.next()?, 16).ok()?,
+            position: Position::parse(fields.next()?)?,
+        })
+    }
+}
+
 impl Chunk {
+    /// Returns the chunk with a name of format version 2.
+    #[must_use]
+    pub fn with_upload(self, timeline: &Timeline, position: Position) -> Self {
+        Self {
+            upload: Some(Upload { size_bytes: self.size_bytes, timeline: timeline.random(), position }),
+            ..self
+        }
+    }
+
+    /// Returns the position of the uploader, if the chunk was first uploaded to `timeline`.
+    pub fn position_in(&self, timeline: &Timeline) -> Option<Position> {
+        self.upload.filter(|it| it.timeline == timeline.random()).map(|it| it.position)
+    }
+
+    /// Returns false if the object does not have the size in its name.
+    pub fn is_complete(&self) -> bool {
+        self.upload.is_none_or(|it| it.size_bytes == self.size_bytes)
+    }
+
     /// Returns the last path segment of the chunk's key.
     pub fn name(&self) -> String {
         let timestamp = |it: Timestamp| if it.0 < 0 { NO_TIMESTAMP.to_owned() } else { it.to_string() };
         let (max_timestamp, written) = (timestamp(self.max_timestamp), timestamp(self.written));
-        format!("{:020}-{:020}-{}-{max_timestamp}-{written}", self.base.0, self.end.0, self.epoch)
+        let upload = self
+            .upload
+            .map(|it| format!("-{}-{:016x}-{}", it.size_bytes, it.timeline, it.position))
+            .unwrap_or_default();
+        format!("{:020}-{:020}-{}-{max_timestamp}-{written}{upload}", self.base.0, self.end.0, self.epoch)
     }
 
     /// Parses the last path segment of a key. Accepts only the output of [`Self::name`], so that two keys never mean one chunk.
@@ -214,13 +271,14 @@ impl Chunk {
             NO_TIMESTAMP => Some(Timestamp::NONE),
             _ => text.parse().ok().map(Timestamp),
         };
-        let mut fields = name.split('-');
+        let mut fields = name.splitn(6, '-');
         let chunk = Self {
             base: Offset(fields.next()?.parse().ok()?),
             end: Offset(fields.next()?.parse().ok()?),
             epoch: LeaderEpoch(fields.next()?.parse().ok()?),
             max_timestamp: timestamp(fields.next()?)?,
             written: timestamp(fields.next()?)?,
+            upload: fields.next().and_then(Upload::parse),
             size_bytes,
         };
         (chunk.base < chunk.end && chunk.name() == name).then_some(chunk)

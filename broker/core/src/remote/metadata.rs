@@ -10,6 +10,8 @@ use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord, 
 use milena_protocol::{ByteString, DecodeError, LeaderEpoch, NodeId};
 
 use super::{PREDECESSORS_KEY, TIMELINE_KEY};
+use crate::config::Properties;
+use crate::config::broker::tier;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::history::HISTORY_KEY;
 use crate::metadata::topic_name::TopicNameError;
@@ -67,6 +69,15 @@ pub(crate) fn state_record(resource: &ConfigResource, name: &str, value: Option<
     .into()
 }
 
+/// Returns the record that gives a new cluster the newest object format, unless it has no bucket or `properties` choose one.
+pub fn format_record(properties: &Properties) -> Option<MetadataRecord> {
+    let (cluster, name) =
+        (ConfigResource::new(ResourceType::Broker, ""), tier::OBJECT_STORAGE_FORMAT_VERSION.name);
+    let is_needed = properties.text(&tier::OBJECT_STORAGE_URL).is_some()
+        && !properties.is_set(&tier::OBJECT_STORAGE_FORMAT_VERSION);
+    is_needed.then(|| state_record(&cluster, name, Some("2".to_owned())))
+}
+
 /// Returns true if the cluster was restored, and its own timeline does not have all restored records yet.
 pub fn is_importing(image: &MetadataImage) -> bool {
     importing_value(image).is_some()
@@ -83,8 +94,8 @@ pub fn awaits_first_leader(image: &MetadataImage, partition: &PartitionImage) ->
 /// Returns records that repeat the current values of [`TIMELINE_KEY`] and [`IMPORTING_KEY`]. The controller appends them when a
 /// broker registers.
 ///
-/// The broker can still have a metadata log from before a restore. If the cluster id and the epochs match, Raft only appends to
-/// that old log. Without the repeated records, the broker would then never learn of the restore.
+/// The broker can still have a metadata log from before a restore. If an earlier version wrote that log, it has no history to
+/// compare, and Raft may only append to it. Without the repeated records, the broker would then never learn of the restore.
 pub(crate) fn timeline_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let cluster = ConfigResource::new(ResourceType::Broker, "");
     let Some(values) = image.config(&cluster) else { return Vec::new() };

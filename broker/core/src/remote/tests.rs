@@ -10,6 +10,7 @@ use crate::fetcher::Key;
 /// Returns a chunk of 100 bytes whose largest timestamp equals its end.
 fn chunk(base: i64, end: i64, epoch: i32) -> Chunk {
     Chunk {
+        upload: None,
         base: Offset(base),
         end: Offset(end),
         epoch: LeaderEpoch(epoch),
@@ -169,4 +170,21 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn name_of_format_version_2_has_the_size_and_the_position_in_one_timeline() {
+    let position = crate::metadata::history::Position::parse("20-7-000000000000000b").unwrap();
+    let [own, other] = [10, 11].map(|random| Timeline::new(Timestamp(1), random));
+    let (short, long) = (chunk(0, 5, 3), chunk(0, 10, 3).with_upload(&own, position));
+    let name = format!("{}-100-000000000000000a-20-7-000000000000000b", chunk(0, 10, 3).name());
+    assert_eq!(Chunk::parse(&name, 100), Some(long));
+    assert_eq!(Chunk::parse(&format!("{name}-1"), 100), None);
+    assert_eq!([long.position_in(&own), long.position_in(&other)], [Some(position), None]);
+
+    let history = History { epochs: vec![(LeaderEpoch(3), Offset(0))], end: Offset(10) };
+    let truncated = Chunk::parse(&name, 99).unwrap();
+    let catalog = Catalog::new(vec![short, truncated], &history);
+    assert_eq!((catalog.covered_end(Offset(0)), catalog.garbage(None, LeaderEpoch(3))), (Offset(5), vec![]));
+    assert_eq!(Catalog::new(vec![truncated, long], &history).covered_end(Offset(0)), Offset(10));
 }

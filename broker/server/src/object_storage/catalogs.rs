@@ -195,6 +195,7 @@ impl RemoteStorage {
         let chunks = self.list_stored_chunks(&timeline, key, after).await?;
         // Check the `start` object, because an unmounted `file://` directory can still be listed and written without an error.
         self.verify_start(&timeline).await?;
+        self.check_uploaders(&timeline, &chunks).await?;
         Ok(chunks)
     }
 

@@ -174,7 +174,7 @@ fn read_chunk(
     let footer = ChunkFooter::build(info, &bytes).map_err(|error| invalid(log, base, error))?;
     let tail = footer.encode().map_err(|error| invalid(log, base, error))?;
     let (max_timestamp, size_bytes) = (footer.max_timestamp(), (bytes.len() + tail.len()) as u64);
-    let chunk = Chunk { base, end, epoch, max_timestamp, written, size_bytes };
+    let chunk = Chunk { base, end, epoch, max_timestamp, written, upload: None, size_bytes };
     Ok(Some(BuiltChunk { chunk, parts: vec![bytes, tail], producers }))
 }
 

@@ -51,7 +51,14 @@ impl RemoteStorage {
         history.epochs.retain(|(_, start)| *start < remote.end);
         let sources =
             if remote.is_empty() { BTreeMap::new() } else { self.usable_chunks(&own, key, &image).await? };
-        let mut spans = Catalog::new(sources.keys().copied().collect(), &history).spans().to_vec();
+        // The chunks of another history only fill gaps. It can have replaced chunks from before the copy.
+        let metadata = MetadataHistory::of(&image);
+        let is_other =
+            |chunk: &Chunk| chunk.position_in(&sources[chunk]).is_some_and(|it| !metadata.contains(it));
+        let (mut others, same): (Vec<_>, Vec<_>) = sources.keys().copied().partition(is_other);
+        let same = Catalog::new(same, &history);
+        others.retain(|it| same.covered_end(it.base.max(remote.start)) < it.end.min(remote.end));
+        let mut spans = Catalog::new([same.chunks(), &others].concat(), &history).spans().to_vec();
         spans.retain(|span| span.end > remote.start && sources[&span.chunk] != own);
         for group in spans.chunks(COPIES_MAX) {
             let copy =
@@ -75,8 +82,8 @@ impl RemoteStorage {
         for timeline in
             [own.clone()].into_iter().chain(Timeline::predecessors(image).into_iter().take(PREDECESSORS_MAX))
         {
-            listings
-                .push((BTreeSet::from_iter(self.list_stored_chunks(&timeline, key, None).await?), timeline));
+            let chunks = self.list_stored_chunks(&timeline, key, None).await?.into_iter();
+            listings.push((chunks.filter(Chunk::is_complete).collect::<BTreeSet<_>>(), timeline));
         }
         let (history, mut usable, mut is_offloaded) = (MetadataHistory::of(image), BTreeMap::new(), false);
         for (index, (chunks, timeline)) in listings.iter().enumerate() {

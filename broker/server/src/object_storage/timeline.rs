@@ -9,6 +9,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
+use futures::future::try_join3;
 use milena_backup::Backup;
 use milena_bucket::BucketError;
 use milena_core::config::broker::tier::{BACKUP_ENABLE, BACKUP_INTERVAL_MS, OBJECT_STORAGE_ABANDON_TIMELINE};
@@ -109,24 +111,8 @@ impl RemoteStorage {
         quorum: &QuorumHandle,
         proposal: &mut Proposal,
     ) -> Result<(), TaskError> {
-        let abandoned = self.live.current().text(&OBJECT_STORAGE_ABANDON_TIMELINE).and_then(Timeline::parse);
         let is_active = quorum.leader().borrow().is_local;
-        let mut reason = "object.storage.abandon.timeline names it";
-        if abandoned.as_ref() != Some(timeline) {
-            let witnesses = self.list_witnesses(timeline).await?;
-            if is_active && !contains_all(&quorum.committed(), &witnesses) {
-                // After this commit, the image is newer than the listing.
-                quorum
-                    .submit_for_image(RecordTimeline { proposed: timeline.clone() })
-                    .await
-                    .map_err(|it| it.code)?;
-            }
-            let caught_up = quorum.committed_where(|image| contains_all(image, &witnesses));
-            if timeout(if is_active { Duration::ZERO } else { POLL_INTERVAL_MAX }, caught_up).await.is_ok() {
-                return Ok(());
-            }
-            reason = "it has newer data than this node's metadata, as after a rollback of the volumes";
-        }
+        let Some(reason) = self.reason_to_replace(timeline, quorum, is_active).await? else { return Ok(()) };
         if !is_active {
             let waiting =
                 format!("waiting for the active controller to replace timeline {timeline}, because {reason}");
@@ -135,6 +121,43 @@ impl RemoteStorage {
         self.begin_timeline(quorum, Some(timeline), proposal).await?;
         tracing::warn!(%timeline, reason, "replaced the timeline; its objects stay in the bucket");
         Ok(())
+    }
+
+    fn abandoned(&self) -> Option<Timeline> {
+        self.live.current().text(&OBJECT_STORAGE_ABANDON_TIMELINE).and_then(Timeline::parse)
+    }
+
+    async fn reason_to_replace(
+        &self,
+        timeline: &Timeline,
+        quorum: &QuorumHandle,
+        is_active: bool,
+    ) -> Result<Option<&'static str>, TaskError> {
+        if self.abandoned().as_ref() == Some(timeline) {
+            return Ok(Some("object.storage.abandon.timeline names it"));
+        }
+        let (backup, conflict) = (self.backup(timeline), timeline.conflict_key());
+        let journals = backup.journal_positions().map_err(|error| self.count_backup_error(error));
+        let (mut positions, journaled, has_conflict) =
+            try_join3(self.list_witnesses(timeline), journals, self.has_object(&conflict)).await?;
+        if has_conflict {
+            return Ok(Some(
+                "a copy of this cluster has written to it; stop that copy, and restart all nodes of this cluster",
+            ));
+        }
+        positions.extend(journaled);
+        if is_active && !contains_all(&quorum.committed(), &positions) {
+            // After this commit, the image is newer than the listing.
+            quorum
+                .submit_for_image(RecordTimeline { proposed: timeline.clone() })
+                .await
+                .map_err(|it| it.code)?;
+        }
+        let caught_up = quorum.committed_where(|image| contains_all(image, &positions));
+        let is_behind =
+            timeout(if is_active { Duration::ZERO } else { POLL_INTERVAL_MAX }, caught_up).await.is_err();
+        Ok(is_behind
+            .then_some("it has newer data than this node's metadata, as after a rollback of the volumes"))
     }
 
     /// Checks that the bucket has the `start` object of this cluster.

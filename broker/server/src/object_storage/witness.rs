@@ -3,19 +3,22 @@
 //! A witness is an empty object whose name is a position in the metadata history. A node stores one before it uploads records of
 //! a new partition or leader epoch. A cluster whose metadata contains all witnesses therefore cannot repeat an epoch of the
 //! timeline's chunks. Any other cluster must not use that timeline.
+//!
+//! Journals and the names of chunks have positions too. They show a copy of the cluster before the next renewal of the witness.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join;
+use futures::future::{join, try_join};
 use milena_bucket::BucketError;
+use milena_core::config::broker::tier::OBJECT_STORAGE_FORMAT_VERSION;
 use milena_core::controller::RecordTimeline;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::history::{MetadataHistory, Position};
-use milena_core::remote::Timeline;
+use milena_core::remote::{Chunk, Timeline};
 use tokio::time::sleep;
 
-use super::RemoteStorage;
+use super::{RemoteStorage, TaskError};
 use crate::quorum::QuorumHandle;
 
 /// A listing fails above this number of witnesses.
@@ -25,6 +28,10 @@ const WITNESSES_MAX: usize = 1 << 20;
 pub(super) fn contains_all(image: &MetadataImage, witnesses: &[Position]) -> bool {
     let history = MetadataHistory::of(image);
     witnesses.iter().all(|it| it.end <= history.end && !history.excludes(*it))
+}
+
+fn witness_key(timeline: &Timeline, position: Position) -> String {
+    format!("{}{position}", timeline.witnesses_prefix())
 }
 
 impl RemoteStorage {
@@ -52,50 +59,86 @@ impl RemoteStorage {
         };
         let _permit = self.witness_uploads.acquire().await;
         if !self.witnessed.load().as_ref().is_some_and(covers) {
-            self.store_witness(&timeline, quorum, false).await?;
+            let image = quorum.committed();
+            let history = MetadataHistory::of(&image);
+            // The listing follows the PUT. Of two copies that begin at the same time, at least one therefore sees the other.
+            self.store_witness(&timeline, &history).await?;
+            if self.list_witnesses(&timeline).await?.iter().any(|it| history.excludes(*it)) {
+                return self.stop_for_conflict(&timeline).await;
+            }
+            self.witnessed.store(Some(image));
         }
         Ok(())
     }
 
-    /// Returns the keys of the witnesses that the new one makes unnecessary.
-    ///
-    /// A renewal first commits a record. Any earlier copy of the volumes then lacks the witness, even if the cluster is idle.
-    async fn store_witness(
+    /// Returns a new chunk with the name that the cluster's format version gives it.
+    pub(super) async fn name_chunk(&self, chunk: Chunk) -> Result<Chunk, BucketError> {
+        self.ensure_witness().await?;
+        let has_positions = self.live.current().text(&OBJECT_STORAGE_FORMAT_VERSION) != Some("1");
+        let witnessed = self.witnessed.load_full().filter(|_| has_positions);
+        let Some(position) = witnessed.and_then(|it| MetadataHistory::of(&it).position()) else {
+            return Ok(chunk);
+        };
+        Ok(chunk.with_upload(&self.timeline()?, position))
+    }
+
+    /// Fails if another metadata history has uploaded one of the chunks, or may have.
+    pub(super) async fn check_uploaders(
         &self,
         timeline: &Timeline,
-        quorum: &QuorumHandle,
-        is_renewal: bool,
-    ) -> Result<Vec<String>, BucketError> {
-        let mut older = self.list_witnesses(timeline).await?;
-        let is_newest = is_renewal
-            && quorum.submit_for_image(RecordTimeline { proposed: timeline.clone() }).await.is_ok();
+        chunks: &[Chunk],
+    ) -> Result<(), BucketError> {
+        let Some(quorum) = self.quorum.get() else { return Ok(()) };
+        let history = MetadataHistory::of(&quorum.committed());
+        let mut positions = chunks.iter().filter_map(|it| it.position_in(timeline));
+        if positions.clone().any(|it| history.excludes(it)) {
+            return self.stop_for_conflict(timeline).await;
+        }
+        if positions.any(|it| it.activation.offset >= history.end) {
+            return Err(BucketError::Rejected("a chunk is newer than this node's metadata".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Marks the timeline, so that no node opens it again and no restore trusts its last point. Always returns an error.
+    async fn stop_for_conflict(&self, timeline: &Timeline) -> Result<(), BucketError> {
+        // If the PUT fails, each upload repeats the check.
+        self.witnessed.store(None);
+        self.bucket.put(&timeline.conflict_key(), vec![Bytes::new()]).await?;
+        let reason = format!(
+            "a copy of this cluster has written to timeline {timeline}; stop that copy, and restart all nodes of this cluster"
+        );
+        Err(self.rejected(self.conflict.get_or_init(|| reason).clone()))
+    }
+
+    async fn store_witness(&self, timeline: &Timeline, history: &MetadataHistory) -> Result<(), BucketError> {
+        let Some(position) = history.position() else { return Ok(()) };
+        self.bucket.put(&witness_key(timeline, position), vec![Bytes::new()]).await
+    }
+
+    /// First commits a record. Any earlier copy of the volumes then lacks the new witness, even if the cluster is idle.
+    async fn renew_witness(&self, quorum: &QuorumHandle) -> Result<(), TaskError> {
+        let timeline = self.timeline()?;
+        let (older, has_conflict) =
+            try_join(self.list_witnesses(&timeline), self.has_object(&timeline.conflict_key())).await?;
+        quorum.submit_for_image(RecordTimeline { proposed: timeline.clone() }).await.map_err(|it| it.code)?;
         let image = quorum.committed();
         let history = MetadataHistory::of(&image);
-        let key = |position: Position| format!("{}{position}", timeline.witnesses_prefix());
-        match history.position() {
-            Some(position) => self.bucket.put(&key(position), vec![Bytes::new()]).await?,
-            None => older.clear(),
+        self.store_witness(&timeline, &history).await?;
+        if has_conflict || !contains_all(&image, &older) {
+            self.stop_for_conflict(&timeline).await?;
         }
-        // The PUT comes first, so that the other cluster stops too.
-        if older.iter().any(|it| history.excludes(*it) || (is_newest && it.end > history.end)) {
-            let reason = format!(
-                "a copy of this cluster has written to timeline {timeline}; stop that copy, and restart all nodes of this cluster"
-            );
-            return Err(self.failed_check(self.conflict.get_or_init(|| reason).clone()));
-        }
-        self.witnessed.store(Some(image));
-        Ok(older.into_iter().filter(|it| it.end < history.end).map(key).collect())
+        let replaced = older.into_iter().filter(|it| history.position().is_some_and(|new| it.end < new.end));
+        let keys: Vec<_> = replaced.map(|it| witness_key(&timeline, it)).collect();
+        Ok(self.delete_objects(&keys).await?)
     }
 
     /// On the active controller, replaces the witnesses once in each task interval. Runs until the future is dropped.
     pub(super) async fn renew_witnesses(&self, quorum: &QuorumHandle) {
         loop {
             sleep(self.interval).await;
-            let renewal = async {
-                self.delete_objects(&self.store_witness(&self.timeline()?, quorum, true).await?).await
-            };
             let is_active = quorum.leader().borrow().is_local;
-            if is_active && let Err(error) = renewal.await {
+            if is_active && let Err(error) = self.renew_witness(quorum).await {
                 tracing::warn!(%error, "cannot renew the witness in object storage; retrying");
             }
         }

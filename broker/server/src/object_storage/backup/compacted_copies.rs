@@ -66,7 +66,9 @@ impl CompactedCopies {
         let newest = complete.max_by_key(|it| (it.id, it.end));
         let id_max = parsed.clone().map(|(id, ..)| id.0).max().unwrap_or(0);
         let of_newest = parsed.filter(|(id, ..)| newest.is_some_and(|it| it.id == *id));
-        let mut chunks: Vec<_> = of_newest.filter_map(|(_, name, size)| Chunk::parse(name, size)).collect();
+        let mut chunks: Vec<_> = of_newest
+            .filter_map(|(_, name, size)| Chunk::parse(name, size).filter(Chunk::is_complete))
+            .collect();
         chunks.sort();
         Self { id_max, newest, chunks }
     }

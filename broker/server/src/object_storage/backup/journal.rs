@@ -21,6 +21,7 @@ use milena_bucket::BucketError;
 use milena_core::clamp;
 use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
+use milena_core::metadata::history::MetadataHistory;
 use milena_core::remote::{Journal, JournalName, Timeline, encode_metadata, has_durable_change};
 use milena_core::transaction::Transactions;
 use milena_protocol::{NodeId, Timestamp};
@@ -193,6 +194,10 @@ impl Run {
         let quorum = self.sources.quorum.clone();
         let image = self.leaders.begin(tick, self.responded.clone(), move || quorum.committed()).await?;
         let (taken, clock) = (now().max(tick.time), self.sources.quorum.clock_offset());
+        if tick.is_late {
+            // A copy of the cluster may have opened the timeline during the pause.
+            self.remote.witnessed.store(None);
+        }
         self.store.retry(|| self.remote.ensure_witness()).await;
         let metadata = self.store_metadata(image.clone()).await?;
         loop {
@@ -218,7 +223,7 @@ impl Run {
                     commits: decided.iter().map(|it| commits::with_keys(it, &image)).collect(),
                     entries: contents.entries,
                 };
-                with_footer(contents.parts, &journal)
+                with_footer(contents.parts, &journal, &image)
             });
             let (key, parts) = (self.timeline.journal_key(name), parts.await??);
             room.fill(upload::Upload { key, parts, ends_tick: (!is_partial).then_some(tick.time), covered });
@@ -245,8 +250,13 @@ impl Run {
     }
 }
 
-fn with_footer(mut parts: Vec<Bytes>, journal: &Journal) -> Result<Vec<Bytes>, PackError> {
-    parts.push(pack::wrap(Kind::Journal, &journal.encode())?);
+fn with_footer(
+    mut parts: Vec<Bytes>,
+    journal: &Journal,
+    image: &MetadataImage,
+) -> Result<Vec<Bytes>, PackError> {
+    let position = MetadataHistory::of(image).position().map(|it| it.to_string());
+    parts.push(pack::wrap_journal(&journal.encode(), &position.unwrap_or_default())?);
     Ok(parts)
 }
 

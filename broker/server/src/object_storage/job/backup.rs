@@ -149,7 +149,7 @@ impl Job {
             None => return Err(ErrorCode::ReplicaNotAvailable.into()),
         };
         let prefix = self.remote.timeline()?.compacted_copy_prefix(partition.key(), compacted_copy.id);
-        let key = format!("{prefix}{}", built.chunk.name());
+        let key = format!("{prefix}{}", self.remote.name_chunk(built.chunk).await?.name());
         self.put(&key, built.parts).await?;
         draft.next = built.chunk.end;
         draft.stored.size_bytes += built.chunk.size_bytes;

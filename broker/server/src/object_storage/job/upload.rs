@@ -108,6 +108,7 @@ impl Job {
             Ok(None) => return Ok(Outcome::Done),
             Err(code) => return Err(code.into()),
         };
+        let chunk = self.remote.name_chunk(chunk).await?;
         let key = self.remote.timeline()?.chunk_key(partition.key(), &chunk);
         let result = self.put(&key, parts).await;
         self.must_list = result.is_err();

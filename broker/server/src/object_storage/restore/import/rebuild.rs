@@ -205,7 +205,8 @@ async fn store(own: Backup, draft: Result<Draft, BucketError>) -> Result<Chunk, 
     let footer = built.map_err(|error| BucketError::Unreachable(error.to_string()))?.map_err(damaged)?;
     let tail = footer.encode().map_err(damaged)?;
     let (max_timestamp, size_bytes) = (footer.max_timestamp(), (batches.len() + tail.len()) as u64);
-    let chunk = Chunk { base, end, epoch, max_timestamp, written: own.timeline.started(), size_bytes };
+    let chunk =
+        Chunk { base, end, epoch, max_timestamp, written: own.timeline.started(), upload: None, size_bytes };
     let (object, parts) = (own.timeline.chunk_key(key, &chunk), vec![batches, tail]);
     retried(|| own.bucket.put(&object, parts.clone())).await?;
     Ok(chunk)

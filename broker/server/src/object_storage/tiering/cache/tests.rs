@@ -23,7 +23,15 @@ pub(in crate::object_storage) fn batch(base: i64, timestamps: &[i64], value_byte
 
 pub(in crate::object_storage) fn chunk(offsets: Range<i64>, max_timestamp: i64) -> Chunk {
     let (base, end, max_timestamp) = (Offset(offsets.start), Offset(offsets.end), Timestamp(max_timestamp));
-    Chunk { base, end, epoch: LeaderEpoch(0), max_timestamp, written: Timestamp(0), size_bytes: 100 }
+    Chunk {
+        base,
+        end,
+        epoch: LeaderEpoch(0),
+        max_timestamp,
+        written: Timestamp(0),
+        upload: None,
+        size_bytes: 100,
+    }
 }
 
 /// Uploads a chunk with three blocks of one record each. Its footer lists all epochs up to `epoch`.

@@ -58,7 +58,7 @@ impl JournalDriver {
             commits: Vec::new(),
             entries: vec![entry],
         };
-        let object = with_footer(parts, &journal).unwrap();
+        let object = with_footer(parts, &journal, &MetadataImage::default()).unwrap();
         Some((journal, object))
     }
 }
