@@ -44,9 +44,10 @@ pub(super) async fn choose(
     settings: &RestoreSettings,
 ) -> Result<Option<(Plan, MetadataImage)>, BackupError> {
     backups.retain(|it| settings.timeline.as_ref().is_none_or(|timeline| it.timeline == *timeline));
-    backups.retain(|it| settings.time.is_none_or(|time| it.timeline.started() <= time));
     let mut searches =
         concurrently(READERS_MAX, backups.into_iter().map(|it| open(it, settings.time))).await?;
+    // The time in a name can be too late, because a timeline sorts after those that a wrong clock has named.
+    searches.retain(|(it, newest)| newest.is_some() || it.backup.timeline.started() <= it.limit);
     let activity: Activity =
         searches.iter().filter_map(|(it, newest)| Some((it.backup.timeline.clone(), (*newest)?))).collect();
     while let Some((mut search, newest)) = searches.pop() {
@@ -117,10 +118,12 @@ fn overlapping<'a>(
     activity: &'a Activity,
 ) -> Option<&'a Timeline> {
     let margin_ms = origin.map_or(0, |plan| plan.point.margin_ms.saturating_mul(2));
+    // The source's clocks can have been ahead.
+    let began = origin.map_or(timeline.started(), |plan| timeline.started().max(plan.point.time));
     let found = activity.iter().find(|(other, newest)| {
         let is_predecessor = has_journals || origin.is_some_and(|plan| plan.source == *other);
         let tolerance_ms = if is_predecessor { margin_ms.saturating_add(OVERLAP_MS_MAX) } else { 0 };
-        other < timeline && newest.ms_since(timeline.started()) > tolerance_ms
+        other < timeline && newest.ms_since(began) > tolerance_ms
     });
     found.map(|(other, _)| other)
 }

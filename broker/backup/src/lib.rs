@@ -30,7 +30,7 @@ use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack::{self, Kind};
 
 use self::index::{Index, Order};
-pub use self::liveness::check_stopped;
+pub use self::liveness::OtherWriters;
 pub use self::prepare::{Attempt, RestoreSettings, plan_restore, prepare};
 use self::search::Search;
 pub use self::source::Source;
@@ -75,6 +75,12 @@ impl Backup {
     pub async fn all(bucket: &Arc<dyn Bucket>) -> Result<Vec<Self>, BackupError> {
         let timelines = prefixes(bucket, "").await?.into_iter().filter_map(|name| Timeline::parse(&name));
         Ok(timelines.map(|timeline| Self { bucket: bucket.clone(), timeline }).collect())
+    }
+
+    /// Returns this new timeline with a name that sorts after all timelines of the bucket.
+    pub async fn sorted_last(&self) -> Result<Self, BackupError> {
+        let newest = Self::all(&self.bucket).await?.pop().map(|it| it.timeline);
+        Ok(Self { bucket: self.bucket.clone(), timeline: self.timeline.after(newest.as_ref()) })
     }
 
     /// Returns the newest timeline of this bucket that has journals.

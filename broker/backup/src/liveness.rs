@@ -1,4 +1,4 @@
-//! Prevents a restore while other brokers write to the URL. They belong to a second cluster, or have lost their controllers.
+//! Prevents a new timeline while other brokers write to the URL. They belong to a second cluster, or have lost their controllers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,6 +15,39 @@ use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently};
 
 /// The time that the upload of a journal is expected to take.
 const UPLOAD_MS: i64 = 500;
+/// Brokers that keep writing for this time are not being stopped. They own the URL, also when they pause later.
+const OWNED_AFTER: Duration = Duration::from_secs(120);
+
+/// What the attempts of one process to begin a timeline have seen of other writers.
+#[derive(Debug, Default)]
+pub struct OtherWriters {
+    first_seen: Option<Instant>,
+    own_url: bool,
+}
+
+impl OtherWriters {
+    /// Fails while other brokers write journals to the bucket of `own`, and for good once they own the URL.
+    pub async fn check(
+        &mut self,
+        own: &Backup,
+        interval_ms: i64,
+        extra_wait: Duration,
+    ) -> Result<(), BackupError> {
+        let result = check_stopped(own, interval_ms, extra_wait).await;
+        match result {
+            Err(BackupError::Rejected(_)) => {
+                self.own_url |= self.first_seen.get_or_insert_with(Instant::now).elapsed() >= OWNED_AFTER;
+            }
+            Ok(()) if self.own_url => {
+                let reason = "object.storage.url belongs to other brokers, which may only be pausing; give this cluster its \
+                              own URL, or restart its controllers if those brokers are gone";
+                return Err(BackupError::Rejected(reason.to_owned()));
+            }
+            _ => {}
+        }
+        result
+    }
+}
 
 /// Fails if a cluster still writes journals to the bucket of `own`.
 ///
@@ -23,7 +56,11 @@ const UPLOAD_MS: i64 = 500;
 ///
 /// The caller sets `extra_wait` after a failed attempt to restore. The bucket may have been down, so running brokers may have no
 /// recent journal. This call then checks that the bucket accepts a write, waits in any case, and adds `extra_wait` to the wait.
-pub async fn check_stopped(own: &Backup, interval_ms: i64, extra_wait: Duration) -> Result<(), BackupError> {
+pub(super) async fn check_stopped(
+    own: &Backup,
+    interval_ms: i64,
+    extra_wait: Duration,
+) -> Result<(), BackupError> {
     let (backups, now) = (Backup::all(&own.bucket).await?, own.timeline.started());
     if !extra_wait.is_zero() && !backups.is_empty() {
         check_listing(own, &format!("{}-retry", own.timeline)).await?;

@@ -103,16 +103,13 @@ pub async fn prepare(
     opener: &Opener,
     settings: &RestoreSettings,
 ) -> Result<Option<(Attempt, Plan, MetadataImage)>, BackupError> {
-    let Some((plan, image)) = plan_restore(&own.bucket, opener, settings).await? else {
-        check_listing(own, &own.timeline.to_string()).await?;
+    let (planned, own) = try_join(plan_restore(&own.bucket, opener, settings), own.sorted_last()).await?;
+    let Some((plan, image)) = planned else {
+        check_listing(&own, &own.timeline.to_string()).await?;
         return Ok(None);
     };
-    // Timelines sort by start time. If the new one sorted before its source, the next restore would choose the source again.
-    if plan.url.is_none() && own.timeline <= plan.source {
-        return Err(own.rejected(format!("would begin before its source {}; check the clocks", plan.source)));
-    }
     let sources = Source::open(own.bucket.clone(), opener, plan.clone()).await?.backups();
-    Ok(Some((Attempt { own: own.clone(), sources }, plan, image)))
+    Ok(Some((Attempt { own, sources }, plan, image)))
 }
 
 /// Plans a restore for a cluster whose bucket is `own`, and writes nothing. If no backup is found, returns `None`, or an error if

@@ -11,7 +11,10 @@ use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use milena_storage::log::EpochStart;
 use milena_storage::pack::{ChunkFooter, ChunkInfo};
 
+use super::liveness::check_stopped;
 use super::*;
+
+mod timelines;
 
 const TOPIC: Uuid = Uuid::from_u128(1 << 64 | 1);
 const TAKEN_MS: i64 = 3;

@@ -52,6 +52,13 @@ impl Timeline {
         Timestamp(self.0.split_once('-').and_then(|(time, _)| time.parse().ok()).unwrap_or(0))
     }
 
+    /// Returns this timeline with a name that sorts after `earlier`, whatever the clocks say.
+    #[must_use]
+    pub fn after(&self, earlier: Option<&Self>) -> Self {
+        let time = earlier.map_or(self.started(), |it| it.started().plus_ms(1).max(self.started()));
+        Self::new(time, self.random())
+    }
+
     fn random(&self) -> u64 {
         self.0.split_once('-').and_then(|(_, random)| u64::from_str_radix(random, 16).ok()).unwrap_or(0)
     }

@@ -10,12 +10,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
-use futures::future::try_join3;
-use milena_backup::Backup;
+use futures::future::{try_join, try_join3};
+use milena_backup::OtherWriters;
 use milena_bucket::BucketError;
 use milena_core::config::broker::tier::{BACKUP_ENABLE, BACKUP_INTERVAL_MS, OBJECT_STORAGE_ABANDON_TIMELINE};
 use milena_core::config::topic::REMOTE_STORAGE_ENABLE;
-use milena_core::controller::{RecordTimeline, ReplaceTimeline};
+use milena_core::controller::{FinishImport, RecordTimeline, ReplaceTimeline};
 use milena_core::metadata::{MetadataImage, ResourceType};
 use milena_core::remote::{Timeline, is_importing};
 use milena_storage::pack;
@@ -49,8 +49,9 @@ pub(super) struct Trailer {
 struct Proposal {
     /// A failed PUT may have stored the `start` object of this timeline.
     timeline: Option<Timeline>,
-    /// See [`milena_backup::check_stopped`].
+    /// Extends the check for other writers after a failed attempt.
     extra_wait: Duration,
+    writers: OtherWriters,
 }
 
 impl Trailer {
@@ -240,27 +241,35 @@ impl RemoteStorage {
         parent: Option<&Timeline>,
         proposal: &mut Proposal,
     ) -> Result<(), TaskError> {
-        let backup = |timeline: &Timeline| Backup { bucket: self.bucket.clone(), timeline: timeline.clone() };
-        // A timeline sorts after its parent, whatever the clocks say.
-        let new =
-            || Timeline::new(parent.map_or(now(), |it| now().max(it.started().plus_ms(1))), rand::random());
+        if parent.is_some() && parent == self.abandoned().as_ref() {
+            // In a rolling restart with that key, the other writers are this cluster's own brokers.
+            proposal.writers = OtherWriters::default();
+        }
+        let new = self.backup(&Timeline::new(now(), rand::random()));
         let interval_ms = self.live.current().long(&BACKUP_INTERVAL_MS);
-        let stopped = milena_backup::check_stopped(&backup(&new()), interval_ms, proposal.extra_wait).await;
-        stopped.map_err(|error| {
-            *proposal = Proposal { timeline: None, extra_wait: WRITER_RETRY_MAX };
+        let checked =
+            try_join(proposal.writers.check(&new, interval_ms, proposal.extra_wait), new.sorted_last()).await;
+        let ((), new) = checked.map_err(|error| {
+            (proposal.timeline, proposal.extra_wait) = (None, WRITER_RETRY_MAX);
             self.count_backup_error(error)
         })?;
-        let proposed = proposal.timeline.get_or_insert_with(new).clone();
-        if let Some(parent) = parent
-            && self.has_object(&parent.start_key()).await?
-        {
-            backup(parent).pin(&proposed, now()).await.map_err(|error| self.count_backup_error(error))?;
+        let proposed = proposal.timeline.get_or_insert_with(|| new.timeline.after(parent)).clone();
+        let stored_parent = match parent {
+            Some(parent) if self.has_object(&parent.start_key()).await? => Some(self.backup(parent)),
+            _ => None,
+        };
+        if let Some(parent) = &stored_parent {
+            parent.pin(&proposed, now()).await.map_err(|error| self.count_backup_error(error))?;
         }
-        match parent.filter(|_| is_importing(&quorum.committed())) {
+        let is_importing = is_importing(&quorum.committed());
+        if let Some(parent) = stored_parent.filter(|_| is_importing) {
             // The import starts again, with the same plan.
-            Some(parent) => self.bucket.copy(&parent.start_key(), &proposed.start_key()).await?,
-            None => {
-                self.bucket.put(&proposed.start_key(), vec![pack::encode_start(&self.cluster_id)]).await?
+            self.bucket.copy(&parent.timeline.start_key(), &proposed.start_key()).await?;
+        } else {
+            self.bucket.put(&proposed.start_key(), vec![pack::encode_start(&self.cluster_id)]).await?;
+            if is_importing {
+                tracing::warn!("the import ends without its remaining records, because its plan is lost");
+                quorum.submit_for_image(FinishImport).await.map_err(|it| it.code)?;
             }
         }
         proposal.timeline = None;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytestring::ByteString;
 use futures::future::join;
-use milena_backup::{Attempt, Backup, BackupError};
+use milena_backup::{Attempt, Backup, BackupError, OtherWriters};
 use milena_bucket::BucketError;
 use milena_core::config::broker::tier::BACKUP_INTERVAL_MS;
 use milena_core::metadata::MetadataImage;
@@ -56,14 +56,14 @@ pub(super) struct Restorer {
 impl Restorer {
     /// Runs until the quorum stops. `requests` has the quorum epoch while this node, as the leader, waits for a search.
     pub(super) async fn run(self, mut requests: watch::Receiver<Option<LeaderEpoch>>) {
-        // Keep this value across elections, because the fault that made a search fail can also cause an election.
-        let mut extra_wait = Duration::ZERO;
+        // Keep these values across elections, because the fault that made a search fail can also cause an election.
+        let (mut extra_wait, mut writers) = (Duration::ZERO, OtherWriters::default());
         loop {
             let epoch = *requests.borrow_and_update();
             let changed = tokio::select! {
                 biased;
                 changed = requests.changed() => changed,
-                () = self.serve(epoch, &mut extra_wait) => requests.changed().await,
+                () = self.serve(epoch, &mut extra_wait, &mut writers) => requests.changed().await,
             };
             self.error.send_replace(None);
             if changed.is_err() {
@@ -72,9 +72,9 @@ impl Restorer {
         }
     }
 
-    async fn serve(&self, epoch: Option<LeaderEpoch>, extra_wait: &mut Duration) {
+    async fn serve(&self, epoch: Option<LeaderEpoch>, extra_wait: &mut Duration, writers: &mut OtherWriters) {
         let Some(epoch) = epoch else { return };
-        let restored = self.search(extra_wait).await;
+        let restored = self.search(extra_wait, writers).await;
         self.error.send_replace(None);
         // Both calls fail only after the quorum has stopped.
         if let Some(mailbox) = self.mailbox.upgrade() {
@@ -82,10 +82,14 @@ impl Restorer {
         }
     }
 
-    async fn search(&self, extra_wait: &mut Duration) -> Option<Vec<MetadataRecord>> {
+    async fn search(
+        &self,
+        extra_wait: &mut Duration,
+        writers: &mut OtherWriters,
+    ) -> Option<Vec<MetadataRecord>> {
         let mut pause = Duration::ZERO;
         loop {
-            match self.prepare(*extra_wait).await {
+            match self.prepare(*extra_wait, writers).await {
                 Ok(found) => return found,
                 Err(error) => self.report(&error),
             }
@@ -95,7 +99,11 @@ impl Restorer {
         }
     }
 
-    async fn prepare(&self, extra_wait: Duration) -> anyhow::Result<Option<Vec<MetadataRecord>>> {
+    async fn prepare(
+        &self,
+        extra_wait: Duration,
+        writers: &mut OtherWriters,
+    ) -> anyhow::Result<Option<Vec<MetadataRecord>>> {
         let (settings, brokers) = (self.config.restore_settings()?, self.config.restore_brokers()?);
         let (opener, now) = (metered_opener(self.config.opener(), self.metrics.clone()), wall_clock());
         let bucket = self.config.open_bucket()?.context("object.storage.url is not set")?;
@@ -104,7 +112,7 @@ impl Restorer {
             timeline: Timeline::new(now, rand::random()),
         };
         let interval_ms = self.config.properties.long(&BACKUP_INTERVAL_MS);
-        let stopped = milena_backup::check_stopped(&own, interval_ms, extra_wait);
+        let stopped = writers.check(&own, interval_ms, extra_wait);
         let (stopped, prepared) =
             join(stopped, Box::pin(milena_backup::prepare(&own, &opener, &settings))).await;
         stopped?;
@@ -116,7 +124,8 @@ impl Restorer {
         if plan.url.is_some() || settings.time.is_some() {
             pause_mirrors(&mut backup)?;
         }
-        let (timeline, epoch, next_producer_id) = (own.timeline, plan.epoch, plan.next_producer_id);
+        let (timeline, epoch, next_producer_id) =
+            (attempt.own.timeline.clone(), plan.epoch, plan.next_producer_id);
         let restoration = Restoration { timeline: timeline.clone(), now, epoch, next_producer_id, brokers };
         let records = task::spawn_blocking(move || checked_records(&backup, &restoration)).await?;
         let records = records.context("restart with another restore.time or another version")?;
