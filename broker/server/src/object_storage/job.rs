@@ -19,6 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_bucket::BucketError;
 use milena_core::remote::Catalog;
 use milena_protocol::{ErrorCode, Offset};
 use milena_storage::log::ProducersAt;
@@ -104,6 +105,8 @@ pub(super) struct Job {
     /// The producer state at the end of the last uploaded chunk.
     seed: Option<Arc<ProducersAt>>,
     chunk_deleter: ChunkDeleter,
+    /// Set while the remote part has a gap.
+    gap_error: Option<Arc<BucketError>>,
     /// This partition's share of the broker's metric `pending_bytes`: its bytes that are not uploaded yet.
     pending_bytes: u64,
 }
@@ -133,6 +136,7 @@ impl Job {
             cleaner_guard: None,
             must_list: false,
             seed: None,
+            gap_error: None,
             chunk_deleter: ChunkDeleter::default(),
             pending_bytes: 0,
             remote,
@@ -249,7 +253,7 @@ impl Job {
         )))
     }
 
-    async fn expire(&self, partition: &Arc<Partition>) -> Result<(), TaskError> {
+    async fn expire(&mut self, partition: &Arc<Partition>) -> Result<(), TaskError> {
         let Some(catalog) = self.leader_catalog(partition) else { return Ok(()) };
         let epoch = self.entry.epoch;
         let expire = move |partition: &Partition| {
@@ -265,10 +269,14 @@ impl Job {
             // List again, because the administrator may have put the missing object back.
             self.remote.list_fully(&self.entry, partition).await?;
         }
+        self.gap_error = None;
         let Some(Range { start, end }) = self.first_gap(partition) else { return Ok(()) };
-        Err(self.failed_check(format!(
-            "no chunk has offset {start}; restore the object or delete the records below {end}"
-        )))
+        let (topic, index) = (partition.topic(), partition.index());
+        let error = self.remote.rejected(format!(
+            "in {topic}-{index}, no chunk has offset {start}; restore the object or delete the records below {end}"
+        ));
+        self.remote.report_gap(self.gap_error.insert(Arc::new(error.clone())));
+        Err(error.into())
     }
 
     /// Returns the first offsets of the remote part that are in no cached chunk.

@@ -3,6 +3,7 @@
 //! A broker knows only the lag of the partitions that it leads. The active controller therefore also searches the bucket for the
 //! newest point. That point becomes old if any partition is offline, or any broker stops writing journals.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_backup::{Backup, BackupError, format_time};
@@ -31,6 +32,8 @@ struct State {
     journal_error: Option<BucketError>,
     /// The error of the last attempt to open the timeline, or to read its horizon and pins.
     access_error: Option<BucketError>,
+    /// The last reported gap between chunks. Its job drops the error when the gap or the leadership ends.
+    gap_error: Weak<BucketError>,
     /// `None` unless this node is the active controller.
     points: Option<Points>,
     /// Describes the restore that began the timeline.
@@ -56,6 +59,11 @@ impl RemoteStorage {
     /// Records whether this node can use its timeline.
     pub(crate) fn report_access(&self, error: Option<&BucketError>) {
         self.status.lock().access_error = error.cloned();
+    }
+
+    /// Shows `error` in the status for as long as the caller keeps it.
+    pub(crate) fn report_gap(&self, error: &Arc<BucketError>) {
+        self.status.lock().gap_error = Arc::downgrade(error);
     }
 
     /// Returns the lag of the backup. It is `None` without backups, and on a dedicated controller that is not active.
@@ -196,7 +204,12 @@ impl State {
 
     fn error(&self) -> Option<Value> {
         let search_error = self.points.as_ref().and_then(|points| points.error.as_ref());
-        self.access_error.as_ref().or(self.journal_error.as_ref()).or(search_error).map(describe_error)
+        self.access_error
+            .as_ref()
+            .or(self.journal_error.as_ref())
+            .or(search_error)
+            .or(self.gap_error.upgrade().as_deref())
+            .map(describe_error)
     }
 
     fn restore(&self, error: Option<String>, is_importing: bool) -> Option<Value> {
@@ -228,8 +241,6 @@ fn describe(plan: &Plan) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::object_storage::tests::mk_remote;
     use milena_bucket::MemoryBucket;
