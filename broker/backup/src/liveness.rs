@@ -16,12 +16,12 @@ use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently};
 /// The time that the upload of a journal is expected to take.
 const UPLOAD_MS: i64 = 500;
 /// Brokers that keep writing for this time are not being stopped. They own the URL, also when they pause later.
-const OWNED_AFTER: Duration = Duration::from_secs(120);
+const OWNED_AFTER_MS: i64 = 120_000;
 
 /// What the attempts of one process to begin a timeline have seen of other writers.
 #[derive(Debug, Default)]
 pub struct OtherWriters {
-    first_seen: Option<Instant>,
+    first_seen: Option<Timestamp>,
     own_url: bool,
 }
 
@@ -36,7 +36,8 @@ impl OtherWriters {
         let result = check_stopped(own, interval_ms, extra_wait).await;
         match result {
             Err(BackupError::Rejected(_)) => {
-                self.own_url |= self.first_seen.get_or_insert_with(Instant::now).elapsed() >= OWNED_AFTER;
+                let now = own.timeline.started();
+                self.own_url |= now.ms_since(*self.first_seen.get_or_insert(now)) >= OWNED_AFTER_MS;
             }
             Ok(()) if self.own_url => {
                 let reason = "object.storage.url belongs to other brokers, which may only be pausing; give this cluster its \

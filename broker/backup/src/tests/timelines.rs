@@ -26,23 +26,29 @@ async fn timeline_with_a_conflict_needs_a_time() {
     assert_eq!(restore(&memory, 100, until(taken_at(5))).await.unwrap().unwrap().point.time, at(5));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn url_stays_with_brokers_that_pause_after_a_long_wait() {
-    for (wait_seconds, is_free) in [(30, true), (300, false)] {
+    for (last_seen, is_free) in [(30, true), (300, false)] {
         let (memory, mut writers) = (MemoryBucket::new(0), OtherWriters::default());
-        let (backup, own) = (mk_filled(&memory, [0..9, 0..9]).await, mk_backup(&memory, 9));
-        for sequence in [9, 10] {
+        let backup = mk_filled(&memory, [0..9, 0..9]).await;
+        for second in [9, last_seen] {
+            let own = mk_backup(&memory, second);
             let broker = async {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                put_journal(
-                    &backup,
-                    mk_journal(JournalName { node: NodeId(1), time: at(9), run: 1, sequence }),
-                )
-                .await;
+                for sequence in 9..3000 {
+                    put_journal(
+                        &backup,
+                        mk_journal(JournalName { node: NodeId(1), time: at(second), run: 1, sequence }),
+                    )
+                    .await;
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
             };
-            assert_fails(tokio::join!(writers.check(&own, 20, Duration::ZERO), broker).0, "still written");
-            tokio::time::sleep(Duration::from_secs(wait_seconds)).await;
+            tokio::select! {
+                biased;
+                () = broker => panic!("the check does not end"),
+                result = writers.check(&own, 20, Duration::ZERO) => assert_fails(result, "still written"),
+            }
         }
-        assert_eq!(writers.check(&own, 20, Duration::ZERO).await.is_ok(), is_free);
+        assert_eq!(writers.check(&mk_backup(&memory, 400), 20, Duration::ZERO).await.is_ok(), is_free);
     }
 }

@@ -74,7 +74,7 @@ pub fn format_record(properties: &Properties) -> Option<MetadataRecord> {
     let (cluster, name) =
         (ConfigResource::new(ResourceType::Broker, ""), tier::OBJECT_STORAGE_FORMAT_VERSION.name);
     let is_needed = properties.text(&tier::OBJECT_STORAGE_URL).is_some()
-        && !properties.is_set(&tier::OBJECT_STORAGE_FORMAT_VERSION);
+        && properties.explicit(&tier::OBJECT_STORAGE_FORMAT_VERSION).is_none();
     is_needed.then(|| state_record(&cluster, name, Some("2".to_owned())))
 }
 
