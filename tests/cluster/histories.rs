@@ -127,6 +127,25 @@ fn broker_that_was_restored_in_place_does_not_lead() {
     }
 }
 
+#[test]
+fn cold_copy_over_later_segments_leaves_no_gap() {
+    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    write_three_records(&cluster);
+    cluster.stop(1);
+    save(cluster.node(1));
+    cluster.restart(1).unwrap();
+    append(&cluster, PARTITION, 3..6);
+    cluster.stop(1);
+    // An index of this size is always full, so each append rolls a segment.
+    cluster.configure(1, &[("log.index.size.max.bytes", "12")]).unwrap();
+    cluster.restart(1).unwrap();
+    append(&cluster, PARTITION, 6..9);
+    cluster.stop(1);
+    put_back(CP, cluster.node(1));
+    cluster.restart(1).unwrap();
+    assert_eq!(append(&cluster, PARTITION, 3..6), 3);
+}
+
 fn await_isr(cluster: &TestCluster, count: usize) {
     let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == count);
     eventually("all replicas in sync", TIMEOUT, || is_full().then_some(()));

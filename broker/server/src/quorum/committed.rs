@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use milena_core::metadata::history::Activation;
 use milena_core::raft::LogEnd;
 use milena_protocol::{LeaderEpoch, Offset};
@@ -42,6 +42,22 @@ impl CommittedFile {
         }
         Ok(())
     }
+}
+
+/// Fails if a snapshot is newer than the stored end. In a restored directory, it is then not part of the copy.
+pub(super) fn check_snapshots(
+    disk: &dyn Disk,
+    dir: &Path,
+    snapshots: impl Iterator<Item = LogEnd>,
+) -> anyhow::Result<()> {
+    let Some(newest) = snapshots.map(|id| id.offset).max() else { return Ok(()) };
+    let (_, committed) = CommittedFile::open(disk, dir)?;
+    ensure!(
+        committed.is_none_or(|end| newest <= end.offset),
+        "the snapshot at offset {newest} is newer than {}; if the directory was empty before the copy, delete that file",
+        dir.join(NAME).display()
+    );
+    Ok(())
 }
 
 fn parse(line: &[u8]) -> Option<LogEnd> {

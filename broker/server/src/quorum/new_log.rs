@@ -20,9 +20,10 @@ use std::path::Path;
 use anyhow::Context as _;
 use milena_storage::{Disk, Open, StorageError, may_be_snapshot, stamp};
 
+use super::{committed, snapshot};
 use crate::config::Config;
 
-/// `cp -a` leaves the newer segments of a log behind the restored ones.
+/// `cp -a` leaves the newer segments and snapshots of a log behind the restored ones.
 pub(super) const MIXED_COPY: &str = "cannot open the metadata log; if a copy was written over this directory, restore it into an empty directory instead";
 const HOME_FILE: &str = ".milena_home";
 const MARKER_FILE: &str = ".milena_new_log";
@@ -45,7 +46,11 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     };
     let is_own_other = is_other(&own)?;
     let mut is_restored = is_own_other == Some(true) || may_be_snapshot(disk, &config.metadata_dir)?;
-    is_restored |= stamp::detect_restore(disk, &config.metadata_dir)?;
+    if stamp::detect_restore(disk, &config.metadata_dir)? {
+        is_restored = true;
+        let snapshots = entries.iter().filter_map(|entry| snapshot::parse_id(&entry.name));
+        committed::check_snapshots(disk, directory, snapshots).context(MIXED_COPY)?;
+    }
     let mut id_files = Vec::new();
     for id_file in
         config.log_dirs.iter().filter(|dir| **dir != config.metadata_dir).map(|dir| dir.join(HOME_FILE))

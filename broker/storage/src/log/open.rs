@@ -45,6 +45,12 @@ pub(super) fn open(
 ) -> Result<Log, StorageError> {
     disk.create_dir_all(dir).context("create", dir)?;
     let listing = Listing::read(&*disk, dir)?;
+    // A clean shutdown leaves no data above the recovery point. A copy that was written over a later state of the log does.
+    let is_later = |it: &ListedSegment| {
+        options.recovery_point.is_some_and(|end| (it.base_offset, it.log_bytes) > (end, 0))
+    };
+    let options =
+        LogOpenOptions { clean: options.clean && !listing.segments.last().is_some_and(is_later), ..options };
     let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(&listing, &options);
     if rebuilds {
         // Record the need for a rebuild before recovery runs. A missing offset index or time index may be the only sign that the
