@@ -146,6 +146,26 @@ fn cold_copy_over_later_segments_leaves_no_gap() {
     assert_eq!(append(&cluster, PARTITION, 3..6), 3);
 }
 
+#[test]
+fn logs_stay_in_place_while_the_metadata_is_older_than_they_are() {
+    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    let root = cluster.node(1).dir().to_owned();
+    let [log, old, current] = ["data/__cluster_metadata-0", "old", "current"].map(|it| root.join(it));
+    copy(RSYNC, &log, &old);
+    write_three_records(&cluster);
+    cluster.stop(1);
+    copy(RSYNC, &log, &current);
+    copy(RSYNC, &old, &log);
+    cluster.launch(1).unwrap();
+    eventually("a rejected directory", TIMEOUT, || {
+        cluster.node(1).lines().into_iter().find(|it| it.contains(OTHER_HISTORY))
+    });
+    cluster.kill(1);
+    copy(RSYNC, &current, &log);
+    cluster.restart(1).unwrap();
+    assert_eq!(read(&cluster, PARTITION).len(), 3);
+}
+
 fn await_isr(cluster: &TestCluster, count: usize) {
     let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == count);
     eventually("all replicas in sync", TIMEOUT, || is_full().then_some(()));

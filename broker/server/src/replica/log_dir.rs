@@ -20,6 +20,7 @@ use anyhow::ensure;
 use futures::FutureExt as _;
 use futures::future::{join_all, select_all};
 use milena_core::config::broker::log;
+use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
@@ -79,6 +80,8 @@ pub(crate) struct LogDir {
     pub(super) activity: Activity,
     /// Held while a checkpoint file is written.
     pub(super) checkpoint_writes: Mutex<()>,
+    /// The image with which `.milena_history` was last written. Held during that write.
+    pub(super) stored_history: Mutex<Option<MetadataImage>>,
     /// Never held during a disk call.
     checkpoints: Mutex<Checkpoints>,
     /// True if a log was closed after a failure and has not been taken offline yet.
@@ -116,6 +119,7 @@ impl LogDir {
             changes: Mutex::default(),
             truncations: Mutex::default(),
             activity: Activity::default(),
+            stored_history: Mutex::default(),
             checkpoint_writes: Mutex::default(),
             checkpoints: Mutex::default(),
             has_closed_logs: AtomicBool::new(false),

@@ -48,6 +48,7 @@ mod compact;
 mod deletion;
 mod dir_failure;
 mod dir_job;
+mod history;
 mod hosting;
 mod lost;
 mod maintain;

@@ -65,6 +65,8 @@ impl Broker {
         if self.config.roles.is_broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
+            let (partitions, joined) = (self.partitions.clone(), image.clone());
+            task::spawn_blocking(move || partitions.join_history(&joined)).await??;
             let image = seed::seed(&self.partitions, self.remote.as_deref(), quorum, image).await?;
             self.partitions.recover(&image).await?;
             if self.remote.is_none() {

@@ -16,6 +16,7 @@ impl Partitions {
                 partition.checkpoint_if_far().ok();
             }
         }
+        self.0.store_history(dir, &self.0.hosted.load_full().image)?;
         self.0.write_current(dir, &[file])
     }
 

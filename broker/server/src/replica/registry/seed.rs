@@ -7,7 +7,8 @@
 //! | store their offsets in the checkpoint files | the same; these replicas have no assigned directory, so no loss is reported |
 //! | move the logs out of the staging directory | each log is complete, or is written again |
 //!
-//! A restore keeps the topic ids and can keep the cluster id. Only the stored timeline thus distinguishes logs from before it.
+//! A restore keeps the topic ids and can keep the cluster id. The stored timeline distinguishes logs from before it, even
+//! if an earlier version wrote them without a metadata history.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -126,7 +127,7 @@ impl Partitions {
 
 impl Inner {
     /// Handles an error as recovery does: takes the log directory offline if there are several, and otherwise fails the startup.
-    fn or_fail<T>(&self, dir: &LogDir, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    pub(super) fn or_fail<T>(&self, dir: &LogDir, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
         match result {
             Err(error) if self.dirs.all().len() > 1 && !is_out_of_files(&error) => {
                 dir.health.fail(&format!("{error:#}"));
@@ -136,7 +137,7 @@ impl Inner {
         }
     }
 
-    fn logs_in(&self, dir: &LogDir) -> anyhow::Result<BTreeSet<PartitionKey>> {
+    pub(super) fn logs_in(&self, dir: &LogDir) -> anyhow::Result<BTreeSet<PartitionKey>> {
         let entries = self.disk.list(&dir.path).with_context(|| format!("list {}", dir.path.display()))?;
         let logs =
             entries.iter().filter(|it| it.is_dir).filter_map(|it| PartitionKey::from_dir_name(&it.name));

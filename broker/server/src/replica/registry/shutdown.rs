@@ -98,6 +98,7 @@ impl Inner {
             .wal
             .remove()
             .and_then(|()| self.write_checkpoints_in(dir, &self.hosted.load(), &File::ALL))
+            .and_then(|()| self.store_history(dir, &self.hosted.load().image))
             .and_then(|()| dir::write_log_sizes(&*self.disk, &dir.path, sizes));
         match written {
             Err(error) if error.is_full() || error.is_out_of_files() => Ok(false),
