@@ -2,14 +2,14 @@
 
 use std::fs;
 
-use milena_tests::eventually;
+use milena_tests::{ObjectStorage, eventually};
 
-use super::fixture::{backup_tool, directory, start};
+use super::fixture::{BACKUP, backup_tool, directory, start};
 use crate::TIMEOUT;
 use crate::mirror::data::append;
 use crate::tiered::fixture::{Tiered, old, recent};
 use crate::tiered::{PARTITION, TOPIC};
-use crate::volumes::{CP, RSYNC, await_not_ready, put_back, save, wipe};
+use crate::volumes::{CP, RSYNC, await_not_ready, copy, put_back, save, wipe};
 
 const ABANDON: &str = "object.storage.abandon.timeline";
 
@@ -185,4 +185,67 @@ fn tiered_records_return_after_their_timeline_was_abandoned_at_a_wrong_url() {
         tiered.await_status("a new timeline", |status| status["timeline"].as_str() > Some(&timeline));
     }
     tiered.assert_reads(PARTITION, 0..30);
+}
+
+/// Prepares a cluster with the URL of `original`, and a copy of its volume.
+fn hot_copy(original: &Tiered, settings: &[(&str, &str)]) -> Tiered {
+    let second = Tiered::prepare(ObjectStorage::new(&original.storage.keys(), &[]), 1, settings);
+    let [from, to] = [original, &second].map(|it| it.cluster.node(1).dir().join("data"));
+    copy(RSYNC, &from, &to);
+    second
+}
+
+#[test]
+fn copy_that_starts_before_the_next_witness_waits_for_its_original() {
+    let settings = [BACKUP, &[("remote.log.manager.task.interval.ms", "3600000")]].concat();
+    let mut original = start(directory(), 1, &settings);
+    original.create_with(TOPIC, 1, &[]);
+    original.await_backup();
+    let mut second = hot_copy(&original, &settings);
+    original.append(PARTITION, 0..10, recent);
+    original.await_backup();
+    second.start_all();
+    append(&second.cluster, PARTITION, 1000..1020);
+    second
+        .await_status("the other writer", |status| status["error"].to_string().contains("is still written"));
+    second.cluster.kill_all();
+    restore(&mut original, &[]);
+    original.assert_reads(PARTITION, 0..10);
+}
+
+#[test]
+fn chunk_of_a_copy_is_not_taken_for_the_same_epoch_of_its_original() {
+    let settings = [("log.retention.ms", "-1")];
+    let mut original = Tiered::start(1, &settings);
+    original.create_offloaded(TOPIC, 30);
+    original.cluster.stop(1);
+    let mut second = hot_copy(&original, &settings);
+    second.start_all();
+    append(&second.cluster, PARTITION, 1000..1100);
+    second.await_remote(PARTITION, 0..130);
+    second.cluster.kill_all();
+    original.storage.files("/witnesses/").unwrap().iter().for_each(|it| fs::remove_file(it).unwrap());
+    original.start_all();
+    original.append(PARTITION, 30..80, old);
+    original.await_status("the conflict", |status| {
+        status["error"].to_string().contains("a copy of this cluster")
+    });
+    original.cluster.stop(1);
+    original.start_all();
+    original.await_remote(PARTITION, 0..80);
+    original.assert_reads(PARTITION, 0..80);
+}
+
+#[test]
+fn status_shows_a_missing_chunk_until_it_returns() {
+    let mut tiered = Tiered::start(1, &[]);
+    let topic = tiered.create_offloaded(TOPIC, 30);
+    let (_, path) = tiered.await_chunks(topic, &[0, 10, 20]).remove(1);
+    let object = fs::read(&path).unwrap();
+    tiered.cluster.stop(1);
+    fs::write(&path, &object[1..]).unwrap();
+    tiered.start_all();
+    tiered.await_status("the gap", |status| status["error"].to_string().contains("no chunk has offset 10"));
+    fs::write(&path, object).unwrap();
+    tiered.await_status("no error", |status| status["error"].is_null());
 }
