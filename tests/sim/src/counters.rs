@@ -80,6 +80,11 @@ pub(crate) fn recent_warnings(host: HostId) -> Vec<String> {
     })
 }
 
+/// Forgets the warnings of a host, because they are from an earlier process.
+pub(crate) fn clear_warnings(host: HostId) {
+    WARNINGS.with_borrow_mut(|warnings| warnings.remove(&host));
+}
+
 /// The tracing layer that counts log lines.
 pub(crate) struct Listener;
 

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use milena_bucket::Faults as BucketFaults;
 use tokio::time::Instant;
 
-use super::Faults;
+use super::{Faults, Undo};
 
 impl Faults {
     /// Ends the faults that are due. About one call in ten begins a new one.
@@ -25,6 +25,13 @@ impl Faults {
             }
             _ => {}
         }
+    }
+
+    /// Other replicas must have all records of this node.
+    pub(crate) async fn cycle_power(&mut self, at: usize) {
+        let survival = self.survival();
+        self.power_off(at, survival).await;
+        self.end_one(Undo::Start(at)).await;
     }
 
     fn set_bucket_faults(&self, faults: BucketFaults) {

@@ -33,7 +33,8 @@ use crate::disk::DATA;
 const MISTAKES: u64 = 0xad31_0000_0000;
 /// After this time, the responses of stopped nodes have reached the producers.
 const DELIVERY_MS: u64 = 200;
-const REMEDIES_MAX: u32 = 6;
+/// Each of three nodes can need three steps, and the cluster three more.
+const REMEDIES_MAX: u32 = 12;
 const CLOCK_ERROR_MS_MAX: u64 = 20_000;
 
 /// A copy of all directories and of the bucket.
@@ -100,6 +101,12 @@ impl Administrator {
 
     pub(super) async fn round(&mut self, mistake: Mistake) -> Result<(), String> {
         self.take_copy().await?;
+        if let [id, _, ..] = self.shuffled_ids()[..]
+            && self.random.one_in(4)
+        {
+            self.cluster.await_writes().await?;
+            self.cluster.cycle_power(id).await;
+        }
         if self.random.one_in(2) {
             self.cluster.disturb(self.random.below(5_000)).await;
         }
@@ -122,17 +129,22 @@ impl Administrator {
             Mistake::WrongClock => self.set_clocks().await,
         }
         self.start_in_any_order(true).await;
-        self.recover().await?;
+        self.recover(mistake).await?;
         self.audit().await
     }
 
     /// Applies remedies until the cluster works.
-    async fn recover(&mut self) -> Result<(), String> {
+    async fn recover(&mut self, mistake: Mistake) -> Result<(), String> {
         let has_lost_only_voter = self.cluster.shape().controllers == 1 && self.changed.contains(&1);
         let confirms_loss = self.are_majority(&self.changed) || has_lost_only_voter;
         for _ in 0..REMEDIES_MAX {
-            let Err(problem) = self.cluster.await_working().await else { return Ok(()) };
-            let Some(remedy) = self.cluster.find_remedy() else { return Err(problem) };
+            let mut result = self.cluster.await_working().await;
+            if result.is_ok() && mistake == Mistake::SharedUrl {
+                result = self.cluster.audit_backup(self.lacks_objects).await.map(drop);
+            }
+            let Err(problem) = result else { return Ok(()) };
+            let Some(remedy) = self.cluster.find_remedy(&problem) else { return Err(problem) };
+            let remedy = self.prefer_logs(remedy);
             let empties_unchanged = remedy == Remedy::EmptyAll
                 || matches!(remedy, Remedy::EmptyNode(id) if !self.changed.contains(&id));
             if empties_unchanged && !confirms_loss {
@@ -147,6 +159,14 @@ impl Administrator {
             }
         }
         self.cluster.await_working().await
+    }
+
+    /// Keeps the logs of a rejected directory if only the metadata has lost data, or if no node has better ones.
+    fn prefer_logs(&self, remedy: Remedy) -> Remedy {
+        let Remedy::EmptyDirectory(id, dir) = remedy else { return remedy };
+        let is_restored = self.cluster.restored.contains_key(&(id, dir));
+        let keeps = self.are_all_nodes(&self.changed) || (!is_restored && !self.changed.is_empty());
+        if keeps { Remedy::KeepLogs(id, dir) } else { remedy }
     }
 
     async fn audit(&mut self) -> Result<(), String> {

@@ -18,6 +18,7 @@ use super::clients::{self, TIERED_LANE, TOPICS};
 use super::records::Records;
 use crate::Flaw;
 use crate::clients::Client;
+use crate::counters::clear_warnings;
 use crate::disk::{DATA, SECOND, Value};
 use crate::faults::Faults;
 use crate::features::{Feature, Switches};
@@ -65,6 +66,9 @@ impl Cluster {
             if random.one_in(2) {
                 keys.remove("backup.retention.ms");
             }
+        }
+        if let Some(tier) = shape.tier.as_mut().filter(|_| random.one_in(3)) {
+            tier.keys.insert("object.storage.format.version", "1".to_owned());
         }
         let (model, background) = (Model::new(history.clone()), BackgroundWork::default());
         Self::new(&shape, seed, Workload { features, topics: Vec::new(), model, background }, history)
@@ -177,7 +181,14 @@ impl Cluster {
         }
         for id in ids {
             self.faults.kill(id - 1).await;
+            clear_warnings(self.node(*id).host);
         }
+    }
+
+    /// Restarts a node after a power loss.
+    pub(super) async fn cycle_power(&mut self, id: usize) {
+        self.record_step(&format!("power loss of {id}"));
+        self.faults.cycle_power(id - 1).await;
     }
 
     /// Injects faults that lose no data for `length_ms`, and ends them.

@@ -8,7 +8,7 @@ use std::path::Path;
 use milena_core::remote::Timeline;
 use milena_protocol::ids::from_base64;
 use milena_protocol::{NodeId, Offset, PartitionIndex, Uuid};
-use milena_storage::MetaProperties;
+use milena_storage::{Disk as _, MetaProperties};
 
 use super::clients::TOPICS;
 use super::cluster::Cluster;
@@ -23,6 +23,10 @@ pub(super) enum Remedy {
     EmptyNode(usize),
     /// Empties the directories of all nodes. They restore the backup if there is one.
     EmptyAll,
+    EmptyDirectory(usize, &'static str),
+    /// Deletes `.milena_history` in this directory.
+    KeepLogs(usize, &'static str),
+    RestartAll,
     /// Restarts all nodes with this key and value.
     Set(&'static str, &'static str),
     /// Restarts all nodes without this key.
@@ -43,15 +47,22 @@ const OLD_NODE: [&str; 2] = ["has logs from before the restore", "start this nod
 /// Parts of the messages of a cluster that has lost its metadata.
 const NO_METADATA: [&str; 2] =
     ["stop all old nodes to restore the backup", "the metadata log of this cluster is missing"];
+const RESTART: [&str; 2] = ["restart all nodes of this cluster", "restart its controllers"];
+/// Part of the error of `milena backup verify` after a second cluster has written to its older timeline.
+const OVERLAP: &str = "were alive at the same time";
 const ABANDON_KEY: &str = "object.storage.abandon.timeline";
 const KEYS: [(&str, &str); 2] = [("restore.partial", "true"), ("restore.enable", "false")];
 
 impl Cluster {
-    pub(super) fn find_remedy(&self) -> Option<Remedy> {
+    pub(super) fn find_remedy(&self, problem: &str) -> Option<Remedy> {
         let node_with =
             |part: &str| self.ids().into_iter().find(|id| self.messages(*id).any(|it| it.contains(part)));
         if let Some(id) = node_with("restore it into an empty directory") {
             return Some(Remedy::RestoreAgain(id));
+        }
+        let rejected = |dir: &&'static str| Some((node_with(&format!("{dir} has logs of another"))?, *dir));
+        if let Some((id, dir)) = self.dirs().iter().find_map(rejected) {
+            return Some(Remedy::EmptyDirectory(id, dir));
         }
         // A node that is ready again still has its recent messages.
         let mut unready =
@@ -74,8 +85,11 @@ impl Cluster {
         {
             return Some(remedy);
         }
-        if self.must_abandon_timeline() {
+        if self.must_abandon_timeline() || problem.contains(OVERLAP) {
             return Some(Remedy::AbandonTimeline);
+        }
+        if RESTART.into_iter().find_map(node_with).is_some() {
+            return Some(Remedy::RestartAll);
         }
         if NO_METADATA.into_iter().find_map(node_with).is_some() {
             return Some(Remedy::EmptyAll);
@@ -114,6 +128,8 @@ impl Cluster {
             .collect();
         let admin = self.client.admin("administrator");
         self.call(async move { admin.delete_records(&starts).await }).await;
+        // A follower may need two listings, each after a pause of 30 seconds. The caller waits for the second one.
+        self.await_writes().await.ok();
     }
 
     pub(super) async fn apply(&mut self, remedy: Remedy) {
@@ -126,7 +142,11 @@ impl Cluster {
         }
         let ids = match remedy {
             Remedy::DeleteRecords => return self.delete_records().await,
-            Remedy::EmptyNode(id) | Remedy::RestoreAgain(id) | Remedy::SetDirectoryId(id, _) => vec![id],
+            Remedy::EmptyNode(id)
+            | Remedy::RestoreAgain(id)
+            | Remedy::SetDirectoryId(id, _)
+            | Remedy::EmptyDirectory(id, _)
+            | Remedy::KeepLogs(id, _) => vec![id],
             _ => self.ids(),
         };
         let timeline = self.image().and_then(|image| Timeline::of(&image));
@@ -149,6 +169,14 @@ impl Cluster {
                 let known = MetaProperties::read(&disk, dir).ok().flatten().expect("the node has run");
                 MetaProperties { directory_id, ..known }.write(&disk, dir).expect("the disk has no faults");
             }
+            Remedy::EmptyDirectory(_, dir) => self.wipe(&ids, &[dir]),
+            Remedy::KeepLogs(id, dir) => {
+                self.node(id)
+                    .disk
+                    .remove_file(&Path::new(dir).join(".milena_history"))
+                    .expect("the file exists");
+            }
+            Remedy::RestartAll => {}
             _ => self.wipe(&ids, self.dirs()),
         }
         self.start(&ids);
