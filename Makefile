@@ -58,6 +58,8 @@ SLOW := test(/\bslow::/)
 # `test-object-storage` runs these tests, which start an S3 server or several JVMs.
 WITH_S3 := test(/^(tiered|backup)::s3::/)
 TIERED_CLIENTS := test(/^tiered::clients::/)
+# `test-upgrade` runs this test, which needs the broker of a released commit.
+UPGRADE := test(/^upgrade::/)
 # By default glibc returns each large buffer to the kernel, which costs the model a third of its time.
 KEEP_FREED_MEMORY := MALLOC_TRIM_THRESHOLD_=1000000000 MALLOC_MMAP_THRESHOLD_=1000000000 MALLOC_ARENA_MAX=1
 .PHONY: binaries
@@ -139,7 +141,7 @@ test-broker: kafka binaries ## crashes and hostile bytes against a broker proces
 .PHONY: test-cluster
 test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
-	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS))'
+	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS) | $(UPGRADE))'
 	$(NEXTEST) --test disks --test-threads=1 -E 'not ($(SLOW))'
 	$(NEXTEST) --test checker -E 'not test(/^mirror::/)'
 
@@ -152,6 +154,11 @@ test-kafka: kafka kafka-3.9 kafka-4.1 binaries ## clusters, quorums and data dir
 test-object-storage: kafka binaries ## tiered storage with real clients; tiering and backups on SeaweedFS, unless SKIP_S3=1
 	@tests/clients/install.sh
 	weed=$$(hack/weed.sh); $(NEXTEST) --test cluster --test-threads=2 -E '$(TIERED_CLIENTS)' $${weed:+-E '$(WITH_S3)'}
+
+.PHONY: test-upgrade
+test-upgrade: kafka binaries ## a cluster of a released commit upgrades and goes back under load; builds that commit from git
+	@tests/clients/install.sh
+	released=$$(hack/released.sh 086d483); MILENA_RELEASED_BROKER=$$released $(NEXTEST) --test cluster -E '$(UPGRADE)'
 
 .PHONY: test-disks
 test-disks: kafka binaries ## every way to lose a disk, as a table: TRIES=20 FLAVORS=kafka,milena CASES="older copy"
@@ -441,7 +448,7 @@ ci: setup ## lint, test, e2e and demo; quick checks first
 # One lane runs debug binaries and often waits. The other computes with optimised builds, which have their own Cargo lock, and
 # binds no port. The checker starts two clusters and many clients, so it runs alone. `ci` is last, because every push has passed it.
 # Its slow end-to-end tests take a quarter of an hour, so two suites move to its other lane.
-WAITING_LANE := test-object-storage test-streams test-ecosystem test-kafka test-operator-long test-slow
+WAITING_LANE := test-object-storage test-upgrade test-streams test-ecosystem test-kafka test-operator-long test-slow
 COMPUTING_LANE := sim test-sim-searches model
 .PHONY: s3-server
 s3-server:

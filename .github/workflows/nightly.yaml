@@ -17,6 +17,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # `make test-upgrade` builds an earlier commit.
+          fetch-depth: 0
       - uses: ./.github/actions/make
         with:
           targets: ci-full

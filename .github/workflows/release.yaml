@@ -16,6 +16,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # `make test-upgrade` builds an earlier commit.
+          fetch-depth: 0
       - uses: ./.github/actions/make
         with:
           targets: check-tag TAG=${{ github.ref_name }} advisories ci-full package images

@@ -16,8 +16,8 @@ use crate::retried::retry;
 use crate::tools::snapshot;
 
 pub(crate) mod driver;
-mod history;
-mod load;
+pub(crate) mod history;
+pub(crate) mod load;
 pub(crate) mod resources;
 
 struct Scenario {

@@ -28,6 +28,7 @@ mod stalls;
 mod storage;
 mod tiered;
 mod tools;
+mod upgrade;
 mod volumes;
 mod voters;
 

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::retried::retry;
 use crate::tiered::fixture::Tiered;
 
-pub(super) const BACKUP: &[(&str, &str)] = &[
+pub(crate) const BACKUP: &[(&str, &str)] = &[
     ("backup.enable", "true"),
     ("backup.interval.ms", "100"),
     ("remote.log.manager.task.interval.ms", "250"),
@@ -22,11 +22,11 @@ pub(super) const BACKUP: &[(&str, &str)] = &[
 /// Transactions and group offsets are cut shortly before the point. This is ten times that distance on an idle machine.
 const CUT_DISTANCE_MS_MAX: i64 = 1000;
 
-pub(super) fn directory() -> ObjectStorage {
+pub(crate) fn directory() -> ObjectStorage {
     ObjectStorage::directory().unwrap()
 }
 
-pub(super) fn start(storage: ObjectStorage, nodes: usize, settings: &[(&str, &str)]) -> Tiered {
+pub(crate) fn start(storage: ObjectStorage, nodes: usize, settings: &[(&str, &str)]) -> Tiered {
     Tiered::start_with(storage, nodes, &[BACKUP, settings].concat())
 }
 
@@ -79,7 +79,7 @@ pub(super) fn parse_time_ms(time: &Value) -> Option<i64> {
 
 impl Tiered {
     /// Waits until a restore has everything that was acknowledged before this call. Returns its `restore.time`.
-    pub(super) fn await_backup(&self) -> String {
+    pub(crate) fn await_backup(&self) -> String {
         let needed = Some(now_ms() + CUT_DISTANCE_MS_MAX);
         retry("see a current backup", async || {
             let status = self.find_status(|status| parse_time_ms(&status["until"]) >= needed)?;
@@ -96,7 +96,7 @@ impl Tiered {
         retry(&format!("see {description}"), async || self.find_status(&holds))
     }
 
-    pub(super) fn await_imported(&self) {
+    pub(crate) fn await_imported(&self) {
         self.await_status("the end of the import", |status| status["restore"]["state"] == "Done");
     }
 
@@ -109,7 +109,7 @@ impl Tiered {
         assert!(status["timeline"].is_null() && status["knowsVoters"] == true, "{status}");
     }
 
-    pub(super) fn timeline(&self) -> String {
+    pub(crate) fn timeline(&self) -> String {
         let status = self.await_status("a timeline", |status| status["timeline"].is_string());
         status["timeline"].as_str().unwrap().to_owned()
     }
@@ -122,7 +122,7 @@ impl Tiered {
     }
 
     /// Kills all nodes and deletes their data.
-    pub(super) fn lose_disks(&mut self) {
+    pub(crate) fn lose_disks(&mut self) {
         self.cluster.kill_all();
         for node in self.cluster.nodes() {
             fs::remove_dir_all(node.dir().join("data")).unwrap();

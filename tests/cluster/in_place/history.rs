@@ -74,7 +74,7 @@ pub(super) struct Gap {
 }
 
 /// Returns the time on the clock of the events.
-pub(super) fn now_ms() -> u128 {
+pub(crate) fn now_ms() -> u128 {
     UNIX_EPOCH.elapsed().unwrap().as_millis()
 }
 

@@ -21,7 +21,7 @@ use crate::requests::create;
 const PARTITIONS: i32 = 3;
 
 /// The clients of one library.
-pub(super) struct Load {
+pub(crate) struct Load {
     /// The name of the library and of its group.
     name: &'static str,
     topics: [String; 2],
@@ -35,7 +35,7 @@ impl Load {
         Self::start("java", command, cluster, protocol)
     }
 
-    pub(super) fn librdkafka(cluster: &TestCluster, protocol: &str) -> Self {
+    pub(crate) fn librdkafka(cluster: &TestCluster, protocol: &str) -> Self {
         let mut command = Command::new(paths::cache().join("clients/venv/bin/python"));
         command.arg(paths::repository().join("tests/clients/python/load.py"));
         Self::start("librdkafka", command, cluster, protocol)
@@ -63,7 +63,7 @@ impl Load {
     }
 
     /// Waits until every partition has every kind of event after `since_ms`.
-    pub(super) fn await_progress(&mut self, since_ms: u128) {
+    pub(crate) fn await_progress(&mut self, since_ms: u128) {
         let mut idle = BTreeSet::new();
         for (topic, partition) in self.partitions() {
             let series = |kind| Series { kind, topic: topic.to_owned(), partition };
@@ -80,7 +80,7 @@ impl Load {
     }
 
     /// Stops the clients, and checks each partition and its group offset against their events.
-    pub(super) fn finish(&mut self, cluster: &TestCluster) {
+    pub(crate) fn finish(&mut self, cluster: &TestCluster) {
         self.process.release();
         let status = within(TIMEOUT, || self.process.ended());
         let offsets =

@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Builds the broker of a released commit from git, unless the cache has it, and prints the path of the program.
+#
+# The build has its own temporary target directory, because it would replace the programs that other tests are running.
+# Usage: released.sh COMMIT
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+commit=${1:?usage: released.sh COMMIT}
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/milena
+current=${CARGO_TARGET_DIR:-$cache/target}/debug
+prefix=$cache/released/$commit
+
+if [[ ! -x $prefix/milena-broker ]]; then
+  if ! git cat-file -e "$commit^{commit}" 2> /dev/null; then
+    echo "this checkout lacks the commit $commit: use a full clone, or run 'git fetch --unshallow' in a shallow one" >&2
+    exit 1
+  fi
+  mkdir -p "$prefix"
+  build=$(mktemp -d "$prefix/build.XXXXXX")
+  trap 'rm -rf "$build"' EXIT
+  git archive "$commit" | tar -x -C "$build"
+  cd "$build"
+  mkdir -p target/debug
+  # Copies the compiled dependencies. Status 24 means that a concurrent build has removed a file.
+  if [[ -d $current ]]; then
+    rsync -a --exclude='*milena*' --include={'/.fingerprint/***','/build/***',/deps/,'/deps/lib*','/deps/*.d'} --exclude='*' \
+      "$current/" target/debug || (($? == 24))
+  fi
+  # Cargo reuses a dependency only with the features and the profile of `make binaries`.
+  CARGO_INCREMENTAL=0 cargo build --locked --target-dir target --workspace --bin milena-broker --example configuration \
+    --config profile.dev.debug=false --config profile.dev.package.tikv-jemalloc-sys.opt-level=1
+  mv target/debug/milena-broker "$prefix/"
+fi
+echo "$prefix/milena-broker"
