@@ -6,6 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use anyhow::ensure;
 use milena_client::admin::AccessRule;
 use milena_client::security::scram::Hash;
 use milena_protocol::ErrorCode;
@@ -16,6 +17,9 @@ use milena_tests::{Flavor, Role, TestCluster, client, eventually, paths, transac
 
 use crate::TIMEOUT;
 use crate::in_place::feature_levels;
+use crate::mirror::data::append;
+use crate::retried::retry;
+use crate::upgrade::run_tool;
 
 const CLUSTER_ID: (&str, &str) = ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
 /// The data is older than the default retention of records and offsets.
@@ -26,6 +30,13 @@ const SETTINGS_SINCE_279C010: [(&str, &str); 4] = [
     ("allow.everyone.if.no.acl.found", "true"),
     ("offsets.topic.num.partitions", "4"),
     ("transaction.state.log.num.partitions", "4"),
+];
+/// The settings with which the nodes of `086d483-tiered.tar.xz` ran.
+const TIERING: [(&str, &str); 4] = [
+    ("remote.log.storage.system.enable", "true"),
+    ("remote.log.manager.task.interval.ms", "250"),
+    ("log.retention.check.interval.ms", "100"),
+    ("offsets.topic.num.partitions", "1"),
 ];
 /// The codecs in the order in which they were written.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -243,4 +254,53 @@ fn data_of_086d483_is_restored_from_its_bucket_alone() {
     start(&mut cluster);
     check_topics_ledger_and_user(&mut cluster);
     assert_eq!(feature_levels(cluster.node(1))["streams.version"], 1);
+}
+
+/// Checks the records of `086d483-tiered.tar.xz`, and that tiering and the mirror continue.
+fn check_tiered_topic_and_mirror(mut cluster: TestCluster) {
+    let (events, orders) = (("events", 0), ("orders", 0));
+    check_across_restart(&mut cluster, |cluster| {
+        await_numbers(cluster, events, 40);
+        await_numbers(cluster, orders, 30);
+    });
+
+    let mut source = TestCluster::prepare(&[(Role::Combined, Flavor::Milena)], &SETTINGS).unwrap();
+    fs::rename(cluster.node(1).dir().with_file_name("source"), source.node(1).dir().join("data")).unwrap();
+    source.start_all().unwrap();
+    let alter = |entity: &str, config: &str| {
+        run_tool(&cluster, &format!("kafka-configs --alter --entity-type {entity} --add-config {config}"));
+    };
+    alter("brokers --entity-default", &format!("mirror.old.bootstrap.servers={}", source.bootstrap()));
+    append(&source, orders, 30..40);
+    await_numbers(&cluster, orders, 40);
+
+    append(&cluster, events, 40..50);
+    alter("topics --entity-name events", "local.retention.ms=1");
+    eventually("offloaded records", TIMEOUT, || {
+        cluster.leader(events)?.local_start(events).ok()?.ok().filter(|start| *start == 50)
+    });
+    await_numbers(&cluster, events, 50);
+}
+
+/// Waits until a partition has the offsets below `end`, each with its number as the value.
+fn await_numbers(cluster: &TestCluster, partition: (&str, i32), end: i64) {
+    retry(&format!("read {end} records of {partition:?}"), async || {
+        let records = read(cluster, partition);
+        let expected: Vec<_> =
+            (0..end).map(|offset| record(offset, None, &offset.to_string(), None)).collect();
+        ensure!(records == expected, "{records:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn tiered_topic_and_mirror_of_086d483_open_whole() {
+    check_tiered_topic_and_mirror(open("086d483-tiered.tar.xz", &TIERING));
+}
+
+#[test]
+fn tiered_topic_and_mirror_of_086d483_are_restored_from_their_bucket_alone() {
+    let (mut cluster, _) = unpack("086d483-tiered.tar.xz", &TIERING);
+    start(&mut cluster);
+    check_tiered_topic_and_mirror(cluster);
 }
