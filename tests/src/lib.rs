@@ -17,6 +17,7 @@ pub mod identity;
 pub mod java;
 pub mod legacy;
 pub mod listener;
+pub mod manual;
 pub mod network;
 pub mod object_storage;
 pub mod paths;

@@ -1,0 +1,235 @@
+//! Runs the commands of `docs/operations/recover-a-node.md` as they are written, except those for Kubernetes.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use milena_tests::{Flavor, Node, Role, TestCluster, eventually, java, manual, paths};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::TIMEOUT;
+use crate::backup::fixture::{self as backup, directory};
+use crate::mirror::data::{append, create_topic, read};
+use crate::retried::retry;
+use crate::tiered::fixture::recent;
+use crate::volumes::{await_not_ready, save, wipe};
+
+const PAGE: &str = "operations/recover-a-node.md";
+const TOOLS: [&str; 5] =
+    ["milena", "kafka-topics", "kafka-configs", "kafka-metadata-quorum", "kafka-leader-election"];
+const PARTITION: (&str, i32) = ("orders", 0);
+const SETTINGS: &[(&str, &str)] =
+    &[("default.replication.factor", "3"), ("min.insync.replicas", "2"), ("log.retention.ms", "-1")];
+
+/// Runs a block with the variables of `node` and with `variables`. Returns its output.
+pub(crate) fn run(node: &Node, block: &str, variables: &[(&str, &str)]) -> anyhow::Result<String> {
+    let tools = TempDir::new()?;
+    TOOLS.iter().try_for_each(|name| symlink(paths::binary("milena"), tools.path().join(name)))?;
+    let mut command = Command::new("bash");
+    command.args(["-euo", "pipefail", "-c", block]).current_dir(node.dir());
+    command
+        .env("PATH", format!("{}:{}", tools.path().display(), std::env::var("PATH")?))
+        .env("no_proxy", "*");
+    command.env("node", node.id().to_string()).env("server", node.bootstrap()).env("http", node.http()?);
+    command.envs([("config", "server.properties"), ("data", "data"), ("copy", "copy")]);
+    command.envs(variables.iter().copied());
+    java::run(command, "")
+}
+
+/// Repeats a block that changes nothing, until `find` accepts its output.
+pub(crate) fn await_output<T>(node: &Node, block: &str, find: impl Fn(&str) -> Option<T>) -> T {
+    retry(&format!("see the expected output of {block}"), async || {
+        let output = run(node, block, &[])?;
+        find(&output).context(output)
+    })
+}
+
+/// Starts three voters with three records.
+fn start() -> TestCluster {
+    with_records(TestCluster::prepare_dynamic(&[Role::Combined; 3], SETTINGS).unwrap())
+}
+
+fn with_records(mut cluster: TestCluster) -> TestCluster {
+    cluster.start_all().unwrap();
+    create_topic(&cluster, PARTITION.0, &[]);
+    append(&cluster, PARTITION, 0..3);
+    cluster
+}
+
+/// Empties a stopped voter, which then gets a new directory id.
+fn wipe_unlisted(cluster: &mut TestCluster, id: i32) {
+    wipe(cluster.node(id));
+    cluster.configure(id, &[("initial.controllers", "")]).unwrap();
+}
+
+/// Checks that the records are readable, that each replica has them, and that the quorum commits changes.
+fn assert_recovered(cluster: &TestCluster, end: i64) {
+    retry("read all records", async || {
+        let records = read(cluster, PARTITION);
+        let values = records.iter().map(|record| record.value.clone());
+        ensure!(values.eq((0..end).map(|number| Some(number.to_string()))), "{records:?}");
+        for node in cluster.nodes() {
+            ensure!(node.log_end(PARTITION)? == Ok(end), "node {} lacks records", node.id());
+        }
+        Ok(())
+    });
+    create_topic(cluster, "later", &[]);
+}
+
+/// Returns the directory id of a node's row in the output of `describe --replication`.
+fn directory_id(output: &str, id: &str, status: &str) -> Option<String> {
+    let mut rows = output.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    rows.find(|row| row.starts_with(&[id]) && row.ends_with(&[status])).map(|row| row[1].to_owned())
+}
+
+/// Returns the directory id that `/readyz` tells the administrator to enter for a voter.
+fn named_directory_id(output: &str) -> Option<String> {
+    Some(output.split_once("directory.id=")?.1.get(..22)?.to_owned())
+}
+
+#[test]
+fn node_with_an_empty_volume_copies_its_records() {
+    let [check] = manual::blocks(PAGE, "Replace a lost volume without Kubernetes");
+    let mut cluster = start();
+    cluster.kill(1);
+    wipe(cluster.node(1));
+    cluster.launch(1).unwrap();
+    await_output(cluster.node(1), &check, |output| output.is_empty().then_some(()));
+    assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn voter_with_a_new_directory_is_replaced() {
+    let [describe, replace] = manual::blocks(PAGE, "Replace a voter");
+    let mut cluster = start();
+    cluster.kill(1);
+    wipe_unlisted(&mut cluster, 1);
+    cluster.start_all().unwrap();
+    let node = cluster.node(1);
+    let find = |status| await_output(node, &describe, |output| directory_id(output, "1", status));
+    let (old_id, new_id) = (find("Follower"), find("Observer"));
+    run(node, &replace, &[("old_id", &old_id)]).unwrap();
+    assert_eq!(find("Follower"), new_id);
+    assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn listed_majority_elects_the_remaining_log() {
+    let mut cluster =
+        with_records(TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], SETTINGS).unwrap());
+    cluster.kill_all();
+    [1, 2].into_iter().for_each(|id| wipe(cluster.node(id)));
+    cluster.start_all().unwrap();
+    assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn unlisted_majority_votes_with_its_old_directory_ids() {
+    let [ask, enter] = manual::blocks(PAGE, "Recover a majority of the voters");
+    let mut cluster = start();
+    cluster.kill_all();
+    [1, 2].into_iter().for_each(|id| wipe_unlisted(&mut cluster, id));
+    cluster.launch_all().unwrap();
+    let mut remaining = vec![1, 2];
+    while !remaining.is_empty() {
+        let (id, old_id) = await_output(cluster.node(3), &ask, |output| {
+            let named =
+                |id: &i32| Some((*id, named_directory_id(output.split_once(&format!("voter {id} "))?.1)?));
+            remaining.iter().find_map(named)
+        });
+        cluster.stop(id);
+        run(cluster.node(id), &enter, &[("old_id", &old_id)]).unwrap();
+        cluster.launch(id).unwrap();
+        remaining.retain(|other| *other != id);
+    }
+    cluster.await_all();
+    assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn restored_copy_catches_up() {
+    let [restore] = manual::blocks(PAGE, "Restore a copy or snapshot");
+    let mut cluster = start();
+    save(cluster.node(1));
+    append(&cluster, PARTITION, 3..6);
+    cluster.stop(1);
+    run(cluster.node(1), &restore, &[]).unwrap();
+    cluster.start_all().unwrap();
+    assert_recovered(&cluster, 6);
+}
+
+#[test]
+fn copies_replace_all_lost_volumes() {
+    let [restore] = manual::blocks(PAGE, "Restore a copy or snapshot");
+    let mut cluster = start();
+    cluster.kill_all();
+    for node in cluster.nodes() {
+        save(node);
+        wipe(node);
+        run(node, &restore, &[]).unwrap();
+    }
+    cluster.start_all().unwrap();
+    assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn only_voter_continues_with_the_metadata_log_of_a_broker() {
+    let [print_offset, replace_log] = manual::blocks(PAGE, "Restore the only voter");
+    let roles = [Role::Combined, Role::Broker, Role::Broker];
+    let mut cluster = with_records(TestCluster::prepare_dynamic(&roles, SETTINGS).unwrap());
+    cluster.kill_all();
+    wipe(cluster.node(1));
+    cluster.launch_all().unwrap();
+    await_not_ready(cluster.node(2), "another metadata history");
+    cluster.kill_all();
+
+    let data = cluster.node(1).dir().join("data");
+    let properties = fs::read(data.join("meta.properties")).unwrap();
+    wipe(cluster.node(1));
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join("meta.properties"), properties).unwrap();
+    let offset = |node: &&Node| run(node, &print_offset, &[]).unwrap().trim().parse::<i64>().unwrap();
+    let newest = cluster.nodes()[1..].iter().max_by_key(offset).unwrap().dir().join("data");
+    run(cluster.node(1), &replace_log, &[("newest", newest.to_str().unwrap())]).unwrap();
+    cluster.start_all().unwrap();
+    assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn backup_continues_in_an_empty_bucket() {
+    let [ask, abandon] = manual::blocks(PAGE, "Replace a lost bucket");
+    let mut tiered = backup::start(directory(), 1, &[]);
+    tiered.create_with(PARTITION.0, 1, &[]);
+    tiered.append(PARTITION, 0..10, recent);
+    tiered.await_backup();
+    eventually("a deleted bucket", TIMEOUT, || fs::remove_dir_all(tiered.storage.path()).ok());
+    fs::create_dir_all(tiered.storage.path()).unwrap();
+    let timeline = await_output(tiered.cluster.node(1), &ask, |output| {
+        serde_json::from_str::<Value>(output).ok()?["timeline"].as_str().map(str::to_owned)
+    });
+    run(tiered.cluster.node(1), &abandon, &[("timeline", &timeline)]).unwrap();
+    tiered.cluster.stop_all();
+    tiered.start_all();
+    tiered.await_backup();
+    tiered.lose_disks();
+    tiered.start_all();
+    tiered.assert_reads(PARTITION, 0..10);
+}
+
+#[test]
+fn unclean_election_brings_an_offline_partition_back() {
+    let [list, elect] = manual::blocks(PAGE, "Bring an offline partition back");
+    let roles = [Role::Broker, Role::Broker, Role::Controller];
+    let settings = [("default.replication.factor", "2"), ("log.retention.ms", "-1")];
+    let mut cluster = with_records(TestCluster::prepare_dynamic(&roles, &settings).unwrap());
+    cluster.stop(1);
+    append(&cluster, PARTITION, 3..6);
+    cluster.stop(2);
+    cluster.restart(1).unwrap();
+    await_output(cluster.node(1), &list, |output| output.find(PARTITION.0));
+    run(cluster.node(1), &elect, &[]).unwrap();
+    await_output(cluster.node(1), &list, |output| output.is_empty().then_some(()));
+    assert_eq!(append(&cluster, PARTITION, 6..9), 3);
+}
