@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use milena_tests::{manual, paths};
 use serde_json::Value;
 
 use crate::fixture::{self, BROKERS, CLUSTER, Fixture, LIMIT, NEXT_IMAGE};
@@ -288,6 +289,30 @@ mod slow {
                     })?;
                 }
                 Ok(())
+            })
+        })
+    }
+
+    #[test]
+    fn commands_of_the_manual_replace_a_volume_under_load() -> Result<()> {
+        let blocks: [_; 2] =
+            manual::blocks("operations/recover-a-node.md", "Replace a lost volume on Kubernetes");
+        let plugins = tempfile::tempdir()?;
+        std::os::unix::fs::symlink(paths::binary("milena"), plugins.path().join("kubectl-milena"))?;
+        Fixture::new("replace")?.check(|fixture| {
+            fixture.apply_cluster_with(SPEC)?;
+            fixture.namespace.wait(CLUSTER, "Ready", LIMIT)?;
+            fixture.topic(TOPIC, 6)?;
+            let (path, namespace, limit) = (plugins.path().display(), &fixture.namespace.name, LIMIT.as_secs() * 2);
+            let prelude = format!(
+                r#"PATH="{path}:$PATH"; kubectl() {{ timeout {limit} kubectl "$1" --namespace {namespace} "${{@:2}}"; }}"#
+            );
+            let uid = || fixture.namespace.field("pvc/data-demo-broker-1", "{.metadata.uid}");
+            let before = uid()?;
+            under_load(&fixture.kafka()?, TOPIC, || {
+                run("bash", &["-euc", &format!("{prelude}\n{}", blocks.concat())])?;
+                eventually(LIMIT, "a new PVC", || Ok((uid()? != before).then_some(())))?;
+                await_brokers(fixture)
             })
         })
     }
