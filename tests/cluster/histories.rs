@@ -129,7 +129,11 @@ fn broker_that_was_restored_in_place_does_not_lead() {
 
 #[test]
 fn cold_copy_over_later_segments_leaves_no_gap() {
-    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    ["delete", "compact"].into_iter().for_each(copy_over_later_segments);
+}
+
+fn copy_over_later_segments(policy: &str) {
+    let mut cluster = TestCluster::start(1, &[("log.cleanup.policy", policy)]).unwrap();
     write_three_records(&cluster);
     cluster.stop(1);
     save(cluster.node(1));

@@ -23,7 +23,8 @@ use crate::aborted;
 use crate::dir::EPOCHS_FILE;
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
-use crate::segment::ListedSegment;
+use crate::segment::{ListedSegment, segment_path};
+use crate::stamp;
 
 /// An empty file that exists while the aborted index is being rebuilt.
 pub(super) const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
@@ -45,12 +46,7 @@ pub(super) fn open(
 ) -> Result<Log, StorageError> {
     disk.create_dir_all(dir).context("create", dir)?;
     let listing = Listing::read(&*disk, dir)?;
-    // A clean shutdown leaves no data above the recovery point. A copy that was written over a later state of the log does.
-    let is_later = |it: &ListedSegment| {
-        options.recovery_point.is_some_and(|end| (it.base_offset, it.log_bytes) > (end, 0))
-    };
-    let options =
-        LogOpenOptions { clean: options.clean && !listing.segments.last().is_some_and(is_later), ..options };
+    let options = check_later_segments(&*disk, dir, &listing, options);
     let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(&listing, &options);
     if rebuilds {
         // Record the need for a rebuild before recovery runs. A missing offset index or time index may be the only sign that the
@@ -113,6 +109,31 @@ pub(super) fn open(
         log.repair_aborted_index(recovery_point)?;
     }
     Ok(log)
+}
+
+/// A copy that is written over a later state of the log leaves the later segments in place. Returns options with which recovery
+/// finds the gap before them.
+fn check_later_segments(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: &Listing,
+    options: LogOpenOptions,
+) -> LogOpenOptions {
+    let point = options.recovery_point.unwrap_or_default();
+    let Some(last) = listing.segments.last().filter(|it| (it.base_offset, it.log_bytes) > (point, 0)) else {
+        return options;
+    };
+    let permits_gaps = options.may_have_gaps || options.cleaned_to > Some(point);
+    if permits_gaps && stamp::is_left_by_copy(disk, &segment_path(dir, last.base_offset, "log")) {
+        return LogOpenOptions {
+            clean: false,
+            may_have_gaps: false,
+            cleaned_to: options.cleaned_to.min(Some(point)),
+            ..options
+        };
+    }
+    // A clean shutdown leaves no data above the recovery point.
+    LogOpenOptions { clean: options.clean && options.recovery_point.is_none(), ..options }
 }
 
 fn recover<'a>(
