@@ -160,7 +160,11 @@ fn logs_stay_in_place_while_the_metadata_is_older_than_they_are() {
     cluster.stop(1);
     copy(RSYNC, &log, &current);
     copy(RSYNC, &old, &log);
-    cluster.launch(1).unwrap();
+    // More starts than a history has activations.
+    for _ in 0..66 {
+        cluster.launch(1).unwrap();
+        eventually("an exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
+    }
     eventually("a rejected directory", TIMEOUT, || {
         cluster.node(1).lines().into_iter().find(|it| it.contains(OTHER_HISTORY))
     });
