@@ -110,7 +110,7 @@ impl Raft {
         self.status(if self.is_addressee(voter) { ErrorCode::None } else { ErrorCode::InvalidVoterKey })
     }
 
-    fn check_voter_request(&self, from: NodeId, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    pub(super) fn check_voter_request(&self, from: NodeId, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch < self.election.epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }

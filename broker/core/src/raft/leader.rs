@@ -268,7 +268,14 @@ impl Raft {
         };
         if let Err(error) = checked {
             self.record_log_end(request.replica.id, at);
-            return self.respond_to_fetch(context, call_id, error, empty());
+            self.respond_to_fetch(context, call_id, error, empty());
+            // An empty node can have learned its epoch from a node of another history. It would never follow a lower one.
+            let is_ahead =
+                error == ErrorCode::UnknownLeaderEpoch && at.offset == Offset::ZERO && self.is_leader();
+            if is_ahead && self.check_voter_request(request.replica.id, request.epoch).is_ok() {
+                self.observe_leader(context, request.epoch, None, &[]);
+            }
+            return;
         }
         if let Some(redirect) = validate_position(context.log, at) {
             return self.respond_to_fetch(context, call_id, ErrorCode::None, redirect);

@@ -482,6 +482,16 @@ fn an_observer_finds_the_leader_through_its_bootstrap_servers() {
 }
 
 #[test]
+fn an_empty_observer_with_a_higher_epoch_gets_a_leader() {
+    let mut cluster = Cluster::new(&[1], &[9], 6);
+    cluster.start(1);
+    cluster.run_for(2_000);
+    cluster.nodes.get_mut(&9).unwrap().persisted.epoch = LeaderEpoch(20);
+    cluster.start(9);
+    assert!(cluster.run_until(10_000, |cluster| cluster.nodes[&9].raft.leader().is_some()));
+}
+
+#[test]
 fn without_pre_votes_a_restarted_voter_follows_the_working_leader() {
     for seed in 0..10 {
         let mut cluster = Cluster::new(&[1, 2, 3], &[], seed);

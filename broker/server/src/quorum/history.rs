@@ -18,7 +18,7 @@ use super::peer_reader::ReplicaState;
 
 /// A reason is logged once it has lasted longer than an election, and then at the interval.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
-const REPORT_INTERVAL: Duration = Duration::from_secs(20);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The end of each message about a controller that lacks this node's metadata.
 pub(super) const REMEDIES: &str = "if that controller has started on an empty or old volume, give it its current metadata log; \

@@ -15,8 +15,8 @@ use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_core::metadata::history::Activation;
 use milena_core::raft::{Address, FetchContent, PeerRequest, PeerResponse, RequestFailure};
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::api_versions::ApiVersionsRequest;
+use milena_protocol::{ErrorCode, NodeId};
 use milena_sync::Mutex;
 use tokio::sync::watch;
 
@@ -60,6 +60,21 @@ struct Link {
     connection: Connection,
     /// The peer's last activation, if the previous fetch continued the log. While it is also this node's, fetches need no check.
     checked: Mutex<Option<Activation>>,
+    reported_at: Mutex<Option<Instant>>,
+}
+
+impl Link {
+    /// On the leader, logs a voter with another history. That node reports nothing if it leads a quorum of its own.
+    fn report(&self, voter: NodeId, error: &ClientError) {
+        let mut reported_at = self.reported_at.lock();
+        if reported_at.is_none_or(|at| at.elapsed() >= history::REPORT_INTERVAL) {
+            *reported_at = Some(Instant::now());
+            let error = format!(
+                "{error}; if this quorum has the right data, keep a copy and empty the directories of voter {voter}"
+            );
+            tracing::error!(error, "a voter does not belong to this quorum");
+        }
+    }
 }
 
 impl Peers {
@@ -162,7 +177,7 @@ impl Peers {
             return Ok(link);
         }
         let connection = self.0.dialer.dial(&address(&to.host, to.port)).await?;
-        let link = Arc::new(Link { connection, checked: Mutex::default() });
+        let link = Arc::new(Link { connection, checked: Mutex::default(), reported_at: Mutex::default() });
         let mut connections = self.0.connections.lock();
         connections.retain(|_, link| !link.connection.is_closed());
         connections.insert(key, link.clone());
@@ -178,10 +193,15 @@ impl Peers {
         let link = self.link(to, lane).await?;
         let mut checked = link.checked.lock().take();
         if checked != self.0.history.current().last() {
-            let needs_leader = matches!(request, PeerRequest::Fetch(_) | PeerRequest::Vote(_));
             checked = self.0.history.check(&link.connection).await.inspect_err(|error| {
-                if needs_leader && matches!(error, ClientError::Dial { .. }) {
-                    self.0.blocked.send_replace(Some(format!("{error}; {REMEDIES}")));
+                match (error, &request) {
+                    (ClientError::Dial { .. }, PeerRequest::Fetch(_) | PeerRequest::Vote(_)) => {
+                        self.0.blocked.send_replace(Some(format!("{error}; {REMEDIES}")));
+                    }
+                    (ClientError::Dial { .. }, PeerRequest::BeginEpoch { voter: Some(voter), .. }) => {
+                        link.report(voter.id, error)
+                    }
+                    _ => {}
                 }
             })?;
         }
