@@ -18,22 +18,18 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join;
 use milena_bucket::{Bucket, Opener};
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Plan, Point, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
 
+use super::ancestry::{Activity, Ancestry};
 use super::plausibility::{check_clock, check_journals_exist};
 use super::search::{DISCARDED_MS_MAX, Search};
 use super::{
     Backup, BackupError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
 };
-
-/// Clocks differ, so two timelines can seem to overlap. An overlap of this duration plus twice the margin can be tolerated.
-const OVERLAP_MS_MAX: i64 = 1000;
-
-/// The time of the newest journal of each timeline that has one.
-type Activity = Vec<(Timeline, Timestamp)>;
 
 /// Returns the plan and the metadata of the restore, or `None` if no timeline has a backup. `backups` are the timelines of
 /// `bucket`, oldest first. The caller must raise the plan's leader epoch and producer id, because clients may know higher ones.
@@ -46,18 +42,28 @@ pub(super) async fn choose(
     backups.retain(|it| settings.timeline.as_ref().is_none_or(|timeline| it.timeline == *timeline));
     let mut searches =
         concurrently(READERS_MAX, backups.into_iter().map(|it| open(it, settings.time))).await?;
-    // The time in a name can be too late, because a timeline sorts after those that a wrong clock has named.
-    searches.retain(|(it, newest)| newest.is_some() || it.backup.timeline.started() <= it.limit);
-    let activity: Activity =
-        searches.iter().filter_map(|(it, newest)| Some((it.backup.timeline.clone(), (*newest)?))).collect();
-    while let Some((mut search, newest)) = searches.pop() {
+    searches.retain(|(it, ancestry, _)| ancestry.began <= it.limit);
+    let activity: Activity = searches
+        .iter()
+        .filter_map(|(it, _, newest)| Some((it.backup.timeline.clone(), (*newest)?)))
+        .collect();
+    while let Some((mut search, ancestry, newest)) = searches.pop() {
         let backup = search.backup.clone();
         // A `file://` bucket lists an empty directory as a timeline.
         if newest.is_none() && backup.is_empty().await? {
             continue;
         }
         let origin = backup.plan().await?;
-        match (overlapping(&backup.timeline, origin.as_ref(), newest.is_some(), &activity), newest) {
+        // After a wrong clock, two timelines can have the requested time.
+        let shares_time = |other: &&Timeline| {
+            newest.is_some() && ancestry.ahead.get(other).is_some_and(|end| *end > search.limit)
+        };
+        if let Some(other) = activity.keys().find(shares_time) {
+            return Err(
+                backup.rejected(format!("and timeline {other} both have that time; set restore.timeline"))
+            );
+        }
+        match (ancestry.overlapping(&backup.timeline, origin.as_ref(), newest.is_some(), &activity), newest) {
             (Some(other), Some(_)) => {
                 return Err(backup.rejected(format!(
                     "and timeline {other} were alive at the same time; set restore.timeline"
@@ -104,28 +110,13 @@ async fn check_no_conflict(backup: &Backup) -> Result<(), BackupError> {
     backup.object(&backup.timeline.conflict_key()).await?.map_or(Ok(()), |_| Err(backup.rejected(reason)))
 }
 
-async fn open(backup: Backup, limit: Option<Timestamp>) -> Result<(Search, Option<Timestamp>), BackupError> {
-    let mut search = Search::open(backup, limit).await?;
+async fn open(
+    backup: Backup,
+    limit: Option<Timestamp>,
+) -> Result<(Search, Ancestry, Option<Timestamp>), BackupError> {
+    let (mut search, ancestry) = try_join(Search::open(backup.clone(), limit), backup.ancestry()).await?;
     let newest = search.newest().await?;
-    Ok((search, newest))
-}
-
-/// Returns an older timeline that still received journals after `timeline` began.
-fn overlapping<'a>(
-    timeline: &Timeline,
-    origin: Option<&Plan>,
-    has_journals: bool,
-    activity: &'a Activity,
-) -> Option<&'a Timeline> {
-    let margin_ms = origin.map_or(0, |plan| plan.point.margin_ms.saturating_mul(2));
-    // The source's clocks can have been ahead.
-    let began = origin.map_or(timeline.started(), |plan| timeline.started().max(plan.point.time));
-    let found = activity.iter().find(|(other, newest)| {
-        let is_predecessor = has_journals || origin.is_some_and(|plan| plan.source == *other);
-        let tolerance_ms = if is_predecessor { margin_ms.saturating_add(OVERLAP_MS_MAX) } else { 0 };
-        other < timeline && newest.ms_since(began) > tolerance_ms
-    });
-    found.map(|(other, _)| other)
+    Ok((search, ancestry, newest))
 }
 
 /// Plans the restore of the timeline's newest point. Returns `None` if it has no point.

@@ -3,6 +3,7 @@
 //! A restore first calls [`prepare()`], and then reads records through [`Source`]. `docs/development/style.md` defines the terms.
 //! This crate spawns no task, and never treats a failed request as a missing object.
 
+mod ancestry;
 mod choices;
 mod choose;
 mod delete;
@@ -29,6 +30,7 @@ use milena_core::remote::{Journal, JournalName, Plan, Point, Timeline, decode_me
 use milena_protocol::{NodeId, Timestamp};
 use milena_storage::pack::{self, Kind};
 
+pub use self::ancestry::Ancestry;
 use self::index::{Index, Order};
 pub use self::liveness::OtherWriters;
 pub use self::prepare::{Attempt, RestoreSettings, plan_restore, prepare};
@@ -75,12 +77,6 @@ impl Backup {
     pub async fn all(bucket: &Arc<dyn Bucket>) -> Result<Vec<Self>, BackupError> {
         let timelines = prefixes(bucket, "").await?.into_iter().filter_map(|name| Timeline::parse(&name));
         Ok(timelines.map(|timeline| Self { bucket: bucket.clone(), timeline }).collect())
-    }
-
-    /// Returns this new timeline with a name that sorts after all timelines of the bucket.
-    pub async fn sorted_last(&self) -> Result<Self, BackupError> {
-        let newest = Self::all(&self.bucket).await?.pop().map(|it| it.timeline);
-        Ok(Self { bucket: self.bucket.clone(), timeline: self.timeline.after(newest.as_ref()) })
     }
 
     /// Returns the newest timeline of this bucket that has journals.
@@ -156,13 +152,26 @@ impl Backup {
 
     /// Returns the position in the metadata history of each node's newest journal. Skips damaged journals.
     pub async fn journal_positions(&self) -> Result<Vec<Position>, BackupError> {
-        let reads = self.nodes().await?.into_iter().map(|node| self.journal_position(node));
+        let reads = self
+            .newest_journals()
+            .await?
+            .into_iter()
+            .map(|(name, size_bytes)| self.journal_position(name, size_bytes));
         Ok(concurrently(READERS_MAX, reads).await?.into_iter().flatten().collect())
     }
 
-    async fn journal_position(&self, node: NodeId) -> Result<Option<Position>, BackupError> {
-        let newest = Index::new(self.clone(), node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
-        let Some(&(name, size_bytes)) = newest.first() else { return Ok(None) };
+    async fn newest_journals(&self) -> Result<Vec<(JournalName, u64)>, BackupError> {
+        let newest = |node| async move {
+            Index::new(self.clone(), node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await
+        };
+        Ok(concurrently(READERS_MAX, self.nodes().await?.into_iter().map(newest)).await?.concat())
+    }
+
+    async fn journal_position(
+        &self,
+        name: JournalName,
+        size_bytes: u64,
+    ) -> Result<Option<Position>, BackupError> {
         match self.tail(&self.timeline.journal_key(name), size_bytes).await {
             Err(BackupError::Bucket(error)) if source::is_damage(&error) => Ok(None),
             tail => Ok(pack::journal_position(&tail?).and_then(Position::parse)),

@@ -1,6 +1,6 @@
 //! Prevents a new timeline while other brokers write to the URL. They belong to a second cluster, or have lost their controllers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::try_join;
@@ -9,7 +9,7 @@ use milena_core::remote::{JournalName, MARGIN_MS_MAX};
 use milena_protocol::{NodeId, Timestamp};
 use tokio::time::{Instant, sleep};
 
-use super::index::{Index, Order};
+use super::ancestry::{Activity, Ancestry};
 use super::prepare::check_listing;
 use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently};
 
@@ -32,14 +32,14 @@ impl OtherWriters {
         own: &Backup,
         interval_ms: i64,
         extra_wait: Duration,
-    ) -> Result<(), BackupError> {
+    ) -> Result<Ancestry, BackupError> {
         let result = check_stopped(own, interval_ms, extra_wait).await;
         match result {
             Err(BackupError::Rejected(_)) => {
                 let now = own.timeline.started();
                 self.own_url |= now.ms_since(*self.first_seen.get_or_insert(now)) >= OWNED_AFTER_MS;
             }
-            Ok(()) if self.own_url => {
+            Ok(_) if self.own_url => {
                 let reason = "object.storage.url belongs to other brokers, which may only be pausing; give this cluster its \
                               own URL, or restart its controllers if those brokers are gone";
                 return Err(BackupError::Rejected(reason.to_owned()));
@@ -52,8 +52,8 @@ impl OtherWriters {
 
 /// Fails if a cluster still writes journals to the bucket of `own`.
 ///
-/// If any timeline has a recent journal, this call waits until the next one is overdue. It
-/// fails if a new journal appears in that time.
+/// This call waits until the next journal is overdue, and fails if one appears. It watches each timeline with a recent journal.
+/// Clocks can be wrong, so it always watches the last one with journals too.
 ///
 /// The caller sets `extra_wait` after a failed attempt to restore. The bucket may have been down, so running brokers may have no
 /// recent journal. This call then checks that the bucket accepts a write, waits in any case, and adds `extra_wait` to the wait.
@@ -61,42 +61,48 @@ pub(super) async fn check_stopped(
     own: &Backup,
     interval_ms: i64,
     extra_wait: Duration,
-) -> Result<(), BackupError> {
+) -> Result<Ancestry, BackupError> {
     let (backups, now) = (Backup::all(&own.bucket).await?, own.timeline.started());
     if !extra_wait.is_zero() && !backups.is_empty() {
         check_listing(own, &format!("{}-retry", own.timeline)).await?;
     }
-    let checks = backups.into_iter().map(|backup| check_timeline(backup, now, interval_ms, extra_wait));
-    concurrently(READERS_MAX, checks).await.map(drop)
+    let times = concurrently(READERS_MAX, backups.iter().map(newest_journals)).await?;
+    let (mut ahead, mut checks) = (Activity::new(), Vec::new());
+    for (backup, times) in backups.into_iter().zip(times).rev() {
+        let Some(newest) = times.values().copied().max() else { continue };
+        if newest > now {
+            ahead.insert(backup.timeline.clone(), newest);
+        }
+        if checks.is_empty()
+            || !extra_wait.is_zero()
+            || now.ms_since(newest) <= interval_ms.saturating_add(MARGIN_MS_MAX)
+        {
+            checks.push(check_timeline(backup, times, now, interval_ms, extra_wait));
+        }
+    }
+    concurrently(READERS_MAX, checks.into_iter()).await?;
+    Ok(Ancestry { began: now, ahead })
+}
+
+/// Returns the time of each node's newest journal.
+async fn newest_journals(backup: &Backup) -> Result<BTreeMap<NodeId, Timestamp>, BackupError> {
+    Ok(backup.newest_journals().await?.into_iter().map(|(name, _)| (name.node, name.time)).collect())
 }
 
 async fn check_timeline(
     backup: Backup,
+    times: BTreeMap<NodeId, Timestamp>,
     now: Timestamp,
     interval_ms: i64,
     extra_wait: Duration,
 ) -> Result<(), BackupError> {
-    let nodes = backup.nodes().await?;
-    if nodes.is_empty() {
-        return Ok(());
-    }
     let margin_ms = interval_ms.saturating_add(MARGIN_MS_MAX);
-    let from = now.plus_ms(-margin_ms);
-    let mut starts: Vec<_> = nodes.iter().map(|&node| (node, from)).collect();
-    if !extra_wait.is_zero() {
-        // A delayed upload keeps the old time of its tick. So start the listing shortly before each node's newest journal.
-        for (node, start) in &mut starts {
-            let newest =
-                Index::new(backup.clone(), *node).scan(EARLIEST..=LATEST, Order::NewestFirst, 1).await?;
-            *start = newest.first().map_or(from, |(name, _)| name.time.plus_ms(-margin_ms).min(from));
-        }
-    }
+    // A delayed upload keeps the old time of its tick. So start the listing shortly before each node's newest journal.
+    let starts: Vec<_> =
+        times.iter().map(|(node, time)| (*node, now.min(*time).plus_ms(-margin_ms))).collect();
     let known = journals_from(&backup, starts.clone()).await?;
     let listed_at = Instant::now();
-    if known.is_empty() && extra_wait.is_zero() {
-        return Ok(());
-    }
-    let newest = known.iter().map(|name| name.time).max().unwrap_or(from);
+    let newest = known.iter().map(|name| name.time).max().unwrap_or(now);
     // Wait until the next journal is due. Clocks can be wrong, so limit this estimate: at most one interval, and at least
     // `UPLOAD_MS` if the interval is that long.
     let due_ms =
@@ -105,7 +111,7 @@ async fn check_timeline(
     tracing::info!(timeline = %backup.timeline, ?wait, "checking that the brokers of the backup have stopped");
     sleep(wait.saturating_sub(listed_at.elapsed())).await;
     let (mut current, all_nodes) = try_join(journals_from(&backup, starts), backup.nodes()).await?;
-    let new_nodes = all_nodes.into_iter().filter(|node| !nodes.contains(node));
+    let new_nodes = all_nodes.into_iter().filter(|node| !times.contains_key(node));
     let starts = new_nodes.map(|node| (node, EARLIEST)).collect();
     current.extend(journals_from(&backup, starts).await?);
     let running: BTreeSet<i32> = current.difference(&known).map(|name| name.node.0).collect();

@@ -102,7 +102,7 @@ impl Search {
         self.load(point, point).await?;
         // A journal can be dated before its timeline's start, if the broker's clock is behind the controller's. Never return such
         // a time, because it would select an older timeline.
-        let started = self.backup.timeline.started();
+        let started = self.backup.ancestry().await?.began;
         let mut limits: Vec<Timestamp> = self
             .footers()
             .filter(|it| it.name.time >= point)

@@ -249,3 +249,17 @@ fn status_shows_a_missing_chunk_until_it_returns() {
     fs::write(&path, object).unwrap();
     tiered.await_status("no error", |status| status["error"].is_null());
 }
+
+#[test]
+fn status_shows_that_the_bucket_has_lost_its_witness() {
+    let tiered = start(directory(), 1, &[]);
+    tiered.await_status("the lost objects", |status| {
+        tiered
+            .storage
+            .files("/witnesses/")
+            .unwrap_or_default()
+            .iter()
+            .for_each(|it| drop(fs::remove_file(it)));
+        status["error"].to_string().contains("has lost recent objects")
+    });
+}

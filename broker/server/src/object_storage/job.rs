@@ -265,26 +265,29 @@ impl Job {
         if !TierState::of(partition).remote.is_empty() {
             self.blocking(partition, expire).await?;
         }
-        if self.first_gap(partition).is_some() {
+        if self.gap_from(partition, Offset::ZERO).is_some() {
             // List again, because the administrator may have put the missing object back.
             self.remote.list_fully(&self.entry, partition).await?;
         }
         self.gap_error = None;
-        let Some(Range { start, end }) = self.first_gap(partition) else { return Ok(()) };
+        let Some(Range { start, end }) = self.gap_from(partition, Offset::ZERO) else { return Ok(()) };
+        let later =
+            std::iter::successors(self.gap_from(partition, end), |gap| self.gap_from(partition, gap.end));
+        let later = later.last().map(|gap| format!("; all gaps are below {}", gap.end)).unwrap_or_default();
         let (topic, index) = (partition.topic(), partition.index());
         let error = self.remote.rejected(format!(
-            "in {topic}-{index}, no chunk has offset {start}; restore the object or delete the records below {end}"
+            "in {topic}-{index}, no chunk has offset {start}; restore the object or delete the records below {end}{later}"
         ));
         self.remote.report_gap(self.gap_error.insert(Arc::new(error.clone())));
         Err(error.into())
     }
 
-    /// Returns the first offsets of the remote part that are in no cached chunk.
-    fn first_gap(&self, partition: &Partition) -> Option<Range<Offset>> {
+    /// Returns the first offsets of the remote part that are in no cached chunk, and not below `from`.
+    fn gap_from(&self, partition: &Partition, from: Offset) -> Option<Range<Offset>> {
         let catalog = self.entry.catalog(partition)?;
         let remote = TierState::of(partition).remote;
-        let start = Some(catalog.covered_end(remote.start)).filter(|end| *end < remote.end)?;
-        let next = catalog.spans().iter().find(|span| span.base > start);
+        let start = Some(catalog.covered_end(remote.start.max(from))).filter(|end| *end < remote.end)?;
+        let next = catalog.spans().get(catalog.spans().partition_point(|span| span.base <= start));
         Some(start..next.map_or(remote.end, |span| span.base.min(remote.end)))
     }
 

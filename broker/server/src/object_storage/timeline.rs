@@ -249,11 +249,15 @@ impl RemoteStorage {
         let interval_ms = self.live.current().long(&BACKUP_INTERVAL_MS);
         let checked =
             try_join(proposal.writers.check(&new, interval_ms, proposal.extra_wait), new.sorted_last()).await;
-        let ((), new) = checked.map_err(|error| {
+        let (ancestry, new) = checked.map_err(|error| {
             (proposal.timeline, proposal.extra_wait) = (None, WRITER_RETRY_MAX);
             self.count_backup_error(error)
         })?;
         let proposed = proposal.timeline.get_or_insert_with(|| new.timeline.after(parent)).clone();
+        self.backup(&proposed)
+            .store_ancestry(&ancestry)
+            .await
+            .map_err(|error| self.count_backup_error(error))?;
         let stored_parent = match parent {
             Some(parent) if self.has_object(&parent.start_key()).await? => Some(self.backup(parent)),
             _ => None,

@@ -116,8 +116,13 @@ impl RemoteStorage {
         self.bucket.put(&witness_key(timeline, position), vec![Bytes::new()]).await
     }
 
-    /// First commits a record. Any earlier copy of the volumes then lacks the new witness, even if the cluster is idle.
-    async fn renew_witness(&self, quorum: &QuorumHandle) -> Result<(), TaskError> {
+    /// First commits a record. Any earlier copy of the volumes then lacks the new witness, even if the cluster is idle. `last` is
+    /// the witness of the previous call.
+    async fn renew_witness(
+        &self,
+        quorum: &QuorumHandle,
+        last: &mut Option<Position>,
+    ) -> Result<(), TaskError> {
         let timeline = self.timeline()?;
         let (older, has_conflict) =
             try_join(self.list_witnesses(&timeline), self.has_object(&timeline.conflict_key())).await?;
@@ -128,6 +133,9 @@ impl RemoteStorage {
         if has_conflict || !contains_all(&image, &older) {
             self.stop_for_conflict(&timeline).await?;
         }
+        if std::mem::replace(last, history.position()) > older.iter().copied().max() {
+            self.report_lost_objects();
+        }
         let replaced = older.into_iter().filter(|it| history.position().is_some_and(|new| it.end < new.end));
         let keys: Vec<_> = replaced.map(|it| witness_key(&timeline, it)).collect();
         Ok(self.delete_objects(&keys).await?)
@@ -135,10 +143,12 @@ impl RemoteStorage {
 
     /// On the active controller, replaces the witnesses once in each task interval. Runs until the future is dropped.
     pub(super) async fn renew_witnesses(&self, quorum: &QuorumHandle) {
+        let mut last = None;
         loop {
             sleep(self.interval).await;
             let is_active = quorum.leader().borrow().is_local;
-            if is_active && let Err(error) = self.renew_witness(quorum).await {
+            last = last.filter(|_| is_active);
+            if is_active && let Err(error) = self.renew_witness(quorum, &mut last).await {
                 tracing::warn!(%error, "cannot renew the witness in object storage; retrying");
             }
         }

@@ -115,7 +115,7 @@ impl Restorer {
         let stopped = writers.check(&own, interval_ms, extra_wait);
         let (stopped, prepared) =
             join(stopped, Box::pin(milena_backup::prepare(&own, &opener, &settings))).await;
-        stopped?;
+        let ancestry = stopped?;
         own.check_choice(&settings, self.config.abandoned_timeline()?.as_ref()).await?;
         let Some((attempt, plan, mut backup)) = prepared? else {
             tracing::info!("object storage has no backup; creating an empty cluster");
@@ -138,6 +138,7 @@ impl Restorer {
             DISCARD_PAUSES_SECONDS,
         ));
         attempt.own.store_choice(&settings).await?;
+        attempt.own.store_ancestry(&ancestry).await?;
         attempt.begin(&plan, &self.cluster_id).await?;
         submit.send(()).ok();
         tracing::info!(source = %plan.source, time_ms = plan.point.time.0, %timeline, "restoring the cluster from a backup");

@@ -34,6 +34,7 @@ struct State {
     access_error: Option<BucketError>,
     /// The last reported gap between chunks. Its job drops the error when the gap or the leadership ends.
     gap_error: Weak<BucketError>,
+    lacks_objects: bool,
     /// `None` unless this node is the active controller.
     points: Option<Points>,
     /// Describes the restore that began the timeline.
@@ -64,6 +65,11 @@ impl RemoteStorage {
     /// Shows `error` in the status for as long as the caller keeps it.
     pub(crate) fn report_gap(&self, error: &Arc<BucketError>) {
         self.status.lock().gap_error = Arc::downgrade(error);
+    }
+
+    /// Makes each later search for points fail, because they can need objects that are gone.
+    pub(crate) fn report_lost_objects(&self) {
+        self.status.lock().lacks_objects = true;
     }
 
     /// Returns the lag of the backup. It is `None` without backups, and on a dedicated controller that is not active.
@@ -122,8 +128,9 @@ impl RemoteStorage {
     async fn search_points(&self, backup: &Backup) {
         let mut delays = Backoff::new(SEARCH_DELAY_MIN, self.interval);
         loop {
-            let time = now();
-            let result = restorable_range(backup).await.map_err(|error| self.count_backup_error(error));
+            let (time, lacks_objects) = (now(), self.status.lock().lacks_objects);
+            let result =
+                restorable_range(backup, lacks_objects).await.map_err(|error| self.count_backup_error(error));
             if let Err(error) = &result {
                 tracing::warn!(%error, "cannot find the restorable range of the backup; retrying");
             }
@@ -134,8 +141,12 @@ impl RemoteStorage {
 }
 
 /// Like [`Backup::range`], but also fails if a restore would not choose this timeline.
-async fn restorable_range(backup: &Backup) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
+async fn restorable_range(
+    backup: &Backup,
+    lacks_objects: bool,
+) -> Result<Option<(Timestamp, Timestamp)>, BackupError> {
     let problem = match (backup.range().await, backup.newest_with_journals().await?) {
+        _ if lacks_objects => "the bucket has lost recent objects".to_owned(),
         (_, Some(newest)) if newest.timeline > backup.timeline => {
             format!(
                 "the bucket has the newer timeline {}, from a restore or from other volumes",
@@ -143,7 +154,12 @@ async fn restorable_range(backup: &Backup) -> Result<Option<(Timestamp, Timestam
             )
         }
         (Err(BackupError::Bucket(BucketError::Damaged(reason))), _) => reason,
-        (range, _) => return range,
+        (range, _) => match backup.resumed_ancestor().await? {
+            Some(older) => {
+                format!("another cluster has continued the older timeline {older}; stop that cluster")
+            }
+            None => return range,
+        },
     };
     Err(BackupError::Rejected(format!(
         "{problem}; to begin a new backup from this cluster's data, restart all nodes with object.storage.abandon.timeline={}",
