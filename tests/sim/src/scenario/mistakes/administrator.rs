@@ -9,9 +9,10 @@
 //! | objects are lost | those on the disks, and those of the tiered topic if no chunk is lost |
 //!
 //! If a majority of the nodes or the only voter was rolled back or wiped, a remedy confirms a loss as if all nodes had been.
+//! Remedies that empty each node in turn confirm the loss of all records.
 //! Without a remedy, such a loss is a violation, although `durability.md` lists it as a limit for the only voter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use milena_bucket::{Bucket as _, BucketError, MemoryBucket};
@@ -129,22 +130,18 @@ impl Administrator {
             Mistake::WrongClock => self.set_clocks().await,
         }
         self.start_in_any_order(true).await;
-        self.recover(mistake).await?;
+        self.recover().await?;
         self.audit().await
     }
 
     /// Applies remedies until the cluster works.
-    async fn recover(&mut self, mistake: Mistake) -> Result<(), String> {
+    async fn recover(&mut self) -> Result<(), String> {
         let has_lost_only_voter = self.cluster.shape().controllers == 1 && self.changed.contains(&1);
         let confirms_loss = self.are_majority(&self.changed) || has_lost_only_voter;
+        let mut emptied = BTreeSet::new();
         for _ in 0..REMEDIES_MAX {
-            let mut result = self.cluster.await_working().await;
-            if result.is_ok() && mistake == Mistake::SharedUrl {
-                result = self.cluster.audit_backup(self.lacks_objects).await.map(drop);
-            }
-            let Err(problem) = result else { return Ok(()) };
-            let Some(remedy) = self.cluster.find_remedy(&problem) else { return Err(problem) };
-            let remedy = self.prefer_logs(remedy);
+            let Err(problem) = self.cluster.await_working().await else { return Ok(()) };
+            let Some(remedy) = self.cluster.find_remedy() else { return Err(problem) };
             let empties_unchanged = remedy == Remedy::EmptyAll
                 || matches!(remedy, Remedy::EmptyNode(id) if !self.changed.contains(&id));
             if empties_unchanged && !confirms_loss {
@@ -154,19 +151,17 @@ impl Administrator {
             if confirms_loss {
                 self.permit_loss_except(&self.fallback);
             }
+            if let Remedy::EmptyNode(id) | Remedy::EmptyDirectory(id, _) = remedy {
+                emptied.insert(id);
+            }
+            if confirms_loss && emptied.len() == self.cluster.ids().len() {
+                self.permit_loss_except(&Required::new());
+            }
             if remedy == Remedy::EmptyAll {
                 self.permit_loss_except(&self.backed_up());
             }
         }
         self.cluster.await_working().await
-    }
-
-    /// Keeps the logs of a rejected directory if only the metadata has lost data, or if no node has better ones.
-    fn prefer_logs(&self, remedy: Remedy) -> Remedy {
-        let Remedy::EmptyDirectory(id, dir) = remedy else { return remedy };
-        let is_restored = self.cluster.restored.contains_key(&(id, dir));
-        let keeps = self.are_all_nodes(&self.changed) || (!is_restored && !self.changed.is_empty());
-        if keeps { Remedy::KeepLogs(id, dir) } else { remedy }
     }
 
     async fn audit(&mut self) -> Result<(), String> {

@@ -8,7 +8,7 @@ use std::path::Path;
 use milena_core::remote::Timeline;
 use milena_protocol::ids::from_base64;
 use milena_protocol::{NodeId, Offset, PartitionIndex, Uuid};
-use milena_storage::{Disk as _, MetaProperties};
+use milena_storage::MetaProperties;
 
 use super::clients::TOPICS;
 use super::cluster::Cluster;
@@ -24,8 +24,6 @@ pub(super) enum Remedy {
     /// Empties the directories of all nodes. They restore the backup if there is one.
     EmptyAll,
     EmptyDirectory(usize, &'static str),
-    /// Deletes `.milena_history` in this directory.
-    KeepLogs(usize, &'static str),
     RestartAll,
     /// Restarts all nodes with this key and value.
     Set(&'static str, &'static str),
@@ -48,13 +46,11 @@ const OLD_NODE: [&str; 2] = ["has logs from before the restore", "start this nod
 const NO_METADATA: [&str; 2] =
     ["stop all old nodes to restore the backup", "the metadata log of this cluster is missing"];
 const RESTART: [&str; 2] = ["restart all nodes of this cluster", "restart its controllers"];
-/// Part of the error of `milena backup verify` after a second cluster has written to its older timeline.
-const OVERLAP: &str = "were alive at the same time";
 const ABANDON_KEY: &str = "object.storage.abandon.timeline";
 const KEYS: [(&str, &str); 2] = [("restore.partial", "true"), ("restore.enable", "false")];
 
 impl Cluster {
-    pub(super) fn find_remedy(&self, problem: &str) -> Option<Remedy> {
+    pub(super) fn find_remedy(&self) -> Option<Remedy> {
         let node_with =
             |part: &str| self.ids().into_iter().find(|id| self.messages(*id).any(|it| it.contains(part)));
         if let Some(id) = node_with("restore it into an empty directory") {
@@ -72,8 +68,14 @@ impl Cluster {
         {
             return Some(Remedy::EmptyNode(id));
         }
-        if let Some(id) =
-            self.ids().into_iter().find(|id| node_with(&format!("starting node {id} with empty")).is_some())
+        let advice =
+            |id| [format!("starting node {id} with empty"), format!("empty the directories of voter {id}")];
+        let is_member =
+            |id: usize| self.node(id).probe().is_some_and(|it| it.is_ready() && !it.quorum().is_local);
+        if let Some(id) = self
+            .ids()
+            .into_iter()
+            .find(|id| !is_member(*id) && advice(*id).iter().any(|part| node_with(part).is_some()))
         {
             return Some(Remedy::EmptyNode(id));
         }
@@ -85,7 +87,7 @@ impl Cluster {
         {
             return Some(remedy);
         }
-        if self.must_abandon_timeline() || problem.contains(OVERLAP) {
+        if self.must_abandon_timeline() {
             return Some(Remedy::AbandonTimeline);
         }
         if RESTART.into_iter().find_map(node_with).is_some() {
@@ -113,19 +115,13 @@ impl Cluster {
             .any(|it| it.contains(&format!("{ABANDON_KEY}={timeline}")))
     }
 
-    /// The simulation's messages do not name the topic, so this tries the offset on each topic whose remote part has it.
     async fn delete_records(&mut self) {
-        let offset = |message: String| {
-            message.split_once("delete the records below ")?.1.trim().parse().ok().map(Offset)
+        let start = |message: String| {
+            let topic = message.split_once("-0, no chunk has offset")?.0.rsplit(' ').next()?.to_owned();
+            Some(((topic, PartitionIndex(0)), Offset(message.rsplit(' ').next()?.parse().ok()?)))
         };
-        let end =
-            self.ids().into_iter().flat_map(|id| self.messages(id)).find_map(offset).unwrap_or_default();
-        let replicas =
-            self.ids().into_iter().filter_map(|id| self.node(id).probe()).flat_map(|it| it.replicas());
-        let starts = replicas
-            .filter(|it| it.local_start >= end)
-            .map(|it| ((it.topic.to_string(), PartitionIndex(0)), end))
-            .collect();
+        let starts =
+            self.ids().into_iter().flat_map(|id| self.messages(id)).find_map(start).into_iter().collect();
         let admin = self.client.admin("administrator");
         self.call(async move { admin.delete_records(&starts).await }).await;
         // A follower may need two listings, each after a pause of 30 seconds. The caller waits for the second one.
@@ -145,8 +141,7 @@ impl Cluster {
             Remedy::EmptyNode(id)
             | Remedy::RestoreAgain(id)
             | Remedy::SetDirectoryId(id, _)
-            | Remedy::EmptyDirectory(id, _)
-            | Remedy::KeepLogs(id, _) => vec![id],
+            | Remedy::EmptyDirectory(id, _) => vec![id],
             _ => self.ids(),
         };
         let timeline = self.image().and_then(|image| Timeline::of(&image));
@@ -170,12 +165,6 @@ impl Cluster {
                 MetaProperties { directory_id, ..known }.write(&disk, dir).expect("the disk has no faults");
             }
             Remedy::EmptyDirectory(_, dir) => self.wipe(&ids, &[dir]),
-            Remedy::KeepLogs(id, dir) => {
-                self.node(id)
-                    .disk
-                    .remove_file(&Path::new(dir).join(".milena_history"))
-                    .expect("the file exists");
-            }
             Remedy::RestartAll => {}
             _ => self.wipe(&ids, self.dirs()),
         }
