@@ -88,14 +88,6 @@ fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     Ok(stamp.changed != stamp.modified || checkpoints.any(|it| is_copied(&dir.join(&it.name))))
 }
 
-/// Returns true if `cp -a` has written over the log of `segment`, but not over that file. A broker writes `partition.metadata` once.
-pub(crate) fn is_left_by_copy(disk: &dyn Disk, segment: &Path) -> bool {
-    let times = disk.file_times(segment).zip(disk.file_times(&segment.with_file_name("partition.metadata")));
-    times.is_some_and(|(own, copied)| {
-        own.changed == own.modified && copied.modified < own.modified && own.changed < copied.changed
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

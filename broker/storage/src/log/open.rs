@@ -23,8 +23,7 @@ use crate::aborted;
 use crate::dir::EPOCHS_FILE;
 use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
-use crate::segment::{ListedSegment, segment_path};
-use crate::stamp;
+use crate::segment::ListedSegment;
 
 /// An empty file that exists while the aborted index is being rebuilt.
 pub(super) const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
@@ -46,7 +45,7 @@ pub(super) fn open(
 ) -> Result<Log, StorageError> {
     disk.create_dir_all(dir).context("create", dir)?;
     let listing = Listing::read(&*disk, dir)?;
-    let options = check_later_segments(&*disk, dir, &listing, options);
+    let options = check_later_segments(&listing, options);
     let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(&listing, &options);
     if rebuilds {
         // Record the need for a rebuild before recovery runs. A missing offset index or time index may be the only sign that the
@@ -113,27 +112,18 @@ pub(super) fn open(
 
 /// A copy that is written over a later state of the log leaves the later segments in place. Returns options with which recovery
 /// finds the gap before them.
-fn check_later_segments(
-    disk: &dyn Disk,
-    dir: &Path,
-    listing: &Listing,
-    options: LogOpenOptions,
-) -> LogOpenOptions {
-    let point = options.recovery_point.unwrap_or_default();
-    let Some(last) = listing.segments.last().filter(|it| (it.base_offset, it.log_bytes) > (point, 0)) else {
+fn check_later_segments(listing: &Listing, options: LogOpenOptions) -> LogOpenOptions {
+    // Milena stores the size at a clean shutdown, which leaves no data above the recovery point.
+    let end = options.recovery_point.filter(|_| options.clean && options.size_bytes.is_some());
+    if listing
+        .segments
+        .last()
+        .zip(end)
+        .is_none_or(|(last, end)| (last.base_offset, last.log_bytes) <= (end, 0))
+    {
         return options;
-    };
-    let permits_gaps = options.may_have_gaps || options.cleaned_to > Some(point);
-    if permits_gaps && stamp::is_left_by_copy(disk, &segment_path(dir, last.base_offset, "log")) {
-        return LogOpenOptions {
-            clean: false,
-            may_have_gaps: false,
-            cleaned_to: options.cleaned_to.min(Some(point)),
-            ..options
-        };
     }
-    // A clean shutdown leaves no data above the recovery point.
-    LogOpenOptions { clean: options.clean && options.recovery_point.is_none(), ..options }
+    LogOpenOptions { clean: false, may_have_gaps: false, cleaned_to: options.cleaned_to.min(end), ..options }
 }
 
 fn recover<'a>(

@@ -74,6 +74,9 @@ impl Checkpoints {
             offsets.iter().flatten().for_each(|(key, offset)| checkpoints.set(file, key, *offset));
         }
         checkpoints.versions = checkpoints.was_absent.map(u64::from);
+        // A new directory gets this file too. Otherwise, `cp -a` of a copy would leave a later one, which explains any gap.
+        checkpoints.versions[File::CleanerOffsets as usize] =
+            checkpoints.versions[File::RecoveryPoints as usize];
         Ok(checkpoints)
     }
 

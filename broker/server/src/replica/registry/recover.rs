@@ -124,7 +124,12 @@ impl Inner {
         for dir in self.dirs.online().filter(|dir| !dir.has_log_list()) {
             // The next startup needs these files to distinguish a lost log from a log that never existed. The periodic checkpoint
             // task retries a failed write.
-            self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
+            self.write_checkpoints_in(
+                dir,
+                &hosted,
+                &[File::RecoveryPoints, File::HighWatermarks, File::CleanerOffsets],
+            )
+            .ok();
         }
         self.hosted.store(Arc::new(hosted));
         self.hosted.load().partitions().for_each(|partition| partition.dir().activity.add(partition.id()));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Claim, Journal, JournalName};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 
