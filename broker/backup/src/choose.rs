@@ -21,7 +21,7 @@ use std::sync::Arc;
 use futures::future::try_join;
 use milena_bucket::{Bucket, Opener};
 use milena_core::metadata::MetadataImage;
-use milena_core::remote::{Plan, Point, Timeline};
+use milena_core::remote::{MARGIN_MS_MAX, Plan, Point, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
 
 use super::ancestry::{Activity, Ancestry};
@@ -42,7 +42,10 @@ pub(super) async fn choose(
     backups.retain(|it| settings.timeline.as_ref().is_none_or(|timeline| it.timeline == *timeline));
     let mut searches =
         concurrently(READERS_MAX, backups.into_iter().map(|it| open(it, settings.time))).await?;
-    searches.retain(|(it, ancestry, _)| ancestry.began <= it.limit);
+    // A much earlier journal shows that the timeline began while a clock was ahead.
+    searches.retain(|(it, ancestry, newest)| {
+        ancestry.began <= it.limit || newest.is_some_and(|time| ancestry.began.ms_since(time) > MARGIN_MS_MAX)
+    });
     let activity: Activity = searches
         .iter()
         .filter_map(|(it, _, newest)| Some((it.backup.timeline.clone(), (*newest)?)))
@@ -56,7 +59,9 @@ pub(super) async fn choose(
         let origin = backup.plan().await?;
         // After a wrong clock, two timelines can have the requested time.
         let shares_time = |other: &&Timeline| {
-            newest.is_some() && ancestry.ahead.get(other).is_some_and(|end| *end > search.limit)
+            newest.is_some()
+                && **other < backup.timeline
+                && *ancestry.ahead.get(other).unwrap_or(&ancestry.began) > search.limit
         };
         if let Some(other) = activity.keys().find(shares_time) {
             return Err(

@@ -36,6 +36,16 @@ async fn time_that_two_timelines_have_needs_a_choice() {
 }
 
 #[tokio::test]
+async fn time_does_not_skip_a_timeline_that_began_while_the_clock_was_ahead() {
+    let memory = MemoryBucket::new(0);
+    mk_filled(&memory, [0..9, 0..9]).await;
+    let timeline = fill(mk_backup(&memory, 3600), [20..30, 20..30]).await.timeline;
+    assert_fails(restore(&memory, 40, until(taken_at(29))).await, "both have that time");
+    let settings = RestoreSettings { timeline: Some(timeline), ..until(taken_at(29)) };
+    assert_eq!(restore(&memory, 40, settings).await.unwrap().unwrap().point.time, at(29));
+}
+
+#[tokio::test]
 async fn timeline_with_a_conflict_needs_a_time() {
     let memory = MemoryBucket::new(0);
     let backup = mk_filled(&memory, [0..9, 0..9]).await;
