@@ -51,7 +51,7 @@ pub(super) fn settings(id: i32) -> Settings {
 pub(super) struct Node {
     pub(super) raft: Raft,
     pub(super) log: MemoryLog,
-    persisted: ElectionState,
+    pub(super) persisted: ElectionState,
     bootstrap: VoterSet,
     pub(super) is_up: bool,
     /// Counts the starts and crashes of the process. Responses to an earlier incarnation are dropped.
