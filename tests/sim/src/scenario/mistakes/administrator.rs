@@ -62,6 +62,8 @@ pub(super) struct Administrator {
     copies: Vec<ClusterCopy>,
     points: Vec<VerifiedPoint>,
     lacks_objects: bool,
+    /// True if this round has used [`Method::Cp`].
+    has_overwritten: bool,
     /// The nodes that have lost data in this round.
     changed: Vec<usize>,
     /// The records that must survive if a remedy confirms the loss of the others.
@@ -78,6 +80,7 @@ impl Administrator {
             copies,
             points,
             lacks_objects: false,
+            has_overwritten: false,
             changed: Vec::new(),
             fallback: Required::new(),
         }
@@ -117,6 +120,7 @@ impl Administrator {
             self.points.extend(self.cluster.audit_backup(self.lacks_objects).await?);
         }
         self.changed.clear();
+        self.has_overwritten = false;
         self.cluster.restored.clear();
         self.cluster.record_step(&format!("| {}", mistake.name()));
         match mistake {
@@ -141,7 +145,9 @@ impl Administrator {
         let mut emptied = BTreeSet::new();
         for _ in 0..REMEDIES_MAX {
             let Err(problem) = self.cluster.await_working().await else { return Ok(()) };
-            let Some(remedy) = self.cluster.find_remedy() else { return Err(problem) };
+            // The manual asks for an empty directory if the cluster does not work after `cp -a`.
+            let again = || std::mem::take(&mut self.has_overwritten).then_some(Remedy::RestoreAllAgain);
+            let Some(remedy) = self.cluster.find_remedy().or_else(again) else { return Err(problem) };
             let empties_unchanged = remedy == Remedy::EmptyAll
                 || matches!(remedy, Remedy::EmptyNode(id) if !self.changed.contains(&id));
             if empties_unchanged && !confirms_loss {
@@ -221,6 +227,7 @@ impl Administrator {
         let Selection { ids, dirs } = self.stop_some().await;
         let (method, mut copy) = (pick(&mut self.random, &Method::ALL), pick(&mut self.random, &self.copies));
         self.fallback = copy.records.clone();
+        self.has_overwritten = method == Method::Cp;
         for &id in &ids {
             self.put_back(&copy, id, &dirs, method);
             self.fallback.retain(|record| copy.records.contains(record));

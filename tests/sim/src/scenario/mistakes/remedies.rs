@@ -33,6 +33,7 @@ pub(super) enum Remedy {
     AbandonTimeline,
     /// Restores the last copy of this node again, into empty directories.
     RestoreAgain(usize),
+    RestoreAllAgain,
     /// Restarts this voter with its old directory id.
     SetDirectoryId(usize, Uuid),
     /// Deletes the records up to the end of a lost chunk.
@@ -154,9 +155,9 @@ impl Cluster {
                     tier.keys.extend(timeline.as_ref().map(|it| (ABANDON_KEY, it.to_string())))
                 });
             }
-            Remedy::RestoreAgain(id) => {
-                for ((_, dir), volume) in self.restored.iter().filter(|((node, _), _)| *node == id) {
-                    Method::NewFiles.restore(&self.node(id).disk, Path::new(dir), volume);
+            Remedy::RestoreAgain(_) | Remedy::RestoreAllAgain => {
+                for ((id, dir), volume) in self.restored.iter().filter(|((id, _), _)| ids.contains(id)) {
+                    Method::NewFiles.restore(&self.node(*id).disk, Path::new(dir), volume);
                 }
             }
             Remedy::SetDirectoryId(id, directory_id) => {
