@@ -133,7 +133,7 @@ fn cold_copy_over_later_segments_leaves_no_gap() {
 }
 
 fn copy_over_later_segments(policy: &str) {
-    let mut cluster = TestCluster::start(1, &[("log.cleanup.policy", policy)]).unwrap();
+    let mut cluster = TestCluster::start(1, &[]).unwrap();
     write_three_records(&cluster);
     cluster.stop(1);
     save(cluster.node(1));
@@ -146,8 +146,13 @@ fn copy_over_later_segments(policy: &str) {
     append(&cluster, PARTITION, 6..9);
     cluster.stop(1);
     put_back(CP, cluster.node(1));
+    cluster.configure(1, &[("log.cleanup.policy", policy)]).unwrap();
     cluster.restart(1).unwrap();
-    assert_eq!(append(&cluster, PARTITION, 3..6), 3);
+    assert_eq!(
+        eventually("the log end", TIMEOUT, || cluster.node(1).log_end(PARTITION).ok()?.ok()),
+        3,
+        "{policy}"
+    );
 }
 
 #[test]
