@@ -179,6 +179,16 @@ fn logs_stay_in_place_while_the_metadata_is_older_than_they_are() {
     assert_eq!(read(&cluster, PARTITION).len(), 3);
 }
 
+#[test]
+fn directory_of_an_earlier_version_gets_the_cleaner_checkpoint_that_its_copies_need() {
+    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    cluster.stop(1);
+    let path = cluster.node(1).dir().join("data/cleaner-offset-checkpoint");
+    std::fs::remove_file(&path).unwrap();
+    cluster.restart(1).unwrap();
+    assert!(path.exists());
+}
+
 fn await_isr(cluster: &TestCluster, count: usize) {
     let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == count);
     eventually("all replicas in sync", TIMEOUT, || is_full().then_some(()));

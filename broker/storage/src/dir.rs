@@ -281,12 +281,12 @@ pub fn read_high_watermarks(disk: &dyn Disk, dir: &Path) -> Result<Option<Offset
     read_offsets_if_exists(disk, &dir.join(HIGH_WATERMARKS))
 }
 
-/// Reads `cleaner-offset-checkpoint`. A missing or damaged file gives an empty map, so logs are compacted from their start.
+/// Reads `cleaner-offset-checkpoint`. A missing or damaged file gives `None`, so logs are compacted from their start.
 ///
 /// # Errors
 /// Disk errors.
-pub fn read_cleaner_offsets(disk: &dyn Disk, dir: &Path) -> Result<Offsets, StorageError> {
-    read_offsets(disk, &dir.join(CLEANER_OFFSETS))
+pub fn read_cleaner_offsets(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
+    read_offsets_if_exists(disk, &dir.join(CLEANER_OFFSETS))
 }
 
 /// Writes `cleaner-offset-checkpoint` durably.

@@ -30,14 +30,13 @@ impl File {
     pub(crate) const ALL: [Self; 4] =
         [Self::RecoveryPoints, Self::StartOffsets, Self::HighWatermarks, Self::CleanerOffsets];
 
-    /// Reads the file. Returns `None` if the recovery point file or the high watermark file is missing or corrupt, because
-    /// callers must distinguish that case from an empty file.
+    /// Reads the file. Returns `None` if it is missing or corrupt. For the start offsets, that case equals an empty file.
     fn read(self, disk: &dyn Disk, dir_path: &Path) -> Result<Option<Offsets>, StorageError> {
         match self {
             Self::RecoveryPoints => dir::read_recovery_points(disk, dir_path),
             Self::StartOffsets => dir::read_start_offsets(disk, dir_path).map(Some),
             Self::HighWatermarks => dir::read_high_watermarks(disk, dir_path),
-            Self::CleanerOffsets => dir::read_cleaner_offsets(disk, dir_path).map(Some),
+            Self::CleanerOffsets => dir::read_cleaner_offsets(disk, dir_path),
         }
     }
 
@@ -74,9 +73,6 @@ impl Checkpoints {
             offsets.iter().flatten().for_each(|(key, offset)| checkpoints.set(file, key, *offset));
         }
         checkpoints.versions = checkpoints.was_absent.map(u64::from);
-        // A new directory gets this file too. Otherwise, `cp -a` of a copy would leave a later one, which explains any gap.
-        checkpoints.versions[File::CleanerOffsets as usize] =
-            checkpoints.versions[File::RecoveryPoints as usize];
         Ok(checkpoints)
     }
 

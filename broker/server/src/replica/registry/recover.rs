@@ -124,12 +124,11 @@ impl Inner {
         for dir in self.dirs.online().filter(|dir| !dir.has_log_list()) {
             // The next startup needs these files to distinguish a lost log from a log that never existed. The periodic checkpoint
             // task retries a failed write.
-            self.write_checkpoints_in(
-                dir,
-                &hosted,
-                &[File::RecoveryPoints, File::HighWatermarks, File::CleanerOffsets],
-            )
-            .ok();
+            self.write_checkpoints_in(dir, &hosted, &[File::RecoveryPoints, File::HighWatermarks]).ok();
+        }
+        for dir in self.dirs.online().filter(|dir| dir.checkpoints().was_absent(File::CleanerOffsets)) {
+            // `cp -a` of a copy without this file would leave a later one, which explains any gap. The next start retries a failure.
+            self.write_checkpoints_in(dir, &hosted, &[File::CleanerOffsets]).ok();
         }
         self.hosted.store(Arc::new(hosted));
         self.hosted.load().partitions().for_each(|partition| partition.dir().activity.add(partition.id()));
