@@ -116,7 +116,10 @@ fn end_that_the_last_segment_cannot_have_is_not_trusted() {
 fn empty_segments_need_no_indexes() {
     let (disk, options) = mk_stopped();
     [16, 20].into_iter().for_each(|base_offset| overwrite(&disk, &segment_file(base_offset, "log"), 0, b""));
-    let disk = disk.crash(Survival::All);
+    let end = open(&disk.crash(Survival::All), options).end_offset();
+    assert_eq!(end, Offset(16), "a segment above the end at shutdown is left from a later state");
+    let (disk, options) =
+        (disk.crash(Survival::All), LogOpenOptions { recovery_point: Some(Offset(20)), ..options });
     disk.inject_error(Call::Sync, Some(IO_ERROR));
     assert_eq!(open(&disk, options).end_offset(), Offset(20), "nothing is rebuilt, so nothing is synced");
 }
