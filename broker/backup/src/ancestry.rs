@@ -19,7 +19,7 @@ const WATCHED_MAX: usize = 3;
 /// The time of the newest journal of each timeline that has one.
 pub(super) type Activity = BTreeMap<Timeline, Timestamp>;
 
-/// What a controller saw when it began a timeline.
+/// The times that a controller saw when it began a timeline.
 #[derive(Debug, Clone)]
 pub struct Ancestry {
     /// The controller's time.

@@ -18,7 +18,7 @@ const UPLOAD_MS: i64 = 500;
 /// Brokers that keep writing for this time are not being stopped. They own the URL, also when they pause later.
 const OWNED_AFTER_MS: i64 = 120_000;
 
-/// What the attempts of one process to begin a timeline have seen of other writers.
+/// The other writers of a URL, as one process has seen them in its attempts to begin a timeline.
 #[derive(Debug, Default)]
 pub struct OtherWriters {
     first_seen: Option<Timestamp>,
