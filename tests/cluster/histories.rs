@@ -42,6 +42,34 @@ fn broker_keeps_its_metadata_while_the_controller_runs_on_an_empty_mount_point()
 }
 
 #[test]
+fn broker_discards_the_control_records_of_a_controller_that_ran_on_an_empty_mount_point() {
+    let mut cluster = TestCluster::prepare_dynamic(&[Role::Controller, Role::Broker], &[]).unwrap();
+    for _ in 0..2 {
+        cluster.restart(1).unwrap();
+        cluster.stop(1);
+    }
+    save(cluster.node(1));
+    wipe(cluster.node(1));
+    // The controller cannot search this bucket for a backup, so it writes only one control batch in each epoch.
+    for _ in 0..2 {
+        cluster.kill(1);
+        cluster.launch_with(1, &[("KAFKA_OBJECT_STORAGE_URL", "file:///dev/null/bucket")]).unwrap();
+        await_not_ready(cluster.node(1), "bucket");
+    }
+    cluster.launch(2).unwrap();
+    let segment = "data/__cluster_metadata-0/00000000000000000000.log";
+    let log =
+        |cluster: &TestCluster, id| std::fs::read(cluster.node(id).dir().join(segment)).unwrap_or_default();
+    eventually("the control records", TIMEOUT, || (log(&cluster, 2) == log(&cluster, 1)).then_some(()));
+
+    cluster.kill(1);
+    put_back(RSYNC, cluster.node(1));
+    cluster.start_all().unwrap();
+    let fetched = log(&cluster, 2);
+    assert!(log(&cluster, 1).starts_with(&fetched));
+}
+
+#[test]
 fn only_voter_from_an_old_copy_continues_with_the_metadata_log_of_a_broker() {
     for tool in [CP, RSYNC] {
         let mut cluster = start_controller_and_broker();

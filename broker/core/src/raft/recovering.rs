@@ -69,6 +69,12 @@ impl Raft {
         self.recovering.is_some()
     }
 
+    /// Forgets the commit offset of a follower that has emptied its log. [`super::Input::Truncated`] must be the next input.
+    pub fn begin_recovery(&mut self) {
+        (self.committed, self.settings.committed) = (Offset::ZERO, Offset::ZERO);
+        self.recovering.get_or_insert_default();
+    }
+
     /// Restricts a recovering voter from the next step on.
     pub fn set_survey(&mut self, survey: Survey) {
         if let Some(recovering) = &mut self.recovering {

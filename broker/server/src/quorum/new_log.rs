@@ -69,7 +69,7 @@ pub(super) fn mark_if_new(disk: &dyn Disk, config: &Config, directory: &Path) ->
     }
     if is_new || is_restored {
         disk.create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
-        write(disk, &directory.join(MARKER_FILE), b"")?;
+        mark(disk, directory)?;
     }
     stamp::open(disk, &config.metadata_dir)?;
     if is_own_other != Some(false) {
@@ -112,6 +112,11 @@ fn unless_broken<T>(result: Result<T, StorageError>) -> Result<Option<T>, Storag
 
 fn write(disk: &dyn Disk, path: &Path, contents: &[u8]) -> anyhow::Result<()> {
     disk.replace(path, contents, true).with_context(|| format!("write {}", path.display()))
+}
+
+/// Creates the marker file.
+pub(super) fn mark(disk: &dyn Disk, dir: &Path) -> anyhow::Result<()> {
+    write(disk, &dir.join(MARKER_FILE), b"")
 }
 
 /// Returns true if the marker file exists.

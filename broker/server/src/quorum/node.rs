@@ -24,6 +24,7 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use milena_core::config::broker::quorum;
 use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
 use milena_core::machine::{CallId, Machine, Outcome};
@@ -92,6 +93,8 @@ pub(super) struct Node {
     activate_at: Option<Offset>,
     /// The epoch in which this node leads and waits for [`Node::bootstrap`].
     restore_epoch: Option<LeaderEpoch>,
+    /// The epoch in which this run has fetched offset 0.
+    first_fetch_epoch: Option<LeaderEpoch>,
     /// `None` without backups, and until this node has caught up once: the batches before that can have any age.
     leader_clock: Option<LeaderClock>,
     election_file: ElectionFile,
@@ -141,6 +144,7 @@ impl Node {
             controller: None,
             activate_at: None,
             restore_epoch: None,
+            first_fetch_epoch: None,
             leader_clock: None,
             election_file,
             committed_file,
@@ -321,18 +325,8 @@ impl Node {
             }
             Output::Resigned => self.step_down(),
             Output::AppendVoters(voters) => self.append_voters(voters, now, inputs)?,
-            Output::Append(bytes) => match self.log.append_fetched(bytes.clone(), self.raft.epoch(), now)? {
-                Some(voter_sets) => {
-                    if let Some(clock) = &mut self.leader_clock {
-                        self.actions.extend(clock.observe(bytes, self.raft.epoch(), now).map(Action::Clock));
-                    }
-                    inputs.extend(
-                        voter_sets.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }),
-                    );
-                    inputs.push_back(Input::Flushed(self.log.end()));
-                }
-                None => inputs.push_back(Input::Rejected),
-            },
+            Output::Append(bytes) if self.must_fetch_from_start(&bytes)? => self.discard_log(inputs)?,
+            Output::Append(bytes) => self.append_fetched(bytes, now, inputs)?,
             Output::Truncate(end) => {
                 debug_assert!(self.controller.is_none(), "an active controller does not truncate");
                 let end = self.log.truncate(end)?;
@@ -353,6 +347,27 @@ impl Node {
             Output::Diverged(offset) => self.on_diverged(offset)?,
             Output::Fail(reason) => anyhow::bail!(reason),
         }
+        Ok(())
+    }
+
+    fn append_fetched(
+        &mut self,
+        bytes: Bytes,
+        now: Timestamp,
+        inputs: &mut VecDeque<Input>,
+    ) -> anyhow::Result<()> {
+        if self.log.end().offset == Offset::ZERO {
+            self.first_fetch_epoch = Some(self.raft.epoch());
+        }
+        let Some(voter_sets) = self.log.append_fetched(bytes.clone(), self.raft.epoch(), now)? else {
+            inputs.push_back(Input::Rejected);
+            return Ok(());
+        };
+        if let Some(clock) = &mut self.leader_clock {
+            self.actions.extend(clock.observe(bytes, self.raft.epoch(), now).map(Action::Clock));
+        }
+        inputs.extend(voter_sets.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }));
+        inputs.push_back(Input::Flushed(self.log.end()));
         Ok(())
     }
 
