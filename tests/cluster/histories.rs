@@ -217,6 +217,32 @@ fn directory_of_an_earlier_version_gets_the_cleaner_checkpoint_that_its_copies_n
     assert!(path.exists());
 }
 
+#[test]
+fn copy_over_segments_with_other_base_offsets_is_rejected() {
+    let mut cluster = TestCluster::start(1, &[("log.index.size.max.bytes", "12")]).unwrap();
+    write_three_records(&cluster);
+    append(&cluster, PARTITION, 3..6);
+    cluster.stop(1);
+    save(cluster.node(1));
+    wipe(cluster.node(1));
+    cluster.restart(1).unwrap();
+    create_topic(&cluster, PARTITION.0, &[]);
+    append(&cluster, PARTITION, 10..11);
+    append(&cluster, PARTITION, 11..20);
+    cluster.stop(1);
+    put_back(CP, cluster.node(1));
+    for _ in 0..2 {
+        cluster.launch(1).unwrap();
+        eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
+        assert!(
+            cluster.node(1).lines().iter().any(|line| line.contains("orders-0/00000000000000000001.log"))
+        );
+    }
+    put_back(RSYNC, cluster.node(1));
+    cluster.restart(1).unwrap();
+    assert_eq!(read(&cluster, PARTITION).len(), 6);
+}
+
 fn await_isr(cluster: &TestCluster, count: usize) {
     let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == count);
     eventually("all replicas in sync", TIMEOUT, || is_full().then_some(()));

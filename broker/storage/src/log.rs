@@ -43,6 +43,7 @@ mod flush;
 mod listing;
 mod loss;
 mod open;
+pub(crate) mod overlap;
 mod pending_deletes;
 mod read;
 mod recover;

@@ -9,7 +9,7 @@ use super::clean::swap;
 use super::loss::{LOSS_MARKER, PREALLOCATION_MARKER};
 use super::open::REBUILD_MARKER;
 use super::remote::REMOTE_FILE;
-use crate::disk::{Disk, remove_if_exists};
+use crate::disk::{DirEntry, Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::producers;
 use crate::segment::{EXTENSIONS, ListedSegment, parse_base_offset, segment_path};
@@ -37,29 +37,10 @@ impl Listing {
         if swap::recover_leftovers(disk, dir, &entries)? {
             entries = disk.list(dir).context("list", dir)?;
         }
-        let mut sizes = BTreeMap::<Offset, [Option<u64>; EXTENSIONS.len()]>::new();
-        for entry in &entries {
-            for (index, extension) in EXTENSIONS.iter().enumerate() {
-                if let Some(base_offset) = parse_base_offset(&entry.name, extension) {
-                    sizes.entry(base_offset).or_default()[index] = Some(entry.size_bytes);
-                }
-            }
-        }
-        let mut segments = Vec::new();
-        for (base_offset, [log_bytes, index_bytes, time_index_bytes, aborted_index_bytes]) in sizes {
+        let (segments, without_log) = segments(&entries);
+        for base_offset in without_log {
             let remove = |extension| remove_if_exists(disk, &segment_path(dir, base_offset, extension));
-            match log_bytes {
-                Some(log_bytes) => {
-                    segments.push(ListedSegment {
-                        base_offset,
-                        log_bytes,
-                        index_bytes,
-                        time_index_bytes,
-                        aborted_index_bytes,
-                    });
-                }
-                None => EXTENSIONS.into_iter().try_for_each(remove)?,
-            }
+            EXTENSIONS.into_iter().try_for_each(remove)?;
         }
         Ok(Self {
             segments,
@@ -73,4 +54,32 @@ impl Listing {
             has_remote_file: entries.iter().any(|entry| entry.name == REMOTE_FILE),
         })
     }
+}
+
+/// Returns the segments in order, and the base offsets that have only indexes.
+pub(super) fn segments(entries: &[DirEntry]) -> (Vec<ListedSegment>, Vec<Offset>) {
+    let mut sizes = BTreeMap::<Offset, [Option<u64>; EXTENSIONS.len()]>::new();
+    for entry in entries {
+        for (index, extension) in EXTENSIONS.iter().enumerate() {
+            if let Some(base_offset) = parse_base_offset(&entry.name, extension) {
+                sizes.entry(base_offset).or_default()[index] = Some(entry.size_bytes);
+            }
+        }
+    }
+    let (mut segments, mut without_log) = (Vec::new(), Vec::new());
+    for (base_offset, [log_bytes, index_bytes, time_index_bytes, aborted_index_bytes]) in sizes {
+        match log_bytes {
+            Some(log_bytes) => {
+                segments.push(ListedSegment {
+                    base_offset,
+                    log_bytes,
+                    index_bytes,
+                    time_index_bytes,
+                    aborted_index_bytes,
+                });
+            }
+            None => without_log.push(base_offset),
+        }
+    }
+    (segments, without_log)
 }
