@@ -170,26 +170,8 @@ impl MetadataLog {
         LogEnd { offset, epoch: self.log.epoch_of(Offset(offset.0 - 1)).unwrap_or_else(snapshot_epoch) }
     }
 
-    /// Returns true if the log has control records, but no other records and no snapshot of them.
-    pub(super) fn has_only_control_records(&self) -> anyhow::Result<bool> {
-        if self.snapshots.latest().is_some_and(|id| id.offset > Offset::ZERO) {
-            return Ok(false);
-        }
-        let mut next = Offset::ZERO;
-        while let Some(bytes) = self.read_committed(next, self.log.end_offset())? {
-            for batch in batches(bytes) {
-                let batch = batch.context("the metadata log is damaged")?;
-                if !batch.header().attributes.is_control() {
-                    return Ok(false);
-                }
-                next = batch.header().next_offset();
-            }
-        }
-        Ok(next > Offset::ZERO)
-    }
-
     /// Reads complete batches starting at `next`. Returns `None` once `next` reaches `end`.
-    fn read_committed(&self, next: Offset, end: Offset) -> anyhow::Result<Option<Bytes>> {
+    pub(super) fn read_committed(&self, next: Offset, end: Offset) -> anyhow::Result<Option<Bytes>> {
         if next >= end {
             return Ok(None);
         }

@@ -15,6 +15,7 @@
 //! Requests that arrive during a flush share the next flush.
 
 mod bootstrap;
+mod fetched;
 mod history;
 mod levels;
 mod stalls;
@@ -24,7 +25,6 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use milena_core::config::broker::quorum;
 use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
 use milena_core::machine::{CallId, Machine, Outcome};
@@ -325,7 +325,6 @@ impl Node {
             }
             Output::Resigned => self.step_down(),
             Output::AppendVoters(voters) => self.append_voters(voters, now, inputs)?,
-            Output::Append(bytes) if self.must_fetch_from_start(&bytes)? => self.discard_log(inputs)?,
             Output::Append(bytes) => self.append_fetched(bytes, now, inputs)?,
             Output::Truncate(end) => {
                 debug_assert!(self.controller.is_none(), "an active controller does not truncate");
@@ -347,27 +346,6 @@ impl Node {
             Output::Diverged(offset) => self.on_diverged(offset)?,
             Output::Fail(reason) => anyhow::bail!(reason),
         }
-        Ok(())
-    }
-
-    fn append_fetched(
-        &mut self,
-        bytes: Bytes,
-        now: Timestamp,
-        inputs: &mut VecDeque<Input>,
-    ) -> anyhow::Result<()> {
-        if self.log.end().offset == Offset::ZERO {
-            self.first_fetch_epoch = Some(self.raft.epoch());
-        }
-        let Some(voter_sets) = self.log.append_fetched(bytes.clone(), self.raft.epoch(), now)? else {
-            inputs.push_back(Input::Rejected);
-            return Ok(());
-        };
-        if let Some(clock) = &mut self.leader_clock {
-            self.actions.extend(clock.observe(bytes, self.raft.epoch(), now).map(Action::Clock));
-        }
-        inputs.extend(voter_sets.into_iter().map(|(offset, voters)| Input::Voters { offset, voters }));
-        inputs.push_back(Input::Flushed(self.log.end()));
         Ok(())
     }
 
