@@ -5,7 +5,7 @@ use milena_core::remote::Timeline;
 
 use super::clients::{self, TIERED_LANE, TOPICS};
 use super::cluster::Cluster;
-use crate::counters::recent_warnings;
+use crate::counters::{last_warning, recent_warnings};
 use crate::{checks, clock};
 
 /// The time limit of each condition. It is longer than the time for which a warning counts as recent.
@@ -73,7 +73,12 @@ impl Cluster {
 
     /// Returns the error of the node's last exit, and then its recent warnings.
     pub(super) fn messages(&self, id: usize) -> impl Iterator<Item = String> {
-        self.exits.get(&id).cloned().into_iter().chain(recent_warnings(self.node(id).host))
+        let node = self.node(id);
+        // A search for a backup can take so long that its previous error is no longer recent.
+        let is_waiting = node.probe().is_some_and(|it| !it.is_ready());
+        let restore =
+            Some(last_warning(node.host)).filter(|it| is_waiting && it.contains("the cluster waits"));
+        self.exits.get(&id).cloned().into_iter().chain(recent_warnings(node.host)).chain(restore)
     }
 
     /// Adds the first message of each node to `summary`.
