@@ -45,7 +45,10 @@ fn broker_keeps_its_metadata_while_the_controller_runs_on_an_empty_mount_point()
 fn broker_discards_the_control_records_of_a_controller_that_ran_on_an_empty_mount_point() {
     let mut cluster = TestCluster::prepare_dynamic(&[Role::Controller, Role::Broker], &[]).unwrap();
     for _ in 0..2 {
-        cluster.restart(1).unwrap();
+        cluster.launch(1).unwrap();
+        eventually("a ready controller", TIMEOUT, || {
+            cluster.node(1).page("/readyz").ok().filter(|it| it.0 == 200)
+        });
         cluster.stop(1);
     }
     save(cluster.node(1));
