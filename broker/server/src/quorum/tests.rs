@@ -130,8 +130,8 @@ async fn acknowledged_changes_survive_a_machine_crash() {
         assert!(create(&quorum, "a").await && create(&quorum, "b").await);
         assert!(!create(&quorum, "a").await, "the topic already exists");
         let (identity, epoch_before) = (quorum.identity().clone(), epoch(&quorum));
-        quorum.stop().await;
         let disk = Arc::new(disk.crash(Survival::None));
+        quorum.stop().await;
         let quorum = start(&config, &disk).await;
         assert_eq!(names(&quorum.image()), ["a", "b"]);
         assert_eq!(quorum.identity().cluster_id, identity.cluster_id);

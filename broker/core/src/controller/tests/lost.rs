@@ -184,3 +184,14 @@ fn unclean_election_prefers_an_incomplete_log_to_none() {
     cluster.elect(1, 0).unwrap();
     assert_eq!(cluster.state(0), (2, vec![2], vec![]));
 }
+
+#[test]
+fn last_known_leader_is_elected_when_no_log_is_complete() {
+    let mut cluster = Cluster::with_two_directories();
+    for (id, report) in [(3, LOST), (2, INCOMPLETE), (1, INCOMPLETE)] {
+        cluster.assign(id, report, None, 0).unwrap();
+    }
+    assert_eq!(cluster.state(0), (-1, vec![], vec![]));
+    cluster.assign(1, directory(1), None, 0).unwrap();
+    assert_eq!(cluster.state(0), (1, vec![1], vec![]));
+}

@@ -152,3 +152,27 @@ fn stall_ends_all_waits_and_reports_no_unsynced_record() {
         assert_eq!(repeated, Err(StepError::Rejected(at(2))));
     });
 }
+
+#[tokio::test]
+async fn leader_and_followers_do_not_wait_for_each_others_sync() {
+    let disk = MemDisk::new();
+    let leader = mk_partition(&disk, |config| config.flush_messages = 1);
+    lead(&leader, 1, &[1, 2]);
+    // No background flush starts.
+    leader.is_flushing.store(true, std::sync::atomic::Ordering::Relaxed);
+    let options = ProduceOptions { acks_all: false, ..ACKS_ALL };
+    let appended = leader.produce(mk_batch(0, &["x"]).into_bytes(), options).unwrap();
+    let fetch = ReadRequest { isolation: Isolation::LogEnd, ..ReadRequest::new(Offset(0), 1 << 20) };
+    assert!(!leader.read(&fetch).unwrap().records.is_empty());
+    assert!(leader.durable(&appended).now_or_never().is_none());
+    leader.flush().unwrap();
+    assert_eq!(leader.durable(&appended).now_or_never(), Some(Ok(())));
+    assert_eq!((leader.high_watermark().0, end_after_power_loss(&disk)), (0, 1));
+}
+
+#[test]
+fn follower_does_not_copy_a_batch_above_the_current_epoch() {
+    let follower = mk_follower(&MemDisk::new(), i64::MAX);
+    follower.append_fetched(mk_fetched(0, 2, "x"), EPOCH).unwrap();
+    assert_eq!(follower.append_fetched(mk_fetched(1, 3, "x"), EPOCH), Ok(at(1)));
+}

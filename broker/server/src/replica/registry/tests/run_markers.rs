@@ -293,3 +293,15 @@ async fn marker_of_a_killed_run_does_not_truncate_the_logs_of_kafka() {
         assert!(!only_partition(&next).log().has_lost_batches(), "{case}");
     }
 }
+
+#[tokio::test]
+async fn kill_is_unclean_until_the_marker_is_written() {
+    let disk = MemDisk::new();
+    let partitions = mk_running(&disk).await;
+    disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    partitions.mark_run(run(9)).await;
+    disk.inject_error(Call::Write, None);
+    assert_eq!(start(&disk.crash(Survival::All)).last_run(), None);
+    partitions.report_failures();
+    assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(run(9)));
+}
