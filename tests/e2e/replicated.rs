@@ -179,13 +179,13 @@ fn broker_of_a_drained_node_returns_after_uncordon() -> Result<()> {
         ensure!(fixture::nodes()? < 3 || (zones.len() == 6 && everywhere), "not in three zones: {zones:?}");
         under_load(&kafka, TOPIC, || {
             with_operator_killed("node drained and back", Duration::from_secs(8), || {
-                drain_and_uncordon(fixture)
+                drain_and_uncordon(fixture, || Ok(()))
             })
         })
     })
 }
 
-fn drain_and_uncordon(fixture: &Fixture) -> Result<()> {
+fn drain_and_uncordon(fixture: &Fixture, while_pending: impl FnOnce() -> Result<()>) -> Result<()> {
     let node = fixture.namespace.field("pod/demo-broker-1", "{.spec.nodeName}")?;
     let uid = fixture.namespace.field("pod/demo-broker-1", "{.metadata.uid}")?;
     let broker = "--pod-selector=statefulset.kubernetes.io/pod-name=demo-broker-1";
@@ -198,8 +198,9 @@ fn drain_and_uncordon(fixture: &Fixture) -> Result<()> {
             Ok(Some(()))
         })
     });
+    let result = pending.and_then(|()| while_pending());
     run("kubectl", &["uncordon", &node])?;
-    pending?;
+    result?;
     await_brokers(fixture)
 }
 
@@ -297,6 +298,8 @@ mod slow {
     fn commands_of_the_manual_replace_a_volume_under_load() -> Result<()> {
         let blocks: [_; 2] =
             manual::blocks("operations/recover-a-node.md", "Replace a lost volume on Kubernetes");
+        let [lost_node] =
+            manual::blocks("operations/recover-a-node.md", "Replace a broker whose Kubernetes node is gone");
         let plugins = tempfile::tempdir()?;
         std::os::unix::fs::symlink(paths::binary("milena"), plugins.path().join("kubectl-milena"))?;
         Fixture::new("replace")?.check(|fixture| {
@@ -308,11 +311,20 @@ mod slow {
                 r#"PATH="{path}:$PATH"; kubectl() {{ timeout {limit} kubectl "$1" --namespace {namespace} "${{@:2}}"; }}"#
             );
             let uid = || fixture.namespace.field("pvc/data-demo-broker-1", "{.metadata.uid}");
-            let before = uid()?;
-            under_load(&fixture.kafka()?, TOPIC, || {
-                run("bash", &["-euc", &format!("{prelude}\n{}", blocks.concat())])?;
+            let replace_volume = |commands: &str| {
+                let before = uid()?;
+                run("bash", &["-euc", &format!("{prelude}\n{commands}")])?;
                 eventually(LIMIT, "a new PVC", || Ok((uid()? != before).then_some(())))?;
                 await_brokers(fixture)
+            };
+            under_load(&fixture.kafka()?, TOPIC, || {
+                replace_volume(&blocks.concat())?;
+                // Later tests need the broker's node, so it is only drained. The commands delete a Node without a machine.
+                drain_and_uncordon(fixture, || {
+                    let node = "apiVersion: v1\nkind: Node\nmetadata: {name: worker-2}\nspec: {unschedulable: true}";
+                    fixture.namespace.kubectl_with_input(&["create", "--filename=-"], node)?;
+                    replace_volume(&lost_node)
+                })
             })
         })
     }
