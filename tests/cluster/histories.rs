@@ -54,10 +54,11 @@ fn broker_discards_the_control_records_of_a_controller_that_ran_on_an_empty_moun
     save(cluster.node(1));
     wipe(cluster.node(1));
     // The controller cannot search this bucket for a backup, so it writes only one control batch in each epoch.
-    for _ in 0..2 {
+    for epoch in 1..=2 {
         cluster.kill(1);
         cluster.launch_with(1, &[("KAFKA_OBJECT_STORAGE_URL", "file:///dev/null/bucket")]).unwrap();
-        await_not_ready(cluster.node(1), "bucket");
+        let leads = |line: &String| line.contains(&format!("leads the metadata quorum epoch={epoch}"));
+        eventually("a leader", TIMEOUT, || cluster.node(1).lines().into_iter().find(leads));
     }
     cluster.launch(2).unwrap();
     let segment = "data/__cluster_metadata-0/00000000000000000000.log";
