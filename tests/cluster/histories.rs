@@ -235,16 +235,44 @@ fn copy_over_segments_with_other_base_offsets_is_rejected() {
     append(&cluster, PARTITION, 11..20);
     cluster.stop(1);
     put_back(CP, cluster.node(1));
+    restore_after_rejection(&mut cluster, "orders-0/00000000000000000001.log");
+    assert_eq!(read(&cluster, PARTITION).len(), 6);
+}
+
+#[test]
+fn later_segment_that_continues_a_copy_is_not_served() {
+    for is_hot in [false, true] {
+        let mut cluster = TestCluster::start(1, &[("log.index.size.max.bytes", "12")]).unwrap();
+        write_three_records(&cluster);
+        if is_hot {
+            cluster.kill(1)
+        } else {
+            cluster.stop(1)
+        }
+        save(cluster.node(1));
+        cluster.restart(1).unwrap();
+        append(&cluster, PARTITION, 3..6);
+        cluster.stop(1);
+        put_back(CP, cluster.node(1));
+        if is_hot {
+            restore_after_rejection(&mut cluster, "orders-0/00000000000000000003.log");
+        } else {
+            cluster.restart(1).unwrap();
+        }
+        assert_eq!(read(&cluster, PARTITION).len(), 3);
+    }
+}
+
+fn restore_after_rejection(cluster: &mut TestCluster, segment: &str) {
     for _ in 0..2 {
         cluster.launch(1).unwrap();
         eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
-        assert!(
-            cluster.node(1).lines().iter().any(|line| line.contains("orders-0/00000000000000000001.log"))
-        );
+        eventually("the reason", TIMEOUT, || {
+            cluster.node(1).lines().into_iter().find(|line| line.contains(segment))
+        });
     }
     put_back(RSYNC, cluster.node(1));
     cluster.restart(1).unwrap();
-    assert_eq!(read(&cluster, PARTITION).len(), 6);
 }
 
 fn await_isr(cluster: &TestCluster, count: usize) {

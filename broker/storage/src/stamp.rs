@@ -10,7 +10,7 @@ use crate::checked_line;
 use crate::dir::{CleanShutdown, PartitionKey, read_optional};
 use crate::disk::{DirEntry, Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
-use crate::log::overlap;
+use crate::log::leftovers;
 use crate::run_marker::BrokerRun;
 
 const STAMP: &str = ".milena_stamp";
@@ -22,7 +22,8 @@ const ROUNDING: Duration = Duration::from_millis(1);
 /// Returns true if the directory was restored. For a copy of a running broker, also invalidates the markers of its last run.
 ///
 /// # Errors
-/// Disk errors, and [`StorageError::Corrupt`] if restored segments overlap. The call can be repeated until [`open`] is called.
+/// Disk errors, and [`StorageError::Corrupt`] if a restored log has segments that are not part of the copy. The call can be
+/// repeated until [`open`] is called.
 pub fn detect_restore(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let contents = read_optional(disk, &dir.join(STAMP))?.unwrap_or_default();
     let line = contents.get(..checked_line::BYTES).and_then(checked_line::decode);
@@ -30,7 +31,8 @@ pub fn detect_restore(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError>
     let is_restored = disk.file_id(&dir.join(STAMP)).as_deref() != Some(id)
         || (state == OPEN && has_copied_file(disk, dir)?);
     if is_restored {
-        logs(dir, &disk.list(dir).context("list", dir)?).try_for_each(|log| overlap::check(disk, &log))?;
+        logs(dir, &disk.list(dir).context("list", dir)?)
+            .try_for_each(|log| leftovers::check(disk, &log, state == OPEN))?;
     }
     if is_restored && state == OPEN {
         BrokerRun::revoke(disk, dir)?;
