@@ -49,16 +49,18 @@ fn broker_discards_the_control_records_of_a_controller_that_ran_on_an_empty_moun
         eventually("a ready controller", TIMEOUT, || {
             cluster.node(1).page("/readyz").ok().filter(|it| it.0 == 200)
         });
-        cluster.stop(1);
+        cluster.kill(1);
     }
     save(cluster.node(1));
     wipe(cluster.node(1));
     // The controller cannot search this bucket for a backup, so it writes only one control batch in each epoch.
-    for epoch in 1..=2 {
+    for earlier_runs in 2..4 {
         cluster.kill(1);
         cluster.launch_with(1, &[("KAFKA_OBJECT_STORAGE_URL", "file:///dev/null/bucket")]).unwrap();
-        let leads = |line: &String| line.contains(&format!("leads the metadata quorum epoch={epoch}"));
-        eventually("a leader", TIMEOUT, || cluster.node(1).lines().into_iter().find(leads));
+        let leads = |line: &String| line.contains("this node leads");
+        eventually("a leader", TIMEOUT, || {
+            cluster.node(1).lines().into_iter().filter(leads).nth(earlier_runs)
+        });
     }
     cluster.launch(2).unwrap();
     let segment = "data/__cluster_metadata-0/00000000000000000000.log";
@@ -70,7 +72,7 @@ fn broker_discards_the_control_records_of_a_controller_that_ran_on_an_empty_moun
     put_back(RSYNC, cluster.node(1));
     cluster.start_all().unwrap();
     let fetched = log(&cluster, 2);
-    assert!(log(&cluster, 1).starts_with(&fetched));
+    assert!(!fetched.is_empty() && log(&cluster, 1).starts_with(&fetched));
 }
 
 #[test]
