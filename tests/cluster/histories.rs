@@ -256,12 +256,27 @@ fn later_segment_that_continues_a_copy_is_not_served() {
         append(&cluster, PARTITION, 3..6);
         cluster.stop(1);
         put_back(CP, cluster.node(1));
-        if is_hot {
-            restore_after_rejection(&mut cluster, "orders-0/00000000000000000003.log");
-        } else {
-            cluster.restart(1).unwrap();
-        }
+        restore_after_rejection(&mut cluster, "orders-0/00000000000000000003.log");
         assert_eq!(read(&cluster, PARTITION).len(), 3);
+    }
+}
+
+#[test]
+fn newer_log_in_a_cold_copy_is_kept_without_a_stamp_or_without_the_sizes() {
+    for file in [".milena_stamp", ".milena_log_sizes"] {
+        let mut cluster = TestCluster::start(1, &[("log.index.size.max.bytes", "12")]).unwrap();
+        write_three_records(&cluster);
+        cluster.stop(1);
+        save(cluster.node(1));
+        cluster.restart(1).unwrap();
+        append(&cluster, PARTITION, 3..6);
+        cluster.stop(1);
+        let dir = cluster.node(1).dir();
+        copy(RSYNC, &dir.join("data/orders-0"), &dir.join("copy/orders-0"));
+        put_back(RSYNC, cluster.node(1));
+        std::fs::remove_file(dir.join("data").join(file)).unwrap();
+        cluster.restart(1).unwrap();
+        assert_eq!(read(&cluster, PARTITION).len(), 6, "{file}");
     }
 }
 

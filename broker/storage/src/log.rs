@@ -127,8 +127,6 @@ pub struct LogOpenOptions {
     /// [`Log::size_bytes`] at the clean shutdown. If this value is `None` or differs from the actual size, the log end offset is
     /// read from the last segment.
     pub size_bytes: Option<u64>,
-    /// The end of a copy that was written over this log. A segment that begins here is not part of the log.
-    pub copy_end: Option<Offset>,
     /// Whether to rebuild the whole aborted index from the transaction markers.
     pub rebuilds_aborted_index: bool,
     /// True if the machine has not lost power since the last recovery. Only the last write can then be partial.

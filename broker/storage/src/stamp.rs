@@ -3,12 +3,12 @@
 //! It has its own file id, and whether the directory is open. Each start and each shutdown creates a new file, so an earlier
 //! stamp has the wrong id. After a kill, a copy from the last run has the right one. The file times then show the restore.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use crate::checked_line;
 use crate::dir::{CleanShutdown, PartitionKey, read_optional};
-use crate::disk::{DirEntry, Disk, Open, remove_if_exists};
+use crate::disk::{Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::log::leftovers;
 use crate::run_marker::BrokerRun;
@@ -31,8 +31,7 @@ pub fn detect_restore(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError>
     let is_restored = disk.file_id(&dir.join(STAMP)).as_deref() != Some(id)
         || (state == OPEN && has_copied_file(disk, dir)?);
     if is_restored {
-        logs(dir, &disk.list(dir).context("list", dir)?)
-            .try_for_each(|log| leftovers::check(disk, &log, state == OPEN))?;
+        leftovers::check(disk, dir, state == OPEN)?;
     }
     if is_restored && state == OPEN {
         BrokerRun::revoke(disk, dir)?;
@@ -82,7 +81,8 @@ fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
         disk.file_times(path).is_some_and(|it| it.created > stamp.created.max(it.modified + ROUNDING))
     };
     let entries = disk.list(dir).context("list", dir)?;
-    for path in logs(dir, &entries) {
+    for log in entries.iter().filter(|it| it.is_dir && PartitionKey::from_dir_name(&it.name).is_some()) {
+        let path = dir.join(&log.name);
         // Recovery handles a log that cannot be listed.
         let names = disk.list(&path).unwrap_or_default().into_iter().map(|it| it.name);
         if names.filter(|name| name.ends_with(".log")).max().is_some_and(|last| is_copied(&path.join(last))) {
@@ -91,13 +91,6 @@ fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     }
     let mut checkpoints = entries.iter().filter(|it| it.name.ends_with("-checkpoint"));
     Ok(stamp.changed != stamp.modified || checkpoints.any(|it| is_copied(&dir.join(&it.name))))
-}
-
-fn logs(dir: &Path, entries: &[DirEntry]) -> impl Iterator<Item = PathBuf> {
-    entries
-        .iter()
-        .filter(|it| it.is_dir && PartitionKey::from_dir_name(&it.name).is_some())
-        .map(|it| dir.join(&it.name))
 }
 
 #[cfg(test)]

@@ -1,34 +1,49 @@
-//! A copy that is written over a log leaves the segments that it does not have. Recovery finds those after a gap, and those after
-//! the end of a stopped broker's copy. This check rejects the ones that recovery would accept.
+//! A copy that is written over a log leaves the segments that it does not have. Recovery finds those after a gap. This check
+//! rejects the ones that recovery would accept. It does not remove them, because they can be the only copy of their records.
 
 use std::path::Path;
 
+use milena_protocol::Offset;
+
 use super::listing;
+use crate::dir::{CleanShutdown, PartitionKey, read_log_sizes, read_recovery_points};
 use crate::disk::Disk;
-use crate::error::StorageError;
+use crate::error::{Context, StorageError};
 use crate::segment::{Indexer, ListedSegment, Segment, segment_path};
 
-/// Reads the last batches of each inactive segment in `dir`. Changes no file, and leaves unreadable ones to recovery.
+/// Reads the last batches of each inactive segment in a log directory. Changes no file, and leaves unreadable logs to recovery.
 pub(crate) fn check(disk: &dyn Disk, dir: &Path, was_running: bool) -> Result<(), StorageError> {
+    let is_clean = !was_running && CleanShutdown::has_closed_all_logs(disk, dir)?;
+    let (ends, sizes) = (read_recovery_points(disk, dir)?.unwrap_or_default(), read_log_sizes(disk, dir)?);
+    for entry in disk.list(dir).context("list", dir)? {
+        let Some(key) = PartitionKey::from_dir_name(&entry.name) else { continue };
+        let shutdown = ends.get(&key).copied().zip(sizes.get(&key).copied()).filter(|_| is_clean);
+        check_log(disk, &dir.join(&entry.name), was_running, shutdown)?;
+    }
+    Ok(())
+}
+
+/// `shutdown` has the end and the size of the log when its broker stopped.
+fn check_log(
+    disk: &dyn Disk,
+    dir: &Path,
+    was_running: bool,
+    shutdown: Option<(Offset, u64)>,
+) -> Result<(), StorageError> {
     let (segments, _) = listing::segments(&disk.list(dir).unwrap_or_default());
-    let end = |listed: &ListedSegment| {
-        // A missing index would be created.
-        listed.index_bytes.and(listed.time_index_bytes)?;
-        let segment = Segment::listed(disk, dir, listed).ok()?;
-        Some(Indexer::at_end(&segment, listed.log_bytes.try_into().ok()?).ok()?.1.offset)
-    };
     let path = |listed: &ListedSegment| segment_path(dir, listed.base_offset, "log");
+    let mut bytes = 0;
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
-        let problem = match end(segment) {
-            Some(end) if end > next.base_offset => "it overlaps the previous segment",
-            Some(end)
-                if end == next.base_offset
-                    && was_running
-                    && is_end_of_copy(disk, &path(segment), &path(next)) =>
-            {
-                "only the previous segment was restored"
-            }
-            _ => continue,
+        bytes += segment.log_bytes;
+        let Some(end) = read_end(disk, dir, segment).filter(|end| *end >= next.base_offset) else { continue };
+        let problem = if end > next.base_offset {
+            "it overlaps the previous segment"
+        } else if next.log_bytes > 0 && shutdown == Some((end, bytes)) {
+            "it is newer than the last shutdown"
+        } else if was_running && is_end_of_copy(disk, &path(segment), &path(next)) {
+            "only the previous segment was restored"
+        } else {
+            continue;
         };
         let reason = format!(
             "{problem}; if a copy was written over this directory, restore it into an empty directory instead; see \
@@ -37,6 +52,13 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path, was_running: bool) -> Result<()
         return Err(StorageError::corrupt(&path(next), 0, reason));
     }
     Ok(())
+}
+
+fn read_end(disk: &dyn Disk, dir: &Path, listed: &ListedSegment) -> Option<Offset> {
+    // A missing index would be created.
+    listed.index_bytes.and(listed.time_index_bytes)?;
+    let segment = Segment::listed(disk, dir, listed).ok()?;
+    Some(Indexer::at_end(&segment, listed.log_bytes.try_into().ok()?).ok()?.1.offset)
 }
 
 /// Returns true if `cp -a` has written over the log and `segment`, but not over `next`. A broker writes `partition.metadata` once.

@@ -111,7 +111,7 @@ pub(super) fn open(
 }
 
 /// A copy that is written over a later state of the log leaves the later segments in place. Returns options with which recovery
-/// moves them to side files.
+/// finds the gap before them.
 fn check_later_segments(listing: &Listing, options: LogOpenOptions) -> LogOpenOptions {
     // Milena stores the size at a clean shutdown, which leaves no data above the recovery point.
     let end = options.recovery_point.filter(|_| options.clean && options.size_bytes.is_some());
@@ -123,16 +123,7 @@ fn check_later_segments(listing: &Listing, options: LogOpenOptions) -> LogOpenOp
     {
         return options;
     }
-    // There is no gap if the first append after the copy rolled a segment. The size then shows which segments the copy had.
-    let bytes = listing.segments.iter().filter(|it| Some(it.base_offset) < end).map(|it| it.log_bytes).sum();
-    let copy_end = end.filter(|_| options.size_bytes == Some(bytes));
-    LogOpenOptions {
-        clean: false,
-        may_have_gaps: false,
-        cleaned_to: options.cleaned_to.min(end),
-        copy_end,
-        ..options
-    }
+    LogOpenOptions { clean: false, may_have_gaps: false, cleaned_to: options.cleaned_to.min(end), ..options }
 }
 
 fn recover<'a>(

@@ -128,8 +128,7 @@ impl<'a> Recovery<'a> {
         // An inactive segment always has a time index entry, so an empty time index means that the index was lost.
         let lacks_index =
             listed.index_bytes.is_none() || listed.time_index_bytes.is_none_or(|bytes| bytes == 0);
-        !self.is_durable(next)
-            || next.is_some() && (listed.log_bytes > 0 && lacks_index || next == self.options.copy_end)
+        !self.is_durable(next) || listed.log_bytes > 0 && lacks_index && next.is_some()
     }
 
     /// Sets the end of a segment without scanning the segment. The end offset comes from the next segment's base offset or from
@@ -276,9 +275,6 @@ impl<'a> Recovery<'a> {
     /// Compares the end offset `end` of a scanned segment with the base offset `next` of the following segment. Returns a
     /// description if the gap or overlap between them indicates damage.
     fn damage_before(&self, next: Option<Offset>, end: Offset) -> Option<String> {
-        if next.is_some() && next == self.options.copy_end {
-            return Some(format!("the segments after offset {end} did not exist at the last shutdown"));
-        }
         let is_cleaned = Some(end) < self.options.cleaned_to;
         // A crash cannot remove data from a durable segment.
         let may_have_lost = !self.is_durable(next) || self.options.one_unsynced_batch;
