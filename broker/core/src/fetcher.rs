@@ -140,6 +140,9 @@ pub struct Fetcher {
     partitions: BTreeMap<Key, FollowedPartition>,
     /// The partitions whose entry in the session may be out of date.
     changed: BTreeSet<Key>,
+    /// The partitions whose last response was not applied. They leave the session for one request, because the leader sends an
+    /// unchanged high watermark only to a partition that is added.
+    unapplied: BTreeSet<Key>,
     /// The ends of the backoffs.
     delayed: BTreeSet<(Timestamp, Key)>,
     /// Contains every partition that is resetting or moved.
@@ -158,6 +161,7 @@ impl Fetcher {
             settings,
             partitions: BTreeMap::new(),
             changed: BTreeSet::new(),
+            unapplied: BTreeSet::new(),
             delayed: BTreeSet::new(),
             resetting: BTreeSet::new(),
             scan_from: None,
@@ -365,6 +369,7 @@ impl Fetcher {
             }
             Err(StepError::Rejected(position)) => {
                 followed.position = position;
+                self.unapplied.insert(key);
                 self.delayed.insert((followed.delay(now, backoff_ms), key));
             }
             Err(StepError::Failed) => followed.state = FetchState::Failed,

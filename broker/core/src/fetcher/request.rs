@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, ReplicaState};
 use milena_protocol::{Timestamp, Uuid};
 
-use super::{FetchState, Fetcher, Key, Logs};
+use super::{DELAY_MS_MIN, FetchState, Fetcher, Key, Logs};
 
 /// Local retention moves a log start offset without the fetcher. To report it to the leader, the fetcher checks this many
 /// partitions in turn, at most once per [`SCAN_INTERVAL_MS`].
@@ -19,8 +19,17 @@ impl Fetcher {
         let node_id = self.settings.node_id;
         self.mark_due(now);
         let (mut partitions, mut gone) = (Vec::new(), Vec::new());
+        let unapplied = std::mem::take(&mut self.unapplied);
         for key in std::mem::take(&mut self.changed) {
             match self.params(now, key, logs) {
+                Some(_)
+                    if unapplied.contains(&key)
+                        && !self.session.is_full()
+                        && self.session.requested(key).is_some() =>
+                {
+                    self.delayed.insert((now.plus_ms(DELAY_MS_MIN), key));
+                    gone.push(key);
+                }
                 Some((served, params)) => partitions.push((served, key, params)),
                 None => gone.push(key),
             }

@@ -382,3 +382,13 @@ fn records_appended_before_a_rejection_are_not_fetched_again() {
     let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &FakeLogs::default()).unwrap();
     assert_eq!(shape(request), (0, 0, vec![(0, 11)], vec![]));
 }
+
+#[test]
+fn rejected_partition_leaves_the_session_even_if_its_backoff_has_ended() {
+    let mut fetcher = mk_idle_fetcher(2);
+    fetcher.on_position(NOW.plus_ms(-DELAY_MS_MIN), key(0), EPOCH, Err(StepError::Rejected(at(11, 5))));
+    assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 2, vec![], vec![0]));
+    fetcher.on_response(NOW, mk_response(77, vec![]));
+    let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &FakeLogs::default()).unwrap();
+    assert_eq!(shape(request), (77, 3, vec![(0, 11)], vec![]));
+}
