@@ -140,8 +140,8 @@ pub struct Fetcher {
     partitions: BTreeMap<Key, FollowedPartition>,
     /// The partitions whose entry in the session may be out of date.
     changed: BTreeSet<Key>,
-    /// The partitions whose last response was not applied. They leave the session for one request, because the leader sends an
-    /// unchanged high watermark only to a partition that is added.
+    /// The partitions whose log has rejected the last response, or was reopened since. They leave the session for one request,
+    /// because the leader repeats an unchanged high watermark only for a partition that is added.
     unapplied: BTreeSet<Key>,
     /// The ends of the backoffs.
     delayed: BTreeSet<(Timestamp, Key)>,
@@ -186,6 +186,9 @@ impl Fetcher {
             leader_high_watermark: None,
             last_served: 0,
         };
+        if self.session.requested(key).is_some_and(|it| it.current_leader_epoch == leader_epoch.0) {
+            self.unapplied.insert(key);
+        }
         self.partitions.insert(key, followed);
         self.changed.insert(key);
     }

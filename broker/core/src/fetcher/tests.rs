@@ -392,3 +392,13 @@ fn rejected_partition_leaves_the_session_even_if_its_backoff_has_ended() {
     let request = fetcher.next_fetch(NOW.plus_ms(DELAY_MS_MIN), 31, &FakeLogs::default()).unwrap();
     assert_eq!(shape(request), (77, 3, vec![(0, 11)], vec![]));
 }
+
+#[test]
+fn reopened_partition_leaves_the_session_unless_its_epoch_is_new() {
+    let mut fetcher = mk_idle_fetcher(2);
+    for (index, epoch) in [(0, EPOCH), (1, LeaderEpoch(6))] {
+        fetcher.unfollow(key(index));
+        fetcher.follow(key(index), "truck_gps".into(), epoch, at(10, 4));
+    }
+    assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 2, vec![(1, 10)], vec![0]));
+}
