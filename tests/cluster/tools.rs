@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use milena_protocol::records::batches;
 use milena_tests::{Node, Process, TestCluster, eventually, java};
 
 use crate::TIMEOUT;
@@ -16,13 +17,23 @@ pub(crate) fn snapshot(node: &Node) -> Option<PathBuf> {
 }
 
 /// Runs the shell on a copy, because it rejects a snapshot in the directory of a running node.
-fn shell(snapshot: &Path, command: &[&str]) -> String {
+///
+/// The copy has no footer, which the shell ignores anyway. The shell never exits if one of its threads applies the last metadata
+/// record before another thread has read the last batch.
+fn shell(snapshot: &Path, arguments: &[&str]) -> String {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join(snapshot.file_name().unwrap());
-    std::fs::copy(snapshot, &copy).unwrap();
-    let snapshot = copy.to_string_lossy();
-    let arguments = [&["--snapshot", &snapshot], command].concat();
-    java::tool("org.apache.kafka.shell.MetadataShell", &arguments).unwrap()
+    let bytes = std::fs::read(snapshot).unwrap();
+    let footer = batches(bytes.clone().into()).last().unwrap().unwrap();
+    assert!(footer.header().attributes.is_control(), "{:?}", footer.header());
+    std::fs::write(&copy, &bytes[..bytes.len() - footer.size_bytes()]).unwrap();
+
+    let mut command = java::java();
+    command.args(["org.apache.kafka.shell.MetadataShell", "--snapshot"]).arg(copy).args(arguments);
+    let mut shell = Process::start(command).unwrap();
+    let status = eventually("the exit of the shell", TIMEOUT, || shell.ended());
+    assert!(status.success(), "{status}");
+    shell.lines().join("\n")
 }
 
 fn directory_id(dir: &Path) -> String {
