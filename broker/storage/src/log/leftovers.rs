@@ -11,12 +11,12 @@ use crate::disk::Disk;
 use crate::error::{Context, StorageError};
 use crate::segment::{Indexer, ListedSegment, Segment, segment_path};
 
-/// Reads the last batches of each inactive segment in a log directory. Changes no file, and leaves unreadable logs to recovery.
+/// Reads the last batches of each inactive segment in a log directory. Changes no file, and leaves corrupt segments to recovery.
 pub(crate) fn check(disk: &dyn Disk, dir: &Path, was_running: bool) -> Result<(), StorageError> {
     let is_clean = !was_running && CleanShutdown::has_closed_all_logs(disk, dir)?;
     let (ends, sizes) = (read_recovery_points(disk, dir)?.unwrap_or_default(), read_log_sizes(disk, dir)?);
     for entry in disk.list(dir).context("list", dir)? {
-        let Some(key) = PartitionKey::from_dir_name(&entry.name) else { continue };
+        let Some(key) = PartitionKey::from_dir_name(&entry.name).filter(|_| entry.is_dir) else { continue };
         let shutdown = ends.get(&key).copied().zip(sizes.get(&key).copied()).filter(|_| is_clean);
         check_log(disk, &dir.join(&entry.name), was_running, shutdown)?;
     }
@@ -30,12 +30,14 @@ fn check_log(
     was_running: bool,
     shutdown: Option<(Offset, u64)>,
 ) -> Result<(), StorageError> {
-    let (segments, _) = listing::segments(&disk.list(dir).unwrap_or_default());
+    let (segments, _) = listing::segments(&disk.list(dir).context("list", dir)?);
     let path = |listed: &ListedSegment| segment_path(dir, listed.base_offset, "log");
     let mut bytes = 0;
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
         bytes += segment.log_bytes;
-        let Some(end) = read_end(disk, dir, segment).filter(|end| *end >= next.base_offset) else { continue };
+        let Some(end) = read_end(disk, dir, segment)?.filter(|end| *end >= next.base_offset) else {
+            continue;
+        };
         let problem = if end > next.base_offset {
             "it overlaps the previous segment"
         } else if next.log_bytes > 0 && shutdown == Some((end, bytes)) {
@@ -54,11 +56,14 @@ fn check_log(
     Ok(())
 }
 
-fn read_end(disk: &dyn Disk, dir: &Path, listed: &ListedSegment) -> Option<Offset> {
+fn read_end(disk: &dyn Disk, dir: &Path, listed: &ListedSegment) -> Result<Option<Offset>, StorageError> {
     // A missing index would be created.
-    listed.index_bytes.and(listed.time_index_bytes)?;
-    let segment = Segment::listed(disk, dir, listed).ok()?;
-    Some(Indexer::at_end(&segment, listed.log_bytes.try_into().ok()?).ok()?.1.offset)
+    let has_indexes = listed.index_bytes.and(listed.time_index_bytes).is_some();
+    let Some(size) = listed.log_bytes.try_into().ok().filter(|_| has_indexes) else { return Ok(None) };
+    match Segment::listed(disk, dir, listed).and_then(|segment| Indexer::at_end(&segment, size)) {
+        Err(StorageError::Corrupt { .. }) => Ok(None),
+        read => read.map(|(_, end)| Some(end.offset)),
+    }
 }
 
 /// Returns true if `cp -a` has written over the log and `segment`, but not over `next`. A broker writes `partition.metadata` once.
@@ -69,4 +74,22 @@ fn is_end_of_copy(disk: &dyn Disk, segment: &Path, next: &Path) -> bool {
         && [log, segment]
             .iter()
             .all(|copied| copied.modified < next.modified && next.changed < copied.changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{Call, MemDisk};
+
+    #[test]
+    fn disk_error_fails_the_check_but_invalid_batches_do_not() {
+        let (disk, dir) = (MemDisk::new(), Path::new("/orders-0"));
+        disk.create_dir_all(dir).unwrap();
+        for (offset, extension) in [(0, "log"), (0, "index"), (0, "timeindex"), (3, "log")] {
+            disk.replace(&segment_path(dir, Offset(offset), extension), b"bad", false).unwrap();
+        }
+        check_log(&disk, dir, false, None).unwrap();
+        disk.inject_error(Call::Open, Some(24));
+        assert!(check_log(&disk, dir, false, None).unwrap_err().is_out_of_files());
+    }
 }
