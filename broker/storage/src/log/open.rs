@@ -123,7 +123,13 @@ fn check_later_segments(listing: &Listing, options: LogOpenOptions) -> LogOpenOp
     {
         return options;
     }
-    LogOpenOptions { clean: false, may_have_gaps: false, cleaned_to: options.cleaned_to.min(end), ..options }
+    // Such a copy restores the snapshot of its shutdown, or its empty log. A later compaction removes that snapshot.
+    let has_copy = end.is_some_and(|end| {
+        listing.snapshots.contains(&end)
+            || listing.segments.first().is_some_and(|it| (it.base_offset, it.log_bytes) == (end, 0))
+    });
+    let may_have_gaps = options.may_have_gaps && !has_copy;
+    LogOpenOptions { clean: false, may_have_gaps, cleaned_to: options.cleaned_to.min(end), ..options }
 }
 
 fn recover<'a>(

@@ -217,6 +217,22 @@ fn gap_is_damage_unless_it_is_durable_or_allowed() {
 }
 
 #[test]
+fn gap_after_the_last_shutdown_is_damage_unless_a_compaction_has_passed_that_offset() {
+    for (is_compacted, end) in [(false, 6), (true, 14)] {
+        let disk = mk_disk(6);
+        let log = open(&disk, LogOpenOptions::default());
+        let stopped = stop(&log);
+        (6..14).for_each(|timestamp| assert!(append(&log, &mk_plain(timestamp), 0).is_ok()));
+        log.close().unwrap();
+        remove(&disk, 6, "log");
+        if is_compacted {
+            remove(&disk, 6, "snapshot");
+        }
+        assert_eq!(open(&disk, LogOpenOptions { may_have_gaps: true, ..stopped }).end_offset(), Offset(end));
+    }
+}
+
+#[test]
 fn batch_after_a_gap_is_kept_unless_the_next_one_contradicts_it() {
     let end_after_recovery = |bases: [i64; 3], options| {
         let disk = mk_disk(0);
