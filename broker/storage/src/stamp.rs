@@ -81,7 +81,7 @@ fn has_copied_file(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
         disk.file_times(path).is_some_and(|it| it.created > stamp.created.max(it.modified + ROUNDING))
     };
     let entries = disk.list(dir).context("list", dir)?;
-    for log in entries.iter().filter(|it| it.is_dir && PartitionKey::from_dir_name(&it.name).is_some()) {
+    for log in entries.iter().filter(|it| PartitionKey::from_dir_name(&it.name).is_some()) {
         let path = dir.join(&log.name);
         // Recovery handles a log that cannot be listed.
         let names = disk.list(&path).unwrap_or_default().into_iter().map(|it| it.name);

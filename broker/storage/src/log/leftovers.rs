@@ -1,6 +1,7 @@
 //! A copy that is written over a log leaves the segments that it does not have. Recovery finds those after a gap. This check
 //! rejects the ones that recovery would accept. It does not remove them, because they can be the only copy of their records.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use milena_protocol::Offset;
@@ -16,7 +17,7 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path, was_running: bool) -> Result<()
     let is_clean = !was_running && CleanShutdown::has_closed_all_logs(disk, dir)?;
     let (ends, sizes) = (read_recovery_points(disk, dir)?.unwrap_or_default(), read_log_sizes(disk, dir)?);
     for entry in disk.list(dir).context("list", dir)? {
-        let Some(key) = PartitionKey::from_dir_name(&entry.name).filter(|_| entry.is_dir) else { continue };
+        let Some(key) = PartitionKey::from_dir_name(&entry.name) else { continue };
         let shutdown = ends.get(&key).copied().zip(sizes.get(&key).copied()).filter(|_| is_clean);
         check_log(disk, &dir.join(&entry.name), was_running, shutdown)?;
     }
@@ -30,7 +31,10 @@ fn check_log(
     was_running: bool,
     shutdown: Option<(Offset, u64)>,
 ) -> Result<(), StorageError> {
-    let (segments, _) = listing::segments(&disk.list(dir).context("list", dir)?);
+    let (segments, _) = match disk.list(dir) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(()),
+        entries => listing::segments(&entries.context("list", dir)?),
+    };
     let path = |listed: &ListedSegment| segment_path(dir, listed.base_offset, "log");
     let mut bytes = 0;
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
@@ -79,7 +83,16 @@ fn is_end_of_copy(disk: &dyn Disk, segment: &Path, next: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{Call, MemDisk};
+    use crate::disk::{Call, FsDisk, MemDisk};
+
+    #[test]
+    fn link_to_a_log_is_followed_and_a_file_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("orders-0"), "").unwrap();
+        check(&FsDisk, dir.path(), false).unwrap();
+        std::os::unix::fs::symlink("orders-1", dir.path().join("orders-1")).unwrap();
+        assert!(matches!(check(&FsDisk, dir.path(), false), Err(StorageError::Io { action: "list", .. })));
+    }
 
     #[test]
     fn disk_error_fails_the_check_but_invalid_batches_do_not() {
