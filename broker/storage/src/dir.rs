@@ -49,7 +49,7 @@ pub(crate) const PARTIAL_SHUTDOWN: &str = ".milena_partial_shutdown";
 /// Suffix of the directory of a log that is being deleted.
 pub const DELETED_SUFFIX: &str = "-delete";
 /// Maximum length of a directory name, in bytes.
-const DIR_NAME_BYTES_MAX: usize = 255;
+pub(crate) const DIR_NAME_BYTES_MAX: usize = 255;
 
 /// A topic name and partition index, as used in directory names and checkpoint files.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

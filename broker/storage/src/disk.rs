@@ -63,6 +63,15 @@ pub struct FileTimes {
     pub changed: SystemTime,
 }
 
+/// The size of a file system, and its free space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Space {
+    /// The size.
+    pub total_bytes: u64,
+    /// The bytes that are available to an unprivileged process.
+    pub usable_bytes: u64,
+}
+
 /// A file system.
 pub trait Disk: Send + Sync + Debug {
     /// Opens a file for reading and writing.
@@ -93,6 +102,11 @@ pub trait Disk: Send + Sync + Debug {
     /// Returns the times of a file, or `None` if they are unknown.
     fn file_times(&self, _path: &Path) -> Option<FileTimes> {
         None
+    }
+
+    /// Returns the space of the file system that contains `path`.
+    fn space(&self, _path: &Path) -> io::Result<Space> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Reads a whole file.

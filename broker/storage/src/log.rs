@@ -31,7 +31,7 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_sync::{Mutex, MutexGuard};
 use pending_deletes::PendingDeletes;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Space};
 use crate::error::StorageError;
 use crate::segment::{Indexer, Segment};
 use crate::transactions::OpenTransactions;
@@ -308,6 +308,11 @@ impl Log {
     /// Returns the total size of all segments, excluding indexes.
     pub fn size_bytes(&self) -> u64 {
         self.segments.load().iter().map(|segment| u64::from(segment.end().position)).sum()
+    }
+
+    /// Returns the space of the log's file system, or `None` if it is unknown.
+    pub fn space(&self) -> Option<Space> {
+        self.disk.space(&self.dir).ok().filter(|space| space.total_bytes > 0)
     }
 
     /// Number of segments.

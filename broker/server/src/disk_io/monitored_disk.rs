@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use milena_protocol::{Records, Timestamp};
-use milena_storage::disk::{DirEntry, Disk, DiskFile, FileTimes, Open, is_nonblocking};
+use milena_storage::disk::{DirEntry, Disk, DiskFile, FileTimes, Open, Space, is_nonblocking};
 
 use super::descriptors::DroppedFile;
 use super::{DirIo, DiskIo};
@@ -92,6 +92,10 @@ impl Disk for MonitoredDisk {
 
     fn file_times(&self, path: &Path) -> Option<FileTimes> {
         self.dirs.dir(path).calls.track(|| self.disk.file_times(path))
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        self.dirs.dir(path).calls.track(|| self.disk.space(path))
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

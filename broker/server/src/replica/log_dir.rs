@@ -25,8 +25,8 @@ use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
 use milena_storage::{
-    BrokerRun, CleanShutdown, Disk, PartitionKey, StorageError, has_earlier_power_loss, has_run_marker,
-    machine_has_rebooted,
+    BrokerRun, CleanShutdown, Disk, FsDisk, PartitionKey, StorageError, has_earlier_power_loss,
+    has_run_marker, machine_has_rebooted,
 };
 use milena_sync::Mutex;
 
@@ -342,7 +342,6 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
 
 /// Returns the total size of the volume that holds a directory, and the bytes available to an unprivileged process.
 pub(crate) fn volume_bytes(path: &Path) -> io::Result<(i64, i64)> {
-    let volume = rustix::fs::statvfs(path)?;
-    let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(volume.f_frsize)).unwrap_or(i64::MAX);
-    Ok((bytes(volume.f_blocks), bytes(volume.f_bavail)))
+    let space = FsDisk.space(path)?;
+    Ok([space.total_bytes, space.usable_bytes].map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX)).into())
 }

@@ -11,7 +11,7 @@ use milena_protocol::{FileSlice, Records, Timestamp};
 use rustix::fs::OFlags;
 
 use super::page_cache::{self, ColdRange};
-use super::{DirEntry, Disk, DiskFile, FileTimes, Open, check_may_block, is_nonblocking};
+use super::{DirEntry, Disk, DiskFile, FileTimes, Open, Space, check_may_block, is_nonblocking};
 
 /// A slice of at most this size is assumed to be cached, because the caller has just read its first batch header.
 const UNTESTED_SLICE_BYTES_MAX: u64 = 16 * 1024;
@@ -77,6 +77,12 @@ impl Disk for FsDisk {
             modified: metadata.modified().ok()?,
             changed: UNIX_EPOCH + changed,
         })
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        let volume = rustix::fs::statvfs(path)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+        Ok(Space { total_bytes: bytes(volume.f_blocks), usable_bytes: bytes(volume.f_bavail) })
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

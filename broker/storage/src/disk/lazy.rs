@@ -19,7 +19,7 @@ use arc_swap::ArcSwapOption;
 use milena_protocol::{Records, Timestamp};
 use milena_sync::Mutex;
 
-use super::{DirEntry, Disk, DiskFile, FileTimes, Open, check_may_block};
+use super::{DirEntry, Disk, DiskFile, FileTimes, Open, Space, check_may_block};
 use crate::error::StorageError;
 
 mod location;
@@ -112,6 +112,10 @@ impl Disk for LazyDisk {
 
     fn file_times(&self, path: &Path) -> Option<FileTimes> {
         self.0.disk.file_times(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        self.0.disk.space(path)
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

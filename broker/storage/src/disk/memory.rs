@@ -15,7 +15,9 @@ use milena_protocol::{Records, Timestamp};
 use milena_sync::Mutex;
 
 use super::name::Name;
-use super::{DirEntry, Disk, DiskFile, Open, check_may_block};
+use super::{DirEntry, Disk, DiskFile, Open, Space, check_may_block};
+
+mod limits;
 
 /// Added to a file's id to get the id of its copy.
 const COPY_ID_OFFSET: u64 = 1 << 40;
@@ -63,6 +65,8 @@ pub(super) struct State {
     /// How many times a volume was mounted at each directory.
     pub(super) mounts: BTreeMap<PathBuf, u64>,
     files_created: u64,
+    /// The limit for the blocks of all files, in bytes.
+    capacity_bytes: Option<u64>,
     changes: u64,
     changes_max: Option<u64>,
     opens: u64,
@@ -153,7 +157,9 @@ impl MemDisk {
             .collect();
         let boots = state.boots + u64::from(survival != Survival::All);
         let (mounts, files_created) = (state.mounts.clone(), state.files_created);
-        Self(Arc::new(Mutex::new(State { names, boots, mounts, files_created, ..State::default() })))
+        let capacity_bytes = state.capacity_bytes;
+        let state = State { names, boots, mounts, files_created, capacity_bytes, ..State::default() };
+        Self(Arc::new(Mutex::new(state)))
     }
 }
 
@@ -263,6 +269,7 @@ impl Disk for MemDisk {
                 if path.parent().is_some_and(|parent| !state.names.contains_key(&Name::new(parent))) {
                     return Err(io::ErrorKind::NotFound.into());
                 }
+                limits::check_name(path)?;
                 state.change(Call::Open)?;
                 let contents = Contents { number: state.files_created, ..Contents::default() };
                 state.files_created += 1;
@@ -286,6 +293,11 @@ impl Disk for MemDisk {
         Some(contents.lock().number.to_string())
     }
 
+    fn space(&self, _path: &Path) -> io::Result<Space> {
+        let usable_bytes = self.0.lock().usable_bytes().ok_or(io::ErrorKind::Unsupported)?;
+        Ok(Space { total_bytes: Self::TOTAL_BYTES, usable_bytes })
+    }
+
     fn mount_id(&self, path: &Path) -> Option<String> {
         let state = self.0.lock();
         Some(path.ancestors().find_map(|dir| state.mounts.get(dir)).unwrap_or(&0).to_string())
@@ -296,6 +308,7 @@ impl Disk for MemDisk {
         if matches!(state.names.get(&Name::new(path)), Some(None)) {
             return Ok(());
         }
+        limits::check_name(path)?;
         state.change(Call::Write)?;
         for dir in path.ancestors() {
             state.names.entry(Name::new(dir)).or_insert(None);
@@ -320,6 +333,7 @@ impl Disk for MemDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        limits::check_name(to)?;
         let (from, to, mut state) = (Name::new(from), Name::new(to), self.0.lock());
         if !state.names.contains_key(&from) {
             return Err(io::ErrorKind::NotFound.into());
@@ -403,6 +417,7 @@ impl DiskFile for MemFile {
         if allowed.is_err() {
             bytes.truncate(bytes.len() / 2);
         }
+        let allowed = allowed.and(self.cut_to_space(&mut bytes, position));
         let position = usize::try_from(position).map_err(io::Error::other)?;
         self.contents.lock().apply(Change::Write { position, bytes });
         allowed

@@ -14,7 +14,7 @@ use milena_protocol::{Records, Timestamp};
 use milena_sync::Mutex;
 use rustix::fs::FallocateFlags;
 
-use super::{DirEntry, Disk, DiskFile, FileTimes, FsDisk, Open};
+use super::{DirEntry, Disk, DiskFile, FileTimes, FsDisk, Open, Space};
 
 const RESERVE_FILE: &str = ".milena_reserve";
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
@@ -160,6 +160,10 @@ impl Disk for ReservingDisk {
 
     fn file_times(&self, path: &Path) -> Option<FileTimes> {
         FsDisk.file_times(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        FsDisk.space(path)
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {

@@ -12,7 +12,7 @@ use super::*;
 use crate::metrics::BucketOperation;
 use crate::object_storage::backup::coverage::COMPACTED_COPY_DELAY_MS;
 use crate::object_storage::chunk::{ChunkKind, build_chunk};
-use crate::replica::partition::tests::host::USED_PERCENT;
+use crate::replica::partition::tests::host::fill_to;
 use crate::replica::partition::{CleanerGuard, TableLimits};
 use crate::runtime::clock::CLOCK_OFFSET_MS;
 
@@ -40,7 +40,11 @@ fn append(partition: &Arc<Partition>, count: usize, value: Option<&[u8]>) {
 
 /// Returns a log with five old records.
 fn mk_log(change: impl Fn(&mut TopicConfig)) -> Arc<Partition> {
-    let partition = mk_partition(&MemDisk::new(), |config| {
+    mk_log_on(&MemDisk::new(), change)
+}
+
+fn mk_log_on(disk: &MemDisk, change: impl Fn(&mut TopicConfig)) -> Arc<Partition> {
+    let partition = mk_partition(disk, |config| {
         config.retention_ms = -1;
         change(config);
     });
@@ -206,8 +210,12 @@ async fn topic_that_becomes_tiered_survives_the_late_deletion_of_superseded_chun
 #[test]
 fn above_90_percent_retention_and_the_cleaner_continue_at_their_second_attempt() {
     for (percent, continues) in [(Some(91), true), (Some(90), false), (None, false)] {
-        USED_PERCENT.set(percent);
-        let (deleted, cleaned) = (mk_log(expiring), mk_log(compacted));
+        let mk_disk = || {
+            let disk = MemDisk::new();
+            percent.inspect(|percent| fill_to(&disk, *percent));
+            disk
+        };
+        let (deleted, cleaned) = (mk_log_on(&mk_disk(), expiring), mk_log_on(&mk_disk(), compacted));
         deleted.retention_limit().enable();
         cleaned.retention_limit().enable();
         assert_eq!((deleted.clean(), compact(&cleaned)), (Ok(0), None));

@@ -45,7 +45,7 @@ impl Partition {
             && !(has_remote && config.remote_storage_enable);
         // Deleting a segment also discards the remote part, whose timestamps can be later.
         let waits = has_remote || is_paused(config, now);
-        let ignores_age = waits && !(has_expired && (dir.health.is_full() || is_nearly_full(&dir)));
+        let ignores_age = waits && !(has_expired && (dir.health.is_full() || is_nearly_full(&self.log())));
         retention_of(if ignores_age { -1 } else { config.retention_ms }, config.retention_bytes)
     }
 

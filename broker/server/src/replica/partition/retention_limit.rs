@@ -4,18 +4,13 @@
 //! of the uploaded records. They ignore the limit if the disk is full, or if it is nearly full and the limit was already reached.
 
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use milena_storage::Retention;
+use milena_storage::{Log, Retention};
 use milena_sync::MutexGuard;
 
-#[cfg(test)]
-use super::tests::host::volume_bytes;
 use super::{Failure, Partition};
-use crate::replica::log_dir::LogDir;
-#[cfg(not(test))]
-use crate::replica::log_dir::volume_bytes;
 
 /// If more than this percentage of a disk is used, retention and the cleaner do not wait for uploads.
-const DISK_PERCENT_MAX: i64 = 90;
+const DISK_PERCENT_MAX: u64 = 90;
 
 /// The retention limit of one log. Its lock is never held during a disk call, or while another lock is taken.
 #[derive(Debug, Default)]
@@ -109,8 +104,11 @@ impl RetentionLimit<'_> {
         limit.offset = offset;
         let was_reached = std::mem::replace(&mut limit.is_reached, true);
         drop(limit);
-        let dir = self.0.dir();
-        if dir.health.is_full() || (was_reached && is_nearly_full(&dir)) { wanted } else { offset }
+        if self.0.dir().health.is_full() || (was_reached && is_nearly_full(&self.0.log())) {
+            wanted
+        } else {
+            offset
+        }
     }
 
     /// Records that the cleaner will compact the log below `end`. Call it before the cleaner changes any record.
@@ -155,11 +153,6 @@ impl RetentionLimit<'_> {
 }
 
 /// Returns true above [`DISK_PERCENT_MAX`]. Returns false if the volume's size is unknown, so records stay until a write fails.
-pub(super) fn is_nearly_full(dir: &LogDir) -> bool {
-    // The simulated disk is in memory, so its path must not be looked up in the real file system.
-    if cfg!(feature = "simulation") {
-        return false;
-    }
-    let volume = dir.io.track(|| volume_bytes(&dir.path));
-    volume.is_ok_and(|(total, usable)| usable < total / 100 * (100 - DISK_PERCENT_MAX))
+pub(super) fn is_nearly_full(log: &Log) -> bool {
+    log.space().is_some_and(|space| space.usable_bytes < space.total_bytes / 100 * (100 - DISK_PERCENT_MAX))
 }

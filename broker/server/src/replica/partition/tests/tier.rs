@@ -3,7 +3,7 @@
 use milena_core::fetcher::StepError;
 use milena_storage::log::Resume;
 
-use super::host::USED_PERCENT;
+use super::host::fill_to;
 use super::*;
 use crate::object_storage::backup::coverage::has_all_records;
 use crate::runtime::clock::CLOCK_OFFSET_MS;
@@ -212,9 +212,10 @@ fn nearly_full_disk_expires_a_restored_log_without_a_listing() {
     for (percent, is_tiered, restored_days, start) in
         [(91, false, 4, 5), (90, false, 4, 0), (91, true, 4, 0), (91, false, 2, 0)]
     {
-        let partition = mk_offloaded(&MemDisk::new());
+        let disk = MemDisk::new();
+        let partition = mk_offloaded(&disk);
         partition.retention_limit().enable();
-        USED_PERCENT.set(Some(percent));
+        fill_to(&disk, percent);
         CLOCK_OFFSET_MS.set(4 * DAY_MS);
         change(&partition, |config| {
             (config.remote_storage_enable, config.retention_ms) = (is_tiered, 3 * DAY_MS);
@@ -232,9 +233,10 @@ fn nearly_full_disk_shortens_the_pause_after_a_restore_to_the_retention() {
     const HOUR_MS: i64 = 60 * 60 * 1_000;
     for (percent, restored_hours, has_expired) in [(90, 3, false), (91, 1, false), (91, 3, true)] {
         for start in [0, 3] {
-            let partition = mk_offloaded(&MemDisk::new());
+            let disk = MemDisk::new();
+            let partition = mk_offloaded(&disk);
             partition.move_start(Offset(start)).unwrap();
-            USED_PERCENT.set(Some(percent));
+            fill_to(&disk, percent);
             CLOCK_OFFSET_MS.set(4 * HOUR_MS);
             change(&partition, |config| {
                 (config.remote_storage_enable, config.retention_ms) = (false, 2 * HOUR_MS);
