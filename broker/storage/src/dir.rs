@@ -71,10 +71,14 @@ impl PartitionKey {
 
     /// Returns the directory name to use while the log is being deleted. `unique` prevents name collisions.
     pub fn deleted_dir_name(&self, unique: Uuid) -> String {
-        let suffix = format!(".{}{DELETED_SUFFIX}", unique.simple());
-        let mut name = self.to_string();
-        // Topic names are ASCII.
-        name.truncate(DIR_NAME_BYTES_MAX - suffix.len());
+        self.unique_dir_name(unique, DELETED_SUFFIX)
+    }
+
+    /// Returns `<topic>-<index>.<unique><suffix>`. Shortens only the topic, because Apache Kafka parses the index.
+    pub fn unique_dir_name(&self, unique: Uuid, suffix: &str) -> String {
+        let suffix = format!("-{}.{}{suffix}", self.index, unique.simple());
+        let mut name = self.topic.clone();
+        name.truncate(name.floor_char_boundary(DIR_NAME_BYTES_MAX - suffix.len()));
         name + &suffix
     }
 }

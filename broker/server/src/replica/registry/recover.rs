@@ -398,15 +398,14 @@ impl Inner {
         }
     }
 
-    /// Renames an unknown log to a `-stray` directory. Kafka deletes such logs; Milena keeps them so that a wrongly mounted
-    /// volume does not lose data.
+    /// Renames an unknown log to a `-stray` directory, so that a wrongly mounted volume does not lose data.
     pub(super) fn set_aside(
         &self,
         dir: &LogDir,
         key: &PartitionKey,
         path: &Path,
     ) -> Result<(), StorageError> {
-        let target = dir.path.join(format!("{key}.{}{STRAY_SUFFIX}", Uuid::new_v4().simple()));
+        let target = dir.path.join(key.unique_dir_name(Uuid::new_v4(), STRAY_SUFFIX));
         tracing::warn!(log = %key, path = %target.display(), "moving aside a log that is not in the metadata");
         let failed = |source| StorageError::Io { action: "rename", path: path.to_owned(), source };
         self.disk.rename(path, &target).map_err(failed)

@@ -216,3 +216,12 @@ async fn log_that_failed_on_a_full_disk_or_file_limit_is_announced_once_it_opens
         assert_eq!(partitions.reopened().now_or_never(), Some(()));
     }
 }
+
+#[tokio::test]
+async fn log_with_the_longest_name_is_moved_aside() {
+    let disk = MemDisk::new();
+    open(&disk, &mk_image_of(format!("{TOPIC:t<249}").leak(), 1)).await.close(7).await.unwrap();
+    open(&disk, &MetadataImage::default()).await;
+    let names = dirs::names(&disk, "/memory/data");
+    assert!(matches!(&names[..], [name] if name.contains("t-0.") && name.ends_with("-stray")), "{names:?}");
+}
