@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use milena_core::config::broker::log;
 use milena_protocol::{ErrorCode, Offset, Timestamp, TopicId, Uuid};
 use milena_storage::{PartitionKey, StorageError, dir};
 use milena_sync::Mutex;
@@ -56,13 +57,13 @@ pub(crate) struct NewStart {
 }
 
 impl Partitions {
-    /// Removes the deleted logs of `dir` that have waited for `file.delete.delay.ms`. Blocks.
+    /// Removes the deleted logs of `dir` that have waited for `file.delete.delay.ms`, or all if it is full. Blocks.
     pub(super) fn sweep_logs_in(&self, dir: &LogDir) {
         if self.0.pending_deletes.has_renames_in(dir) {
             let _changes = dir.changes.lock();
             self.0.rename_deleted(dir);
         }
-        let now = now();
+        let now = if dir.health.is_full() { Timestamp(i64::MAX) } else { now() };
         let is_due =
             |(due, path): &mut (Timestamp, PathBuf)| *due <= now && path.parent() == Some(&*dir.path);
         let due: Vec<_> = self.0.pending_deletes.renamed.lock().extract_if(.., is_due).collect();
@@ -98,6 +99,11 @@ impl Partitions {
 }
 
 impl Inner {
+    /// Returns the delay for a deleted log whose topic configuration is no longer known.
+    pub(super) fn delete_delay_ms(&self) -> i64 {
+        self.live.current().long(&log::LOG_SEGMENT_DELETE_DELAY_MS)
+    }
+
     /// Deletes the logs in `dir` of partitions that are no longer hosted. The caller must hold the directory's `changes` lock.
     pub(super) fn delete(&self, dir: &LogDir, mut removed: Vec<Arc<Partition>>) {
         debug_assert!(dir.changes.is_locked(), "the caller holds the directory's `changes` lock");
@@ -153,7 +159,7 @@ impl Inner {
                 path,
                 source,
             })?;
-            self.pending_deletes.add(renamed, 0);
+            self.pending_deletes.add(renamed, self.delete_delay_ms());
         }
         Ok(())
     }

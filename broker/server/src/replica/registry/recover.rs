@@ -368,7 +368,7 @@ impl Inner {
                 None => {}
             }
         }
-        deleted.into_iter().for_each(|path| self.pending_deletes.add(path, 0));
+        deleted.into_iter().for_each(|path| self.pending_deletes.add(path, self.delete_delay_ms()));
         Ok(known)
     }
 

@@ -28,6 +28,7 @@ mod offline;
 mod reads;
 mod rounds;
 mod run_markers;
+mod space;
 mod stalls;
 
 const TOPIC: &str = "truck_gps";

@@ -7,6 +7,7 @@ use milena_protocol::records::batches;
 use milena_storage::disk::crash_everywhere;
 
 use super::*;
+use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const KEYS: i64 = 3;
 
@@ -125,7 +126,9 @@ fn crash_at_any_write_keeps_guaranteed_records_and_does_not_mix_topics() {
         let prefix = format!("{topic}/");
         assert!(found.iter().all(|value| value.starts_with(&prefix)), "{}", context());
         append(&only_partition(&partitions), topic).unwrap();
+        CLOCK_OFFSET_MS.set(60_000);
         partitions.sweep_logs();
+        CLOCK_OFFSET_MS.set(0);
         let names = crash.disk.list(Path::new("/memory/data")).unwrap();
         assert!(!names.iter().any(|entry| entry.name.ends_with("-delete")), "{names:?}");
     });
