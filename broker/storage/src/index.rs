@@ -104,6 +104,8 @@ struct Tail<E> {
     written: u32,
     /// The entries that are not written yet.
     entries: Vec<E>,
+    /// True if `entries` has some below the recovery point. Recovery trusts those, so their write must be whole and synced.
+    must_sync: bool,
 }
 
 impl<E: Entry> Index<E> {
@@ -123,7 +125,11 @@ impl<E: Entry> Index<E> {
     fn new(path: PathBuf, file: Arc<dyn DiskFile>, size: u64) -> Result<Self, StorageError> {
         let written = u32::try_from(size / E::SIZE as u64)
             .map_err(|_| StorageError::corrupt(&path, 0, "too many entries"))?;
-        Ok(Self { path: path.into(), file, tail: RwLock::new(Tail { written, entries: Vec::new() }) })
+        Ok(Self {
+            path: path.into(),
+            file,
+            tail: RwLock::new(Tail { written, entries: Vec::new(), must_sync: false }),
+        })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -153,8 +159,15 @@ impl<E: Entry> Index<E> {
         if count == 0 {
             return Ok(());
         }
-        self.file.write_all_at(&[&bytes], position).index_context("write index", &self.path)?;
+        let written = self.file.write_all_at(&[&bytes], position).index_context("write index", &self.path);
+        let must_sync = self.read_tail().must_sync;
+        match written {
+            Ok(()) if must_sync => self.sync_written()?,
+            Err(error) if must_sync => return self.truncate_excess().and(Err(error)),
+            written => written?,
+        }
         let mut tail = self.write_tail();
+        tail.must_sync = false;
         debug_assert_eq!(u64::from(tail.written) * E::SIZE as u64, position, "an index has one writer");
         tail.entries.drain(..count);
         tail.entries.shrink_to(TAIL_ENTRIES_MAX);
@@ -167,6 +180,12 @@ impl<E: Entry> Index<E> {
         self.write()?;
         self.truncate_excess()?;
         self.sync_written()
+    }
+
+    /// Undoes a failed [`Index::sync`]. The next write of the buffered entries also syncs them.
+    pub(crate) fn postpone_sync(&self) -> Result<(), StorageError> {
+        self.write_tail().must_sync = true;
+        self.truncate_excess()
     }
 
     /// Truncates any bytes that a failed write left after the last entry.

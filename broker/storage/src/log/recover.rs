@@ -203,7 +203,13 @@ impl<'a> Recovery<'a> {
         let is_rebuilt = from == 0 && segment.offsets.len() > 0;
         if self.is_durable(next) || is_rebuilt && Some(segment.base_offset) < self.options.recovery_point {
             // Sync the indexes, because the next recovery trusts the entries below the recovery point.
-            return segment.offsets.sync().and_then(|()| segment.times.sync());
+            return match segment.offsets.sync().and_then(|()| segment.times.sync()) {
+                // The file of the time index stays empty, so the next recovery rebuilds both indexes again.
+                Err(error) if error.is_full() && from == 0 => {
+                    segment.times.postpone_sync().and(segment.offsets.postpone_sync())
+                }
+                synced => synced,
+            };
         }
         if next.is_none() {
             return Ok(());

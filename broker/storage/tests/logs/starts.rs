@@ -341,3 +341,25 @@ fn offset_of_the_first_batch_is_checked_unless_the_index_has_confirmed_it() {
     overwrite(&disk, &segment_file(12, "log"), 0, &3_i64.to_be_bytes());
     assert_eq!(open(&disk, after_crash(12)).end_offset(), Offset(12));
 }
+
+#[test]
+fn log_opens_without_free_blocks_and_keeps_its_timestamps() {
+    for base_offset in [0, 12] {
+        let (disk, _) = mk_stopped();
+        resize(&disk, base_offset, "index", 0);
+        resize(&disk, base_offset, "timeindex", 0);
+        disk.set_usable_bytes(0);
+        let check = |log: &Log| {
+            for offset in 0..16 {
+                let found = log.offset_for_timestamp(Timestamp(offset), Offset(16)).unwrap();
+                assert_eq!(found.map(|it| it.offset), Some(Offset(offset)));
+            }
+        };
+        let log = open(&disk, after_crash(16));
+        check(&log);
+        check(&open(&disk.crash(Survival::All), after_crash(16)));
+        disk.set_usable_bytes(1 << 20);
+        log.finish().unwrap();
+        (0..20).for_each(|seed| check(&open(&disk.crash(Survival::Some(seed)), after_crash(16))));
+    }
+}
