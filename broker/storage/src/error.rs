@@ -45,6 +45,14 @@ pub enum StorageError {
         /// The segment that was read.
         path: PathBuf,
     },
+    /// Optional work stopped before it filled the disk.
+    #[error("the disk of {} has only {usable_bytes} free bytes", path.display())]
+    LowSpace {
+        /// The directory of the log.
+        path: PathBuf,
+        /// The free space when the work stopped.
+        usable_bytes: u64,
+    },
     /// The requested offset is outside the log.
     #[error("offset {offset} is outside the range {start}..{end} of {}", path.display())]
     OutOfRange {

@@ -31,7 +31,7 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_sync::{Mutex, MutexGuard};
 use pending_deletes::PendingDeletes;
 
-use crate::disk::{Disk, Space};
+use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::{Indexer, Segment};
 use crate::transactions::OpenTransactions;
@@ -53,6 +53,7 @@ mod retain;
 mod roll;
 mod side_files;
 mod snapshots;
+mod space;
 mod summary;
 mod truncate;
 mod wal;
@@ -308,11 +309,6 @@ impl Log {
     /// Returns the total size of all segments, excluding indexes.
     pub fn size_bytes(&self) -> u64 {
         self.segments.load().iter().map(|segment| u64::from(segment.end().position)).sum()
-    }
-
-    /// Returns the space of the log's file system, or `None` if it is unknown.
-    pub fn space(&self) -> Option<Space> {
-        self.disk.space(&self.dir).ok().filter(|space| space.total_bytes > 0)
     }
 
     /// Number of segments.

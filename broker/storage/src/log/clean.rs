@@ -32,6 +32,7 @@ use milena_protocol::records::{BatchError, DeleteHorizon, Filtered, Record, Reco
 use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use super::Log;
+use super::space::CHECK_INTERVAL_BYTES;
 use crate::error::StorageError;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::segment::Segment;
@@ -157,7 +158,7 @@ impl Cleaning<'_> {
     /// Writes the retained records of `group` to `cleaned`, and syncs it.
     ///
     /// # Errors
-    /// Disk errors and `Corrupt`. `Interrupted` if the throttle callback returns false. The output must then be discarded.
+    /// Disk errors, `Corrupt` and `LowSpace`. `Interrupted` if the throttle callback returns false. The output must then be discarded.
     pub fn fill(
         &mut self,
         group: &SegmentGroup,
@@ -167,8 +168,14 @@ impl Cleaning<'_> {
         debug_assert_eq!(cleaned.segment.base_offset, group.base_offset(), "the output belongs to the group");
         // Drop the segments that were already replaced. Otherwise their files would stay open and keep using disk space.
         Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
+        let mut unchecked_bytes = CHECK_INTERVAL_BYTES;
         for segment in &group.segments {
             each_batch(segment, 0, throttle, |position, batch| {
+                unchecked_bytes += batch.size_bytes() as u64;
+                if unchecked_bytes > CHECK_INTERVAL_BYTES {
+                    self.log.check_space(u64::from(cleaned.written_bytes) + batch.size_bytes() as u64)?;
+                    unchecked_bytes = 0;
+                }
                 let outcome = self.classify(segment, position, batch)?;
                 let retained = self
                     .filter(batch, outcome)
@@ -341,6 +348,10 @@ impl Cleaning<'_> {
 }
 
 impl SegmentGroup {
+    fn size_bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| u64::from(segment.end().position)).sum()
+    }
+
     fn base_offset(&self) -> Offset {
         self.segments.first().map_or(self.end, |first| first.base_offset)
     }

@@ -59,8 +59,10 @@ const LED: Family = family("milena_partitions_led", "Partitions that this broker
 const PRODUCER_IDS: Family =
     family("milena_producer_ids", "Idempotent producers with state, summed over all partitions");
 
-const UNCLEANABLE: Family =
-    family("milena_uncleanable_partitions", "Compacted logs that the cleaner skips after an error");
+const UNCLEANABLE: Family = family(
+    "milena_uncleanable_partitions",
+    "Compacted logs that the cleaner skips after an error or for lack of space",
+);
 
 const UNAVAILABLE_TOTAL: Family = family(
     "milena_unavailable_replicas",

@@ -7,10 +7,15 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use milena_core::partition::{CleaningPlan, CleaningPolicy, LogFacts, SegmentFacts, plan_cleaning};
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::{CleanRules, CleanerThrottle, LastBatch, Log, StorageError};
+use milena_sync::Mutex;
 
 use super::tier::remote_part;
 use super::{Failure, Partition};
+use crate::replica::log_dir::Work;
 use crate::runtime::clock::now;
+
+/// A cleaning that lacked space is repeated after this time even without more space, because new records can shrink its output.
+const POSTPONED_MS_MAX: i64 = 10 * 60_000;
 
 /// The compaction state of a partition.
 #[derive(Debug)]
@@ -20,12 +25,21 @@ pub(super) struct Compaction {
     is_busy: AtomicBool,
     /// True after a cleaning failed with an error that would recur.
     is_uncleanable: AtomicBool,
+    postponed: Mutex<Option<Box<Postponed>>>,
+}
+
+/// The last cleaning stopped for lack of space.
+#[derive(Debug, Clone, Copy)]
+struct Postponed {
+    at: Timestamp,
+    /// The free space before that cleaning.
+    usable_bytes: u64,
 }
 
 impl Default for Compaction {
     fn default() -> Self {
         let (is_busy, is_uncleanable) = (AtomicBool::default(), AtomicBool::default());
-        Self { cleaned_to: AtomicI64::new(-1), is_busy, is_uncleanable }
+        Self { cleaned_to: AtomicI64::new(-1), is_busy, is_uncleanable, postponed: Mutex::default() }
     }
 }
 
@@ -93,9 +107,22 @@ impl Cleaner<'_> {
         self.0.compaction.is_uncleanable.store(true, Ordering::Relaxed);
     }
 
-    /// Returns true if cleaning is disabled after a failure.
+    /// Returns true if cleaning is disabled after a failure, or lacks space.
     pub(crate) fn is_uncleanable(&self) -> bool {
         self.0.compaction.is_uncleanable.load(Ordering::Relaxed)
+            || self.postponed().is_some() && self.0.needs(Work::Compact)
+    }
+
+    fn postponed(&self) -> Option<Postponed> {
+        self.0.compaction.postponed.lock().as_deref().copied()
+    }
+
+    /// Returns true until the free space has grown by a quarter, or for [`POSTPONED_MS_MAX`]. Blocks.
+    fn awaits_space(&self, now: Timestamp) -> bool {
+        self.postponed().is_some_and(|last| {
+            (0..POSTPONED_MS_MAX).contains(&now.ms_since(last.at))
+                && self.0.log().space().is_some_and(|space| space.usable_bytes / 5 <= last.usable_bytes / 4)
+        })
     }
 
     /// Returns true if a thread has reserved the partition for a cleaning.
@@ -106,7 +133,8 @@ impl Cleaner<'_> {
     /// Returns the plan for the next cleaning, or `None` if no cleaning is needed or possible.
     pub(crate) fn plan(&self, now: Timestamp) -> Result<Option<CleaningPlan>, Failure> {
         let config = self.0.config.load();
-        let is_excluded = self.is_uncleanable()
+        let is_excluded = self.0.compaction.is_uncleanable.load(Ordering::Relaxed)
+            || self.awaits_space(now)
             || self.is_busy()
             || self.0.failures.close_cause().is_some()
             || self.0.future_dir().is_some();
@@ -131,6 +159,7 @@ impl Cleaner<'_> {
         let plan = plan_cleaning(&facts, &policy, now);
         debug_assert!(plan.iter().all(|it| it.dirty.end <= facts.stable_offset), "cleaning ends by the LSO");
         let Some(wanted) = plan.as_ref().filter(|plan| plan.is_due).map(|plan| plan.dirty.end) else {
+            *self.0.compaction.postponed.lock() = None;
             return Ok(plan);
         };
         let stable_offset = self.0.retention_limit().permitted_end(wanted);
@@ -182,7 +211,19 @@ impl Cleaner<'_> {
             return Ok(None);
         }
         self.0.retention_limit().record_cleaning(plan.dirty.end);
-        match self.clean_groups(&log, plan, limits, pace) {
+        let space = log.space();
+        let done = self.clean_groups(&log, plan, limits, pace);
+        let lacks_space = done
+            .as_ref()
+            .is_err_and(|error| error.is_full() || matches!(error, StorageError::LowSpace { .. }));
+        *self.0.compaction.postponed.lock() = space
+            .filter(|_| lacks_space)
+            .map(|it| Box::new(Postponed { at: now(), usable_bytes: it.usable_bytes }));
+        match done {
+            Err(error @ StorageError::LowSpace { .. }) => {
+                tracing::warn!(topic = %self.0.topic, partition = self.0.index.0, %error, "compaction waits for more free space");
+                Err(Failure::Undone)
+            }
             Err(StorageError::Interrupted { .. }) => Ok(None),
             done => done.map_err(|error| self.cleaning_failed(&log, &error)),
         }

@@ -1,7 +1,7 @@
 //! The log cleaner: `log.cleaner.threads` threads, each of which repeatedly compacts the dirtiest log.
 //!
-//! A log that cannot be cleaned is skipped until it is reopened. The end offset of each cleaning is stored in
-//! `cleaner-offset-checkpoint`. A crash before that write repeats the cleaning, which is harmless.
+//! A log that cannot be cleaned is skipped until it is reopened, or its disk has more space. The end offset of each cleaning is
+//! stored in `cleaner-offset-checkpoint`. A crash before that write repeats the cleaning, which is harmless.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -25,7 +25,7 @@ pub struct CleanedSegment {
     /// Copies of the batches that are not written yet. They are copied because a slice of a batch would keep the whole read
     /// buffer in memory.
     buffer: Vec<u8>,
-    written_bytes: u32,
+    pub(super) written_bytes: u32,
 }
 
 impl Log {
@@ -35,6 +35,7 @@ impl Log {
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
     pub fn begin_cleaned(&self, group: &SegmentGroup) -> Result<CleanedSegment, StorageError> {
+        self.sweep_for(group.size_bytes())?;
         let index_interval_bytes = self.lock_to_change()?.config.index_interval_bytes;
         let created = self.close_unless_transient(|| {
             let segment = Segment::create(&*self.disk, &self.dir, group.base_offset(), Some(CLEANED))?;
@@ -73,8 +74,7 @@ impl Log {
 impl CleanedSegment {
     /// Returns the size after compaction and the size before it, in bytes.
     pub fn sizes(&self) -> (u64, u64) {
-        let before = self.group.segments.iter().map(|segment| u64::from(segment.end().position)).sum();
-        (self.written_bytes.into(), before)
+        (self.written_bytes.into(), self.group.size_bytes())
     }
 
     pub(super) fn push(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {

@@ -1,6 +1,8 @@
 //! Tests of a disk with little or no free space.
 
-use super::dirs::{DIR_PATHS, names};
+use tokio_util::sync::CancellationToken;
+
+use super::dirs::{DIR_PATHS, IDS, names, partition_at};
 use super::*;
 use crate::runtime::clock::{CLOCK_OFFSET_MS, now};
 
@@ -61,4 +63,50 @@ async fn log_opens_on_a_full_disk_and_retention_frees_space() {
         partitions.flush_and_sweep();
         assert_eq!(partition.size_bytes(), 0, "{stopped_at} {segment_bytes} {is_clean}");
     }
+}
+
+const MIB: u64 = 1 << 20;
+
+/// Appends records of 100 KB to a compacted log, 100 in each segment.
+fn fill_compacted(partition: &Arc<Partition>, segments: u32, keys: u32) {
+    configure(partition, |config| (config.cleanup_compact, config.segment_bytes) = (true, 10_050_000));
+    let value = vec![1; 100_000];
+    for number in 0..=segments * 100 {
+        let (mut builder, key) = (BatchBuilder::default(), (number % keys).to_be_bytes());
+        builder.push(NewRecord { timestamp: now(), key: Some(&key), value: Some(&value), headers: &[] });
+        let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
+        partition.produce(builder.build().into_bytes(), options).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn cleaner_skips_a_log_until_its_output_fits() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image_in(&[IDS[0]; 2], TOPIC, 1)).await;
+    let logs = [0, 1].map(|index| partition_at(&partitions, index).unwrap());
+    fill_compacted(&logs[0], 3, u32::MAX);
+    fill_compacted(&logs[1], 1, 1);
+    let compact = |usable_bytes| {
+        disk.set_usable_bytes(usable_bytes);
+        (0..2).for_each(|_| _ = partitions.compact_dirtiest(1, &CancellationToken::new()));
+        assert_eq!(logs[0].dir().health.check_write(), Ok(()));
+        logs.each_ref().map(|it| (it.cleaner().cleaned_to().0, it.cleaner().is_uncleanable()))
+    };
+    assert_eq!(compact(8 * MIB), [(-1, true), (100, false)]);
+    let changes = disk.changes();
+    compact(8 * MIB);
+    assert_eq!(disk.changes(), changes, "no further attempt without more space");
+    assert_eq!(compact(25 * MIB), [(300, false), (100, false)], "the space for one segment is enough");
+}
+
+#[tokio::test]
+async fn move_is_cancelled_before_it_fills_its_target() {
+    let disk = MemDisk::new();
+    let partitions = dirs::open(&disk, &dirs::mk_image(&[IDS[0]]), &[]).await;
+    fill_compacted(&only_partition(&partitions), 1, 1);
+    disk.set_usable_bytes(8 * MIB);
+    partitions.move_replica(TOPIC, PartitionIndex(0), DIR_PATHS[1]).unwrap();
+    while partitions.advance_moves() {}
+    assert_eq!(partitions.dirs()[1].health.check_write(), Ok(()));
+    assert!(only_partition(&partitions).future().is_none());
 }
