@@ -84,7 +84,7 @@ pub(super) fn check_upload(partition: &Partition, epoch: LeaderEpoch) -> Result<
 /// Returns the offset below which records may be uploaded.
 pub(super) fn upload_limit(partition: &Partition, log: &Log, kind: ChunkKind) -> Option<Offset> {
     let progress = partition.progress();
-    if progress.high_watermark < progress.epoch_start? || !log.is_start_confirmed() {
+    if !progress.is_leader || !log.is_start_confirmed() {
         return None;
     }
     if let ChunkKind::Of(compacted_copy) = kind {

@@ -293,3 +293,14 @@ async fn listing_of_the_tail_removes_a_deleted_chunk_from_the_cache_of_a_leader(
     leader.remote.list_tail(&entry, &leader.partition).await.unwrap();
     assert_eq!(entry.catalog(&leader.partition), Some(stored));
 }
+
+#[tokio::test]
+async fn committed_records_are_offloaded_while_a_follower_holds_back_the_new_epoch() {
+    let partition = Leader::new(|_| {}).await.partition;
+    lead(&partition, 1, &[1, 2]);
+    (0..3).for_each(|_| append_record(&partition));
+    lead(&partition, 2, &[1, 2]);
+    let mut leader = Leader::of(partition).await;
+    leader.run(&[Step::List, Step::Upload, Step::Offload]).await.unwrap();
+    assert_eq!((leader.remote_part(), leader.chunk_keys().len()), (0..5, 5));
+}

@@ -88,7 +88,7 @@ fn chunk_waits_for_its_transactions_and_lists_later_aborts() {
 }
 
 #[test]
-fn only_a_leader_that_has_committed_the_earlier_epochs_builds_chunks() {
+fn only_a_leader_builds_chunks_and_only_of_committed_records() {
     let partition = mk_rolling(&MemDisk::new());
     produce(&partition, 0, &["a"]).unwrap();
     lead(&partition, 1, &[1, 2]);
@@ -96,7 +96,7 @@ fn only_a_leader_that_has_committed_the_earlier_epochs_builds_chunks() {
     produce(&partition, 2, &["c"]).unwrap();
     assert_eq!(ranges(&partition), [(0, 1)]);
     lead(&partition, 2, &[1, 2]);
-    assert!(due(&partition).is_empty());
+    assert_eq!(ranges(&partition), [(0, 1)]);
     assert_eq!(
         build_chunk(&partition, Offset(0), LeaderEpoch(1), ChunkKind::Full, None),
         Err(ErrorCode::FencedLeaderEpoch)

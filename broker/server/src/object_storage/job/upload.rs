@@ -60,7 +60,7 @@ impl Job {
     }
 
     pub(super) async fn upload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
-        if !partition.progress().is_caught_up_leader() || !is_uploaded(partition) {
+        if !partition.progress().is_leader || !is_uploaded(partition) {
             return Ok(Outcome::Done);
         }
         if self.must_list {
