@@ -150,6 +150,10 @@ fn recover<'a>(
     // A crash can undo an increase of the log start offset, although the epochs below the new start offset were already removed
     // from the checkpoint file. The first records then have no stored epoch, so read the epochs from the batches.
     let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= local_start);
+    if loaded.is_none() {
+        // Recovery may have skipped segments between those that it scanned.
+        recovery.epochs.starts.clear();
+    }
     if loaded.is_none() || local_start < end && !covers_start {
         recovery.collect_epochs()?;
     }

@@ -14,7 +14,7 @@ use milena_protocol::Offset;
 use milena_protocol::records::BatchHeader;
 
 use super::append::OFFSET_MAX;
-use super::epochs::RecoveredEpochs;
+use super::epochs::{self, RecoveredEpochs};
 use super::listing::Listing;
 use super::loss::{LOSS_MARKER, create_marker, ends_with_partial_write};
 use super::side_files::SideFiles;
@@ -107,14 +107,19 @@ impl<'a> Recovery<'a> {
         (self.options.start_offset.unwrap_or(first).max(first).min(end), end)
     }
 
+    /// Reads the epochs of the batches that precede the first known epoch.
     pub(super) fn collect_epochs(&mut self) -> Result<(), StorageError> {
-        self.epochs.starts.clear();
-        for segment in &self.segments {
-            for found in segment.walk(0, segment.end().position).with_large_reads() {
-                let (_, header) = found?;
-                self.epochs.add(header.leader_epoch, header.base_offset);
+        let known = std::mem::take(&mut self.epochs.starts);
+        for found in self.segments.iter().flat_map(|it| it.walk(0, it.end().position).with_large_reads()) {
+            let (_, header) = found?;
+            if known.first().is_some_and(|first| first.start_offset <= header.base_offset) {
+                break;
             }
+            self.epochs.add(header.leader_epoch, header.base_offset);
+            self.scanned_bytes += header.size_bytes() as u64;
         }
+        self.epochs.starts.retain(|it| known.first().is_none_or(|first| it.epoch <= first.epoch));
+        known.iter().for_each(|it| epochs::add(&mut self.epochs.starts, it.epoch, it.start_offset));
         Ok(())
     }
 

@@ -363,3 +363,15 @@ fn log_opens_without_free_blocks_and_keeps_its_timestamps() {
         (0..20).for_each(|seed| check(&open(&disk.crash(Survival::Some(seed)), after_crash(16))));
     }
 }
+
+#[test]
+fn start_reads_no_batches_whose_epochs_are_stored() {
+    let (disk, batch) = (MemDisk::new(), mk_plain(1));
+    let log = open(&disk, LogOpenOptions::default());
+    let after_gap = AssignedBatch { batch: &batch, base_offset: Offset(5), leader_epoch: LeaderEpoch(0) };
+    log.append(&[after_gap], Timestamp(0)).unwrap();
+    (0..100).for_each(|number| assert!(append(&log, &batch, number / 40).is_ok()));
+    let (options, disk) = (stop(&log), disk.crash(Survival::All));
+    assert_eq!(open(&disk, options).epochs(), log.epochs());
+    assert!(disk.bytes_read() < 1_000, "{} bytes", disk.bytes_read());
+}
