@@ -79,8 +79,6 @@ pub struct LogConfig {
     pub index_bytes_max: u32,
     /// `segment.jitter.ms`: the maximum jitter that is subtracted from `segment.ms`, so that logs do not all roll at once.
     pub segment_jitter_ms: i64,
-    /// `preallocate`: whether a new segment file is created at its full size.
-    pub preallocate: bool,
     /// `file.delete.delay.ms`: how long the files of deleted segments remain as `.deleted`. Zero removes them immediately.
     pub file_delete_delay_ms: i64,
     /// Whether the records below the first segment may be in object storage, because the topic is tiered or restored.
@@ -95,7 +93,6 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             index_bytes_max: 10 << 20,
             segment_jitter_ms: 0,
-            preallocate: false,
             file_delete_delay_ms: 0,
             is_tiered: false,
         }
@@ -227,8 +224,6 @@ struct Writer {
     /// True if the leader epoch checkpoint differs from the epochs in memory. The file must then be written before the next
     /// append.
     has_stale_epochs: bool,
-    /// True if the marker file of a preallocated segment may exist.
-    has_preallocation_marker: bool,
 }
 
 impl Log {

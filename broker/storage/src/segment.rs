@@ -176,11 +176,6 @@ impl Segment {
         self.file.write_all_at(parts, position.into()).context("append to", &self.path)
     }
 
-    /// Extends the file to `bytes`, so that the file system can allocate it in one piece.
-    pub(crate) fn reserve(&self, bytes: u32) -> Result<(), StorageError> {
-        self.file.set_len(bytes.into()).context("grow", &self.path)
-    }
-
     /// Truncates the file to the end that is visible to readers. Keeps the modification time, which a mirror uses as the time
     /// of the last append.
     pub(crate) fn truncate_to_end(&self) -> Result<(), StorageError> {

@@ -70,6 +70,8 @@ pub fn for_topic_key(key: &Key) -> Effect {
     match key.name {
         // The lz4 codec has only one compression level.
         "compression.lz4.level" => Effect::Unneeded,
+        // Extending a file allocates no blocks on Linux.
+        "preallocate" => Effect::Unneeded,
         _ => Effect::Supported,
     }
 }

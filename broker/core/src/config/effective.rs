@@ -261,7 +261,6 @@ pub struct TopicConfig {
     pub min_insync_replicas: i32,
     /// The `mirror.*` keys. `None` if the topic is not mirrored.
     pub mirror: Option<Arc<MirroredTopic>>,
-    pub preallocate: bool,
     /// Equals `local_retention_bytes` if the key is -1. If it is negative, the size never makes a segment eligible.
     pub remote_copy_lag_bytes: i64,
     /// Equals `local_retention_ms` if the key is -1. If it is negative, the age never makes a segment eligible.
@@ -328,7 +327,6 @@ impl TopicConfig {
             min_compaction_lag_ms: long(&topic::MIN_COMPACTION_LAG_MS),
             min_insync_replicas: int(&topic::MIN_INSYNC_REPLICAS),
             mirror: layers.own.and_then(MirroredTopic::parse).map(Arc::new),
-            preallocate: flag(&topic::PREALLOCATE),
             remote_copy_lag_bytes: copy_lag(&topic::REMOTE_COPY_LAG_BYTES, local_retention_bytes),
             remote_copy_lag_ms: copy_lag(&topic::REMOTE_COPY_LAG_MS, local_retention_ms),
             remote_log_copy_disable: flag(&topic::REMOTE_LOG_COPY_DISABLE),

@@ -362,7 +362,6 @@ fn log_config(config: &TopicConfig) -> LogConfig {
         index_interval_bytes: at_least_zero(config.index_interval_bytes),
         index_bytes_max: at_least_zero(config.segment_index_bytes),
         segment_jitter_ms: config.segment_jitter_ms,
-        preallocate: config.preallocate,
         file_delete_delay_ms: config.file_delete_delay_ms,
         is_tiered: config.keeps_remote(),
     }

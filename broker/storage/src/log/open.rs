@@ -14,7 +14,7 @@ use milena_sync::Mutex;
 
 use super::epochs::RecoveredEpochs;
 use super::listing::Listing;
-use super::loss::create_marker;
+use super::loss::{PREALLOCATION_MARKER, create_marker};
 use super::recover::Recovery;
 use super::remote::StoredStart;
 use super::replay::index_of;
@@ -96,7 +96,6 @@ pub(super) fn open(
             transactions: None,
             opened: options.now,
             has_stale_epochs,
-            has_preallocation_marker: listing.has_preallocation_marker,
         }),
     };
     log.trim_epochs(&mut log.lock(), start_offset);
@@ -146,6 +145,9 @@ fn recover<'a>(
     let mut recovery =
         Recovery::new(disk, dir, config, options, trusted_epochs(stored_epochs, listing, &options));
     recovery.load(listing)?;
+    if listing.has_preallocation_marker {
+        remove_if_exists(disk, &dir.join(PREALLOCATION_MARKER))?;
+    }
     let (local_start, end) = recovery.range();
     // A crash can undo an increase of the log start offset, although the epochs below the new start offset were already removed
     // from the checkpoint file. The first records then have no stored epoch, so read the epochs from the batches.

@@ -79,9 +79,8 @@ impl<'a> Recovery<'a> {
             let (from, damage) = self.check(&segment, next)?;
             let damage = damage.or_else(|| self.damage_before(next, segment.end().offset));
             if let Some(reason) = damage {
-                // Apache Kafka and Milena 0.1.0 write no preallocation marker, so also check the setting and the file size.
+                // Apache Kafka and Milena 0.1.0 write no preallocation marker, so also check the file size.
                 let is_preallocated = listing.has_preallocation_marker
-                    || self.config.preallocate
                     || listed.log_bytes == u64::from(self.config.segment_bytes);
                 self.truncate(&segment, later, reason, is_preallocated)?;
             }

@@ -11,10 +11,8 @@ use std::sync::atomic::Ordering;
 use milena_protocol::{Offset, Timestamp};
 
 use super::append::SEGMENT_OFFSETS_MAX;
-use super::loss::PREALLOCATION_MARKER;
 use super::{AssignedBatch, Log, LogConfig, Writer};
-use crate::disk::{Open, remove_if_exists};
-use crate::error::{Context as _, StorageError};
+use crate::error::StorageError;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::producers::ProducerState;
 use crate::segment::{self, Indexer, Segment, segment_path};
@@ -97,13 +95,7 @@ impl Log {
         if active.end().offset <= self.recovery_point() {
             self.sync_finished(&active)?;
         }
-        self.mark_preallocation(writer)?;
-        let created = Segment::create(&*self.disk, &self.dir, base_offset, None).and_then(|segment| {
-            if writer.config.preallocate {
-                segment.reserve(writer.config.segment_bytes)?;
-            }
-            Ok(Arc::new(segment))
-        });
+        let created = Segment::create(&*self.disk, &self.dir, base_offset, None).map(Arc::new);
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         if created.is_err() {
             // Remove the new segment's files. Otherwise recovery would use their base offset as the end of the active segment.
@@ -117,19 +109,5 @@ impl Log {
         self.publish_segments(segments);
         (writer.indexer, writer.opened) = (Some(Indexer::default()), now);
         Ok(segment)
-    }
-
-    /// Creates or removes the marker file that shows whether the next segment is preallocated. The change is not synced, because
-    /// recovery ignores this file after a power loss.
-    fn mark_preallocation(&self, writer: &mut Writer) -> Result<(), StorageError> {
-        let marker = self.dir.join(PREALLOCATION_MARKER);
-        if writer.config.preallocate {
-            writer.has_preallocation_marker = true;
-            self.disk.open(&marker, Open::Create).context("create", &marker)?;
-        } else if writer.has_preallocation_marker {
-            remove_if_exists(&*self.disk, &marker)?;
-            writer.has_preallocation_marker = false;
-        }
-        Ok(())
     }
 }

@@ -257,11 +257,10 @@ fn appends_after_a_failed_roll_survive_a_restart() {
             expire(log, START + 1_000, all).is_ok()
         },
     ];
-    for (roll, preallocate) in rolls.into_iter().flat_map(|roll| [(roll, false), (roll, true)]) {
+    for roll in rolls {
         for step in 0.. {
             let disk = MemDisk::new();
             let log = mk_filled(&disk, 5);
-            log.set_config(LogConfig { preallocate, ..mk_config() });
             disk.fail_after(step);
             let is_done = roll(&log);
             disk.fail_after(u64::MAX >> 1);
@@ -602,26 +601,6 @@ fn jitter_rolls_earlier_and_not_all_at_once() {
     let ages: Vec<i64> = (0..8).map(|index| rolls_at(&format!("/data/truck_gps-{index}"))).collect();
     assert!(ages.iter().all(|age| (600..=1_010).contains(age)), "{ages:?}");
     assert!(ages.iter().any(|age| *age != ages[0]), "{ages:?}");
-}
-
-#[test]
-fn preallocated_segment_is_cut_when_it_is_finished() {
-    let disk = MemDisk::new();
-    let log = mk_log(&disk);
-    log.set_config(LogConfig { preallocate: true, ..mk_config() });
-    while log.segment_count() < 3 {
-        append(&log, 3, 0).unwrap();
-    }
-    let size = |log: &Log, index: usize| log.segments.load()[index].file_size().unwrap();
-    assert_eq!(size(&log, 2), 2_000);
-    assert_eq!(size(&log, 1), u64::from(log.segments.load()[1].end().position));
-    for survival in [Survival::All, Survival::Some(3)] {
-        let opened = open(&disk.crash(survival), LogOpenOptions::default());
-        assert_holds_exactly(&opened, 0);
-    }
-    log.close().unwrap();
-    assert_eq!(size(&log, 2), u64::from(log.segments.load()[2].end().position));
-    assert_holds_exactly(&open(&disk, LogOpenOptions { clean: true, ..LogOpenOptions::default() }), 0);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
-use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::disk::{Crash, crash_everywhere};
 use milena_storage::{Disk, Log, LogConfig, LogOpenOptions, MemDisk, Open, Survival};
 
@@ -117,25 +117,14 @@ fn partial_write_of_binary_records_is_no_loss() {
 }
 
 #[test]
-fn zeros_of_a_preallocated_file_are_no_loss_after_the_configuration_has_changed() {
-    let disk = mk_disk(6);
-    let log = open(&disk, LogOpenOptions::default());
-    log.set_config(LogConfig { preallocate: true, ..mk_config() });
-    append(&log, &mk_batch(b"in a new segment"), 0).unwrap();
-    let log = open_large(&disk.crash(Survival::All));
-    assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(7), false));
-}
-
-#[test]
-fn zeros_are_a_loss_again_in_a_later_segment_that_was_not_preallocated() {
-    let disk = mk_disk(6);
-    let log = open(&disk, LogOpenOptions::default());
-    for preallocate in [true, false] {
-        log.set_config(LogConfig { preallocate, ..mk_config() });
-        log.begin_segment(Timestamp(0)).unwrap();
-        append(&log, &mk_batch(&[7; 32]), 0).unwrap();
-    }
-    overwrite(&disk, &segment_file(7, "log"), 0, &[0; 100]);
+fn zeros_are_no_loss_only_in_the_segment_that_an_earlier_version_has_preallocated() {
+    let disk = mk_disk(3);
+    resize(&disk, 900);
+    overwrite(&disk, &Path::new(LOG_DIR).join(".milena_preallocated"), 0, b"");
+    let log = open_large(&disk);
+    assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(3), false));
+    append(&log, &mk_batch(&[7; 32]), 0).unwrap();
+    change(&disk, 300, &[0; 100]);
     assert!(open_large(&disk).has_lost_batches());
 }
 

@@ -44,7 +44,7 @@ impl StagedLog {
     ) -> Result<Self, StorageError> {
         let end = cut.restored_end();
         // Open the log as not tiered, because a tiered log would sync `.milena_remote`.
-        let log_config = LogConfig { is_tiered: false, preallocate: false, ..log_config(config) };
+        let log_config = LogConfig { is_tiered: false, ..log_config(config) };
         let start_offset = Some(if cut.is_downloaded { cut.log_start } else { end });
         let options = LogOpenOptions { start_offset, now: now(), ..LogOpenOptions::default() };
         let new_replica = || {

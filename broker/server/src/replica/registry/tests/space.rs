@@ -1,5 +1,6 @@
 //! Tests of a disk with little or no free space.
 
+use milena_protocol::messages::metadata_records::ConfigRecord;
 use tokio_util::sync::CancellationToken;
 
 use super::dirs::{DIR_PATHS, IDS, names, partition_at};
@@ -109,4 +110,27 @@ async fn move_is_cancelled_before_it_fills_its_target() {
     while partitions.advance_moves() {}
     assert_eq!(partitions.dirs()[1].health.check_write(), Ok(()));
     assert!(only_partition(&partitions).future().is_none());
+}
+
+#[tokio::test]
+async fn preallocation_does_not_slow_down_recovery() {
+    let (disk, image) = (MemDisk::new(), mk_image(1));
+    let partitions = open(&disk, &image).await;
+    let mut configured = image.clone();
+    for (offset, (name, value)) in
+        (2..).zip([("preallocate", "true"), ("segment.bytes", "5000000"), ("segment.ms", "1")])
+    {
+        let record = ConfigRecord {
+            resource_type: 2,
+            resource_name: TOPIC.into(),
+            name: name.into(),
+            value: Some(value.into()),
+        };
+        configured.replay(Offset(offset), &record.into()).unwrap();
+    }
+    partitions.apply(&configured);
+    (0..2).for_each(|second| _ = produce(&only_partition(&partitions), Timestamp(second * 1_000)));
+    let disk = disk.crash(Survival::All);
+    assert_eq!(only_partition(&open(&disk, &configured).await).log().segment_count(), 2);
+    assert!(disk.bytes_read() < 10_000, "{} bytes", disk.bytes_read());
 }
