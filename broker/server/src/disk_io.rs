@@ -5,12 +5,13 @@
 //! started by then never runs. A job that has started can still take effect later.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
 use milena_storage::Disk;
+use milena_sync::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::metrics::Histogram;
@@ -111,6 +112,10 @@ pub(crate) struct DirIo {
     calls: RunningCalls,
     /// Syncs and removals. Their duration grows with the size of the file, even on a healthy disk.
     bulk_calls: RunningCalls,
+    /// The age of the oldest call at the monitor's last tick.
+    call_age: AtomicUsize,
+    /// The directories of the running calls of [`DirIo::depend_on`].
+    dependencies: Mutex<Vec<Weak<Arc<DirIo>>>>,
     pub(crate) backlog: Backlog,
     descriptors: Descriptors,
     readers: Arc<Pool>,
@@ -125,6 +130,8 @@ impl DirIo {
             stall_changes: AtomicU64::new(0),
             calls: RunningCalls::default(),
             bulk_calls: RunningCalls::default(),
+            call_age: AtomicUsize::new(0),
+            dependencies: Mutex::default(),
             backlog: Backlog::default(),
             descriptors: Descriptors::default(),
             readers: Pool::new("log reader", READERS_MAX),
@@ -201,6 +208,25 @@ impl DirIo {
             }));
         }
         Pending { dir: self.clone(), result }
+    }
+
+    /// Runs `work`, which uses `other` while it holds locks of this directory. A hung call there then stalls this directory too.
+    pub(crate) fn depend_on<T>(&self, other: &Arc<Self>, work: impl FnOnce() -> T) -> T {
+        let running = Arc::new(other.clone());
+        self.dependencies.lock().push(Arc::downgrade(&running));
+        work()
+    }
+
+    /// Publishes the age of this directory's oldest call. Returns the age that includes the calls of its dependencies.
+    fn with_dependencies(&self, age: usize) -> usize {
+        self.call_age.store(age, Ordering::Relaxed);
+        let mut dependencies = self.dependencies.lock();
+        dependencies.retain(|it| it.strong_count() > 0);
+        dependencies
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|it| it.call_age.load(Ordering::Relaxed))
+            .fold(age, usize::max)
     }
 
     /// Runs a disk call that does not use the monitored [`Disk`], so that the monitor sees it too.

@@ -48,7 +48,7 @@ pub(super) async fn run(dir: Arc<DirIo>, disk: Arc<dyn Disk>, timeout: Duration)
             let (disk, path) = (disk.clone(), dir.path.join(PROBE_FILE));
             probing = Some(task::spawn_blocking(move || probe(&*disk, &path)));
         }
-        let status = detector.on_tick(dir.calls.tick().max(bulk_age.min(since_probe)));
+        let status = detector.on_tick(dir.with_dependencies(dir.calls.tick().max(bulk_age.min(since_probe))));
         let path = dir.path.display();
         match (dir.is_stalled(), status.is_stalled) {
             (false, true) => {

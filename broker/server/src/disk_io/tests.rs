@@ -52,3 +52,12 @@ fn file_belongs_to_the_innermost_directory() {
         ["/data/a-0", "/data/metadata/a", "/data2/a-0"].map(|it| dirs.dir(Path::new(it)).path.clone());
     assert_eq!(found, ["/data", "/data/metadata", "/data2"].map(PathBuf::from));
 }
+
+#[test]
+fn directory_gets_the_age_of_each_call_that_it_depends_on_and_not_their_sum() {
+    let [source, target] = ["/a", "/b"].map(|path| DirIo::new(Path::new(path)));
+    let tick = || [&target, &source].map(|dir| dir.with_dependencies(dir.calls.tick()));
+    let call = || target.track(|| [tick(), tick(), tick()][2]);
+    source.depend_on(&target, || assert_eq!([call(), call()], [[2, 2]; 2]));
+    assert_eq!(call(), [2, 0]);
+}

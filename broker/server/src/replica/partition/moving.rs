@@ -14,7 +14,7 @@
 //! partition's producers, high watermark or followers. If the copy is closed, the move ends.
 //!
 //! A truncation or a cancellation does not wait for a stalled target directory: it discards the copy. If the target stalls during
-//! such a call, the locks of the log stay held, so the call also counts as a disk call of the log's directory.
+//! such a call, the locks of the log stay held, so the log's directory stalls too.
 //!
 //! Source: `ReplicaAlterLogDirsThread` and `Partition.maybeReplaceCurrentWithFutureReplica` of Apache Kafka.
 
@@ -85,7 +85,7 @@ impl Partition {
         if future.dir.health.check_read().is_err() {
             return consume(&future.dir, future.log.dir(), false);
         }
-        self.dir().io.track(|| {
+        self.dir().io.depend_on(&future.dir.io, || {
             let _state = future.lock();
             future.log.retire();
             consume(&future.dir, future.log.dir(), true);
@@ -256,7 +256,7 @@ impl LogCopy {
         if self.dir.health.check_read().is_err() {
             return self.discard();
         }
-        partition.dir().io.track(|| self.truncate_now(partition, has_remote_changed));
+        partition.dir().io.depend_on(&self.dir.io, || self.truncate_now(partition, has_remote_changed));
     }
 
     fn truncate_now(&self, partition: &Partition, has_remote_changed: bool) {

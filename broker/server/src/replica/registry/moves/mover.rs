@@ -104,7 +104,8 @@ impl Partitions {
             return Ok(());
         }
         // A call that hangs now blocks both directories, so both must detect it.
-        if !source.io.track(|| target.io.track(|| self.promote(partition, target)))? {
+        let promote = || target.io.depend_on(&source.io, || self.promote(partition, target));
+        if !source.io.depend_on(&target.io, promote)? {
             return Ok(());
         }
         drop(locks);
