@@ -5,6 +5,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectS
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 
 use crate::{
     Bucket, BucketError, BucketSettings, Object, Provider, Reply, WHOLE_OBJECT_BYTES_MAX, range_to_read,
@@ -24,11 +26,13 @@ mod credentials;
 mod directory;
 mod errors;
 mod listing;
+mod transfer_timeout;
 
 use errors::{classify, classify_or_not_found, other};
+use transfer_timeout::TransferTimeout;
 
 const THREADS: usize = 2;
-/// The time limit for one request, and for one page of a listing.
+/// The time limit for one request, and for one page of a listing. [`TransferTimeout`] extends it on a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for all pages of a listing.
 const LIST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -41,6 +45,8 @@ pub(crate) struct Store {
     prefix: String,
     provider: Provider,
     directory_calls: Arc<Semaphore>,
+    uploads: Arc<TransferTimeout>,
+    downloads: Arc<TransferTimeout>,
     threads: Arc<Threads>,
 }
 
@@ -83,6 +89,8 @@ impl Store {
             prefix: location.prefix,
             provider: location.provider,
             directory_calls: Arc::new(Semaphore::new(DIRECTORY_CALLS_MAX)),
+            uploads: Arc::default(),
+            downloads: Arc::default(),
             threads: Arc::new(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) }),
         })
     }
@@ -97,8 +105,16 @@ impl Store {
         timeout: Duration,
         call: impl Future<Output = Result<T, BucketError>> + Send + 'static,
     ) -> Reply<T> {
+        let call = self.with_permit(call);
+        self.spawn(async move { tokio::time::timeout(timeout, call).await.map_err(|_| timed_out(timeout))? })
+    }
+
+    fn with_permit<T: Send + 'static>(
+        &self,
+        call: impl Future<Output = Result<T, BucketError>> + Send + 'static,
+    ) -> Reply<T> {
         let permits = (self.provider == Provider::Directory).then(|| self.directory_calls.clone());
-        let limited: Reply<T> = Box::pin(async move {
+        Box::pin(async move {
             let Some(permits) = permits else { return call.await };
             let permit = permits.acquire_owned().await.map_err(other)?;
             // A file system call cannot be cancelled, so a separate task keeps the permit after a timeout.
@@ -107,14 +123,39 @@ impl Store {
                 call.await
             });
             task.await.map_err(other)?
-        });
+        })
+    }
+
+    fn spawn<T: Send + 'static>(
+        &self,
+        call: impl Future<Output = Result<T, BucketError>> + Send + 'static,
+    ) -> Reply<T> {
         let threads = self.threads.clone();
         Box::pin(async move {
             // A `JoinSet` aborts the task if the caller drops the reply.
             let mut tasks = JoinSet::new();
-            tasks.spawn_on(async move { tokio::time::timeout(timeout, limited).await }, &threads.handle);
-            let result = tasks.join_next().await.expect("the set has one task").map_err(other)?;
-            result.map_err(|_| other(format!("no response within {timeout:?}")))?
+            tasks.spawn_on(call, &threads.handle);
+            tasks.join_next().await.expect("the set has one task").map_err(other)?
+        })
+    }
+
+    /// Like `run`, for a call that stores the size of its body in KiB once it knows it.
+    fn transfer<T: Send + 'static, F: Future<Output = Result<T, BucketError>> + Send + 'static>(
+        &self,
+        timeout: &Arc<TransferTimeout>,
+        call: impl FnOnce(Arc<AtomicU64>) -> F,
+    ) -> Reply<T> {
+        let (timeout, kib) = (timeout.clone(), Arc::<AtomicU64>::default());
+        let mut call = self.with_permit(call(kib.clone()));
+        self.spawn(async move {
+            let (started, mut limit) = (Instant::now(), REQUEST_TIMEOUT);
+            let mut result = timeout_at(started + limit, &mut call).await;
+            if result.is_err() {
+                limit = timeout.for_size(kib.load(Ordering::Relaxed));
+                result = timeout_at(started + limit, call).await;
+            }
+            timeout.record(kib.load(Ordering::Relaxed), started.elapsed());
+            result.map_err(|_| timed_out(limit))?
         })
     }
 
@@ -139,19 +180,22 @@ impl Store {
 impl Bucket for Store {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> Reply<()> {
         let (client, path) = (self.client.clone(), self.path(key));
-        self.run(REQUEST_TIMEOUT, async move {
-            client.put(&path?, PutPayload::from_iter(parts)).await.map(drop).map_err(classify)
+        self.transfer(&self.uploads, |kib| async move {
+            let body = PutPayload::from_iter(parts);
+            kib.store(body.content_length() as u64 >> 10, Ordering::Relaxed);
+            client.put(&path?, body).await.map(drop).map_err(classify)
         })
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes> {
         let (client, path) = (self.client.clone(), self.path(key));
-        self.run(REQUEST_TIMEOUT, async move {
+        self.transfer(&self.downloads, |kib| async move {
             let path = path?;
             // HTTP cannot express an empty range. `range_to_read` rejects it before the body is read.
             let options = GetOptions::new().with_range(range.clone().filter(|range| !range.is_empty()));
             let response = client.get_opts(&path, options).await.map_err(classify_or_not_found)?;
             let range = range_to_read(path.as_ref(), range, response.meta.size)?;
+            kib.store((range.end - range.start) >> 10, Ordering::Relaxed);
             read_body(response, (range.end - range.start) as usize).await
         })
     }
@@ -194,7 +238,7 @@ impl Bucket for Store {
     fn copy(&self, from: &str, to: &str) -> Reply<()> {
         let (client, from, to) = (self.client.clone(), self.path(from), self.path(to));
         let provider = self.provider;
-        self.run(REQUEST_TIMEOUT, async move {
+        self.transfer(&self.uploads, |kib| async move {
             let (from, to) = (from?, to?);
             // Azure can respond before its copy is complete, and the library does not check that.
             if provider != Provider::Azure {
@@ -205,6 +249,7 @@ impl Bucket for Store {
                 }
             }
             let response = client.get_opts(&from, GetOptions::new()).await.map_err(classify_or_not_found)?;
+            kib.store(2 * (response.meta.size >> 10), Ordering::Relaxed);
             let size_bytes = response.meta.size as usize;
             let body = read_body(response, size_bytes).await?;
             client.put(&to, PutPayload::from(body)).await.map(drop).map_err(classify)
@@ -224,6 +269,10 @@ impl Bucket for Store {
             }
         })
     }
+}
+
+fn timed_out(limit: Duration) -> BucketError {
+    other(format!("no response within {limit:?}"))
 }
 
 /// Reads a body of exactly `size_bytes`. The method of `object_store` would buffer an HTTP body of any length.

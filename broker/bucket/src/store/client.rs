@@ -9,7 +9,6 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 
-use super::REQUEST_TIMEOUT;
 use super::listing::CheckingConnector;
 use crate::{BucketSettings, Location, Provider};
 
@@ -28,7 +27,7 @@ pub(super) fn build(
     let endpoint_key = if location.provider == Provider::Google { "base_url" } else { "endpoint" };
     options.extend(endpoint.map(|endpoint| (endpoint_key.to_owned(), endpoint.to_owned())));
     let http = ClientOptions::new()
-        .with_timeout(REQUEST_TIMEOUT)
+        .with_timeout_disabled()
         .with_default_content_type(CONTENT_TYPE)
         .with_pool_idle_timeout(IDLE_TIMEOUT)
         .with_allow_http(endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")));

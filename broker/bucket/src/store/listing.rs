@@ -9,7 +9,9 @@ use object_store::client::{
     HttpService, ReqwestConnector,
 };
 
+use super::REQUEST_TIMEOUT;
 use super::errors::element;
+use super::transfer_timeout::KIB_MIN;
 
 /// The query parameters that identify a list request: the first for S3 and Google, the second for Azure.
 const PARAMETERS: [&str; 2] = ["list-type=2", "comp=list"];
@@ -39,7 +41,11 @@ impl HttpService for CheckingClient {
     {
         let is_listing =
             request.uri().query().unwrap_or_default().split('&').any(|pair| PARAMETERS.contains(&pair));
-        Box::pin(async move {
+        // The caller limits the time of uploads, and of the bodies of downloads.
+        if request.body().content_length() as u64 >= KIB_MIN << 10 {
+            return Box::pin(self.0.execute(request));
+        }
+        let checked = async move {
             let response = self.0.execute(request).await?;
             if !is_listing || !response.status().is_success() {
                 return Ok(response);
@@ -48,6 +54,11 @@ impl HttpService for CheckingClient {
             let body = body.bytes().await?;
             check(&String::from_utf8_lossy(&body))?;
             Ok(HttpResponse::from_parts(head, HttpResponseBody::from(body)))
+        };
+        Box::pin(async move {
+            tokio::time::timeout(REQUEST_TIMEOUT, checked)
+                .await
+                .map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))?
         })
     }
 }
