@@ -3,7 +3,7 @@
 //! The cache has the chunks of the newest full listing. Chunks that this broker uploads or lists later are added. The cache can
 //! be stale, so a replica lists again before it deletes local segments. A listing never returns a partial result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -312,6 +312,7 @@ impl Entry {
 
     /// Removes chunks from the cache after they were deleted from the bucket.
     pub(super) fn remove(&self, deleted: &[Chunk]) {
+        let deleted: BTreeSet<_> = deleted.iter().collect();
         if let Some(cached) = &mut self.state.lock().cached {
             let mut chunks = cached.catalog.chunks().to_vec();
             chunks.retain(|chunk| !deleted.contains(chunk));

@@ -304,3 +304,20 @@ async fn committed_records_are_offloaded_while_a_follower_holds_back_the_new_epo
     leader.run(&[Step::List, Step::Upload, Step::Offload]).await.unwrap();
     assert_eq!((leader.remote_part(), leader.chunk_keys().len()), (0..5, 5));
 }
+
+#[tokio::test]
+async fn passes_over_the_chunks_do_not_grow_with_the_number_of_deletions() {
+    let mut leader = Leader::uploaded(|config| config.retention_bytes = 1).await;
+    leader.run(&[Step::Offload, Step::Expire]).await.unwrap();
+    let first = leader.remote.catalog(&leader.partition).unwrap().chunks()[0];
+    for written in 1..3_000 {
+        let chunk = Chunk { written: Timestamp(written), ..first };
+        let key = leader.remote.timeline().unwrap().chunk_key(leader.partition.key(), &chunk);
+        leader.bucket.put(&key, Vec::new()).await.unwrap();
+    }
+    let mut passes = 0;
+    while leader.job.run_step(Step::Collect, &leader.partition).await.unwrap() == Outcome::More {
+        passes += 1;
+    }
+    assert!(leader.chunk_keys().is_empty() && passes < 150, "{passes} passes");
+}

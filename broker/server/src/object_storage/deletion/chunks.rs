@@ -3,6 +3,7 @@
 //! An object stays if the leader needs it now, or if the point at the horizon needs it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use milena_bucket::{BucketError, Object};
 use milena_core::fetcher::Key;
@@ -18,6 +19,8 @@ use crate::replica::partition::{Partition, TierState};
 
 /// An unneeded chunk is deleted after this many task intervals, so that reads that have already chosen it can finish.
 const GARBAGE_INTERVALS: u32 = 10;
+/// A call visits all chunks of the partition. To keep the total time linear, it may delete one for this many that it visits.
+const VISITS_PER_DELETION: usize = 32;
 /// Limit for the objects of compacted copies that one call deletes, because the partition's uploads wait for that call.
 const COMPACTED_COPY_OBJECTS_MAX: usize = 256;
 
@@ -79,6 +82,7 @@ impl ChunkDeleter {
         entry: &Entry,
         partition: &Partition,
     ) -> Result<Outcome, TaskError> {
+        let protected = remote.protected.load_full();
         let (key, mut planned) = (partition.key(), self.plan(remote, entry, partition));
         if !self.has_listed && planned.as_ref().is_some_and(|(due, _)| !due.is_empty()) {
             // List again before the first deletion. After an import, the cache can have chunks that exist only in the source.
@@ -93,10 +97,19 @@ impl ChunkDeleter {
             return Ok(Outcome::Done);
         }
         let timeline = remote.timeline()?;
-        let keys: Vec<_> = due.iter().map(|chunk| timeline.chunk_key(key, chunk)).collect();
-        remote.delete_objects(&keys).await?;
-        entry.remove(&due);
-        Ok(Outcome::More)
+        let (mut deleted, mut result) = (0, Ok(()));
+        // A restore can pin the timeline during a long call.
+        let is_current = || entry.is_for(partition) && Arc::ptr_eq(&remote.protected.load(), &protected);
+        for group in due.chunks(DELETES_MAX).take_while(|_| is_current()) {
+            let keys: Vec<_> = group.iter().map(|chunk| timeline.chunk_key(key, chunk)).collect();
+            result = remote.delete_objects(&keys).await;
+            if result.is_err() {
+                break;
+            }
+            deleted += group.len();
+        }
+        entry.remove(&due[..deleted]);
+        Ok(result.map(|()| Outcome::More)?)
     }
 
     /// Returns the chunks to delete now and the limits that selected them, or `None` if nothing may be deleted.
@@ -123,17 +136,19 @@ impl ChunkDeleter {
         // Check the leader epoch last, to prove that all values above were read in that epoch.
         let catalog = entry.catalog(partition).filter(|_| entry.is_for(partition))?;
         let limits = leader.limits(&remote.protection())?;
-        Some((self.due_garbage(remote, limits.garbage(&catalog)), limits))
+        let mut due = self.due_garbage(remote, limits.garbage(&catalog));
+        due.truncate(DELETES_MAX.max(catalog.chunks().len() / VISITS_PER_DELETION));
+        Some((due, limits))
     }
 
-    /// Returns the first few chunks that have been unneeded for [`GARBAGE_INTERVALS`] without interruption.
+    /// Returns the chunks that have been unneeded for [`GARBAGE_INTERVALS`] without interruption.
     fn due_garbage(&mut self, remote: &RemoteStorage, garbage: Vec<Chunk>) -> Vec<Chunk> {
         let (known, now) = (std::mem::take(&mut self.garbage_since), Instant::now());
         let with_time = |chunk: Chunk| (chunk, known.get(&chunk).copied().unwrap_or(now));
         self.garbage_since = garbage.into_iter().map(with_time).collect();
         let delay = remote.intervals(GARBAGE_INTERVALS);
         let due = self.garbage_since.iter().filter(|(_, since)| now - **since >= delay);
-        due.map(|(chunk, _)| *chunk).take(DELETES_MAX).collect()
+        due.map(|(chunk, _)| *chunk).collect()
     }
 
     pub(super) async fn collect_compacted_copies(
