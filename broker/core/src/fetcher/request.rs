@@ -62,6 +62,11 @@ impl Fetcher {
         left.min(self.settings.wait_ms_max)
     }
 
+    /// Makes the next request check this partition against [`Logs`].
+    pub fn mark(&mut self, key: Key) {
+        self.changed.insert(key);
+    }
+
     /// Makes the next request check every partition against [`Logs`].
     pub fn mark_all(&mut self) {
         self.changed.extend(self.partitions.keys().copied());

@@ -127,6 +127,8 @@ pub(crate) struct Partition {
     progress: watch::Sender<Progress>,
     /// Number of idempotent producers after the last change.
     producer_count: AtomicUsize,
+    /// A log start offset that a restart does not undo.
+    stored_start: AtomicI64,
     /// Time of the last complete flush, in milliseconds.
     flushed_at: AtomicI64,
     /// Bytes that log recovery would have to read after a crash, as of the last check.

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
@@ -65,6 +66,15 @@ impl Partition {
         let log = self.log();
         let end = log.end_offset();
         self.position_at(if self.is_sync_due() { log.durable_end().max(self.high_watermark()) } else { end })
+    }
+
+    /// Returns the log start offset to report, which the leader treats as proof that the earlier records stay deleted.
+    pub(crate) fn stored_start(&self) -> Offset {
+        self.log_start_offset().min(Offset(self.stored_start.load(Ordering::Acquire)))
+    }
+
+    pub(crate) fn set_stored_start(&self, start: Offset) {
+        self.stored_start.store(start.min(self.log_start_offset()).0, Ordering::Release);
     }
 
     fn position_at(&self, offset: Offset) -> Option<Position> {
@@ -264,6 +274,7 @@ impl Partition {
         let mut state = self.lock().clone();
         // Update the state even if the log is closed, so that its next recovery does not report these records as lost.
         state.truncated(if truncated.is_ok() { log.end_offset() } else { end });
+        self.stored_start.fetch_min(end.0, Ordering::AcqRel);
         self.cleaner().on_truncate(end);
         self.retention_limit().truncate(end);
         let restored = truncated.and_then(|_| {

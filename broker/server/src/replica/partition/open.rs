@@ -98,6 +98,7 @@ impl Partition {
             topic_id: params.topic_id,
             index: params.index,
             traffic: params.traffic,
+            stored_start: AtomicI64::new(log.start_offset().0),
             log: ArcSwap::from_pointee(log),
             dir: ArcSwap::new(params.dir),
             future: Mutex::new(None),

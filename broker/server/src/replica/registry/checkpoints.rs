@@ -1,5 +1,7 @@
 //! Copies the offsets of the partitions to the checkpoint files of their directories.
 
+use std::sync::Arc;
+
 use milena_storage::StorageError;
 
 use super::{HostedPartitions, Inner, LogDir, Partitions};
@@ -18,6 +20,19 @@ impl Partitions {
         }
         self.0.store_history(dir, &self.0.hosted.load_full().image)?;
         self.0.write_current(dir, &[file])
+    }
+
+    /// Makes the log start offsets of some partitions of `dir` durable, with one write. Blocks.
+    pub(crate) fn store_starts(
+        &self,
+        dir: &LogDir,
+        partitions: &[Arc<Partition>],
+    ) -> Result<(), StorageError> {
+        let starts: Vec<_> = partitions.iter().map(|it| (it, it.log_start_offset())).collect();
+        partitions.iter().for_each(|it| dir.activity.add(it.id()));
+        self.0.write_current(dir, &[File::StartOffsets])?;
+        starts.into_iter().filter(|(it, _)| it.is_in(dir)).for_each(|(it, start)| it.set_stored_start(start));
+        Ok(())
     }
 
     /// Makes the partition's current offset durable in one checkpoint file.

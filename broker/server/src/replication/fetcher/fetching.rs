@@ -7,7 +7,8 @@
 //!
 //! Partitions in a stalled directory leave the session until the stall ends, so that the leader sees them lag.
 
-use std::collections::{BTreeMap, HashMap};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ use crate::replica::throttle::Throttle;
 use crate::runtime::clock::now;
 
 mod resume;
+mod starts;
 mod steps;
 
 /// The initial backoff after a connection failure.
@@ -41,6 +43,7 @@ pub(super) struct FetcherTask {
     state: Arc<Mutex<State>>,
     /// Notified when partitions are added or the last partition is removed.
     changed: Notify,
+    start_queued: Notify,
     lookup_queued: Notify,
     lookup_ended: Notify,
 }
@@ -61,12 +64,18 @@ struct State {
 struct Targets {
     partitions: HashMap<Key, Arc<Partition>>,
     throttle: Arc<Throttle>,
+    /// The partitions whose log start offset must be stored before it is reported.
+    unstored_starts: RefCell<BTreeSet<Key>>,
 }
 
 impl Logs for Targets {
     fn log_start(&self, key: Key) -> Option<Offset> {
-        let partition = self.partitions.get(&key)?;
-        (!partition.dir().io.is_stalled()).then(|| partition.log_start_offset())
+        let partition = self.partitions.get(&key).filter(|it| !it.dir().io.is_stalled())?;
+        let stored = partition.stored_start();
+        if stored < partition.log_start_offset() {
+            self.unstored_starts.borrow_mut().insert(key);
+        }
+        Some(stored)
     }
 
     fn is_throttled(&self, key: Key) -> bool {
@@ -78,7 +87,7 @@ impl Logs for Targets {
 
 impl FetcherTask {
     pub(super) fn new(leader: NodeId, settings: FetcherSettings, throttle: Arc<Throttle>) -> Self {
-        let targets = Targets { partitions: HashMap::new(), throttle };
+        let targets = Targets { partitions: HashMap::new(), throttle, unstored_starts: RefCell::default() };
         let state = State {
             fetcher: Fetcher::new(settings),
             targets,
@@ -92,6 +101,7 @@ impl FetcherTask {
             settings,
             state: Arc::new(Mutex::new(state)),
             changed: Notify::new(),
+            start_queued: Notify::new(),
             lookup_queued: Notify::new(),
             lookup_ended: Notify::new(),
         }
@@ -160,6 +170,7 @@ impl FetcherTask {
             biased;
             () = self.connect_and_fetch(links, partitions, stop) => {}
             () = self.run_lookups(find) => {}
+            () = self.keep_storing_starts(partitions) => {}
         }
     }
 
@@ -220,7 +231,12 @@ impl FetcherTask {
     fn next_request(&self, broker_epoch: i64) -> Option<FetchRequest> {
         let mut state = self.state.lock();
         let State { fetcher, targets, .. } = &mut *state;
-        fetcher.next_fetch(now(), broker_epoch, targets)
+        let mut request = fetcher.next_fetch(now(), broker_epoch, targets)?;
+        if !targets.unstored_starts.get_mut().is_empty() {
+            self.start_queued.notify_one();
+            request.max_wait_ms = request.max_wait_ms.min(starts::INTERVAL_MS);
+        }
+        Some(request)
     }
 
     /// Waits until there may be a partition to fetch.

@@ -11,7 +11,7 @@ use milena_protocol::messages::fetch::{FetchResponse, FetchableTopicResponse, Pa
 use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ErrorCode, PartitionIndex, Records, TopicId, Uuid};
-use milena_storage::disk::{DirEntry, Disk, DiskFile, MemDisk, Open};
+use milena_storage::disk::{DirEntry, Disk, DiskFile, MemDisk, Open, Survival};
 use milena_storage::log::{ProducersAt, Resume};
 
 use super::*;
@@ -269,5 +269,30 @@ async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
         let State { fetcher, targets, truncations, .. } = &mut *state;
         let is_paused = fetcher.next_fetch(now().plus_ms(SETTINGS.backoff_ms), 1, targets).is_none();
         assert_eq!((truncations.contains_key(&KEY), is_paused), (is_queued, is_queued));
+    }
+}
+
+#[tokio::test]
+async fn log_start_is_reported_only_after_it_is_stored() {
+    let (disk, image, config) =
+        (MemDisk::new(), mk_image(), Config::load(None, &[], std::iter::empty()).unwrap());
+    let fetching =
+        FetcherTask::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
+    let partitions = crate::replica::registry::tests::open(&disk, &MetadataImage::default()).await;
+    partitions.apply(&image);
+    let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
+    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
+    fetching.do_steps(vec![mk_step()]).await;
+    partition.move_start(Offset(1)).unwrap();
+    let reported = || fetching.next_request(1).unwrap().topics[0].partitions[0].log_start_offset;
+    assert_eq!(reported(), 0);
+    for (usable_bytes, start) in [(0, 0), (1 << 20, 1)] {
+        disk.set_usable_bytes(usable_bytes);
+        fetching.store_starts(&partitions).await;
+        let killed = crate::replica::registry::tests::open(&disk.crash(Survival::All), &image).await;
+        assert_eq!(
+            [reported(), killed.by_id(KEY.topic_id, KEY.partition).unwrap().log_start_offset().0],
+            [start; 2]
+        );
     }
 }
