@@ -446,6 +446,7 @@ impl Replica {
         for follower in &self.followers {
             let is_about_to_join = || {
                 follower.is_caught_up(self.log_end, now, self.settings.lag_ms_max)
+                    && !follower.has_restarted
                     && follower.may_be_in_sync()
             };
             if follower.log_end < reached

@@ -48,6 +48,9 @@ pub(super) struct Follower {
     pub(super) broker_epoch: Option<i64>,
     /// The broker's state in the metadata image, if it is alive.
     pub(super) live: Option<LiveBroker>,
+    /// True from a restart or a loss of records until the follower catches up. Its earlier fetches then do not show that it is
+    /// about to join the ISR.
+    pub(super) has_restarted: bool,
     leader_end_at_fetch: Offset,
     fetched_at: Timestamp,
     caught_up_at: Timestamp,
@@ -63,6 +66,7 @@ impl Follower {
             log_start: Offset::NONE,
             broker_epoch: None,
             live: None,
+            has_restarted: false,
             leader_end_at_fetch: Offset::NONE,
             fetched_at: Timestamp(0),
             caught_up_at: if is_in_sync { now } else { Timestamp(0) },
@@ -75,10 +79,18 @@ impl Follower {
         (self.leader_end_at_fetch, self.fetched_at, self.caught_up_at) = (log_end, at, at);
     }
 
-    pub(super) fn fetched(&mut self, fetch: &FollowerFetch, now: Timestamp) -> Result<(), ErrorCode> {
+    pub(super) fn fetched(
+        &mut self,
+        fetch: &FollowerFetch,
+        high_watermark: Offset,
+        now: Timestamp,
+    ) -> Result<(), ErrorCode> {
         if self.is_stale(fetch.broker_epoch) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+        let restarts = self.broker_epoch != Some(fetch.broker_epoch) || fetch.offset < self.log_end;
+        let is_behind = self.has_restarted && fetch.offset < self.leader_end_at_fetch;
+        self.has_restarted = (restarts || is_behind) && fetch.offset < high_watermark;
         if fetch.offset >= fetch.leader_end {
             self.caught_up_at = self.caught_up_at.max(now);
         } else if fetch.offset >= self.leader_end_at_fetch {

@@ -68,7 +68,7 @@ impl Replica {
         }
         let follower = self.followers.iter_mut().find(|follower| follower.node == fetch.node);
         let follower = follower.ok_or(ErrorCode::UnknownLeaderEpoch)?;
-        follower.fetched(fetch, now)?;
+        follower.fetched(fetch, self.high_watermark, now)?;
         let follower = *follower;
         let proposal = self.expand(&follower);
         self.move_high_watermark(now);

@@ -321,3 +321,23 @@ fn leader_that_missed_an_epoch_trusts_no_position_from_before() {
     fetch(&mut replica, 2, 15);
     assert_eq!(replica.high_watermark(), Offset(15));
 }
+
+#[test]
+fn follower_that_returns_without_the_committed_records_does_not_hold_back_the_others() {
+    for (broker_epoch, offset) in [(4, 0), (4, 10), (3, 0)] {
+        let mut replica = mk_leader_of_three(&[1, 2, 3]);
+        let isr = vec![NODE, NodeId(2)];
+        replica.lead(Leadership { isr, partition_epoch: 1, ..mk_leadership(0, &[1, 2, 3]) }, &|_| None, NOW);
+        append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
+        fetch(&mut replica, 2, 15);
+        let returned = Some(LiveBroker { epoch: broker_epoch, is_stopping: false });
+        replica.update_live_brokers(&|node| if node.0 == 3 { returned } else { alive(node) }, NOW);
+        replica
+            .on_follower_fetch(&FollowerFetch { broker_epoch, ..mk_fetch(&replica, 3, offset) }, NOW)
+            .unwrap();
+        replica.on_idle_fetch(NodeId(3), NOW);
+        append(&mut replica, &mk_batch(0, 15, 5)).unwrap();
+        fetch(&mut replica, 2, 20);
+        assert_eq!(replica.high_watermark(), Offset(20), "{broker_epoch} {offset}");
+    }
+}
