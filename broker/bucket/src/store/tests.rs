@@ -46,6 +46,10 @@ impl Mock {
         while !request.ends_with(b"\r\n\r\n") {
             request.push(socket.read_u8().await.unwrap());
         }
+        // Closing a socket with unread bytes would reset the connection.
+        let request = String::from_utf8(request).unwrap();
+        let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        socket.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
         let response =
             format!("HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         socket.write_all(response.as_bytes()).await.unwrap();
@@ -174,4 +178,17 @@ async fn azure_copy_is_a_download_and_an_upload() {
     let mut copy = mock.store.copy("a", "b");
     mock.respond_once(&mut copy, head, "").await;
     assert_eq!(mock.respond(copy, head, "").await, Ok(()));
+}
+
+#[tokio::test]
+async fn azure_deletion_has_the_status_of_its_part_of_the_batch() {
+    let mock =
+        Mock::open("az://b", |name| name.contains("_ACCOUNT_").then(|| "abcd".to_owned())).await.unwrap();
+    let head = "202 Accepted\r\ncontent-type: multipart/mixed; boundary=b";
+    for (status, is_deleted) in [("202 Accepted", true), ("404 Not Found", true), ("403 Forbidden", false)] {
+        let part = format!("HTTP/1.1 {status}\r\nx-ms-version: 2023-11-03\r\n\r\n");
+        let body = format!("--b\r\nContent-Type: application/http\r\nContent-ID: 0\r\n\r\n{part}--b--\r\n");
+        let result = mock.respond(mock.store.delete("a"), head, &body).await;
+        assert_eq!(result.is_ok(), is_deleted, "{status}: {result:?}");
+    }
 }
