@@ -32,7 +32,6 @@ use milena_protocol::records::{BatchError, DeleteHorizon, Filtered, Record, Reco
 use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use super::Log;
-use super::space::CHECK_INTERVAL_BYTES;
 use crate::error::StorageError;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
 use crate::segment::Segment;
@@ -49,6 +48,8 @@ use transactions::{Transactions, TxnOutcome};
 
 /// Compaction loads the aborted transactions for this many offsets into memory at a time.
 const ABORTED_WINDOW_OFFSETS: i64 = 16_384;
+/// After reading this many bytes, compaction checks the free space and writes the retained ones.
+const STEP_BYTES: usize = 1 << 20;
 
 /// The last batch of an idempotent producer. Compaction retains it, so that the producer's next sequence can be validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,14 +169,9 @@ impl Cleaning<'_> {
         debug_assert_eq!(cleaned.segment.base_offset, group.base_offset(), "the output belongs to the group");
         // Drop the segments that were already replaced. Otherwise their files would stay open and keep using disk space.
         Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
-        let mut unchecked_bytes = CHECK_INTERVAL_BYTES;
+        let mut step_bytes = 0;
         for segment in &group.segments {
             each_batch(segment, 0, throttle, |position, batch| {
-                unchecked_bytes += batch.size_bytes() as u64;
-                if unchecked_bytes > CHECK_INTERVAL_BYTES {
-                    self.log.check_space(u64::from(cleaned.written_bytes) + batch.size_bytes() as u64)?;
-                    unchecked_bytes = 0;
-                }
                 let outcome = self.classify(segment, position, batch)?;
                 let retained = self
                     .filter(batch, outcome)
@@ -187,10 +183,16 @@ impl Cleaning<'_> {
                 if let TxnOutcome::Aborts(aborted) = outcome {
                     cleaned.push_aborted(self.log, aborted)?;
                 }
-                retained.map_or(Ok(()), |retained| cleaned.push(&retained)).map(|()| true)
+                retained.map_or(Ok(()), |retained| cleaned.push(&retained))?;
+                step_bytes += batch.size_bytes();
+                if step_bytes >= STEP_BYTES {
+                    cleaned.write(self.log)?;
+                    step_bytes = 0;
+                }
+                Ok(true)
             })?;
         }
-        cleaned.finish(group.segments.last().and_then(|last| last.modified()))
+        cleaned.finish(self.log, group.segments.last().and_then(|last| last.modified()))
     }
 
     /// Classifies the next batch, after loading the aborted transactions that it may belong to.

@@ -49,7 +49,7 @@ impl Log {
             return Ok(());
         }
         let delay_ms = self.lock_to_change()?.config.file_delete_delay_ms;
-        self.remove_after(delay_ms, now)
+        self.remove_after(if self.is_low_on_space(0) { i64::MIN } else { delay_ms }, now)
     }
 
     /// Returns true if deleted files or an update of `.milena_remote` wait for [`Log::sweep`].
@@ -80,9 +80,9 @@ impl Log {
         self.store_start_if_due()
     }
 
-    /// Removes the files immediately if `file.delete.delay.ms` is zero. The caller must not hold the writer lock.
+    /// Removes the files immediately if `file.delete.delay.ms` is zero or space is low. The caller must not hold the writer lock.
     pub(super) fn sweep_unless_delayed(&self) -> Result<(), StorageError> {
         let is_delayed = self.lock().config.file_delete_delay_ms > 0;
-        if is_delayed { Ok(()) } else { self.sweep_now() }
+        if is_delayed && !self.is_low_on_space(0) { Ok(()) } else { self.sweep_now() }
     }
 }

@@ -4,11 +4,9 @@ use super::Log;
 use crate::disk::Space;
 use crate::error::StorageError;
 
-/// Optional work checks the free space after this many bytes.
-pub(super) const CHECK_INTERVAL_BYTES: u64 = 1 << 20;
-/// Covers the writes until the next check, including buffered ones.
-const FREE_BYTES_MIN: u64 = 4 * CHECK_INTERVAL_BYTES;
-/// Limit for the further free space that work needs because of its size.
+/// Optional work always leaves this much. A full directory needs as much to accept appends again.
+const FREE_BYTES_MIN: u64 = 1 << 20;
+/// Limit for the further free space that work leaves because of its size.
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
 impl Log {
@@ -17,14 +15,14 @@ impl Log {
         self.disk.space(&self.dir).ok().filter(|space| space.total_bytes > 0)
     }
 
-    /// Checks whether optional work of `size_bytes` may write its next MiB. Larger work takes longer, so it leaves more space.
+    /// Checks whether optional work may write `bytes`. The margin is for the appends that arrive before the work ends.
     ///
     /// # Errors
     /// `LowSpace`, unless the space is unknown.
-    pub fn check_space(&self, size_bytes: u64) -> Result<(), StorageError> {
+    pub fn check_space(&self, bytes: u64, margin_bytes: u64) -> Result<(), StorageError> {
         match self.space() {
             Some(Space { usable_bytes, .. })
-                if usable_bytes < FREE_BYTES_MIN + size_bytes.min(MARGIN_BYTES_MAX) =>
+                if usable_bytes < bytes + FREE_BYTES_MIN + margin_bytes.min(MARGIN_BYTES_MAX) =>
             {
                 Err(StorageError::LowSpace { path: self.dir.clone(), usable_bytes })
             }
@@ -32,9 +30,8 @@ impl Log {
         }
     }
 
-    /// Removes deleted segments before their delay ends, if an output of `size_bytes` may need their space.
-    pub(super) fn sweep_for(&self, size_bytes: u64) -> Result<(), StorageError> {
-        let is_low = self.space().is_some_and(|space| space.usable_bytes < 2 * (size_bytes + FREE_BYTES_MIN));
-        if is_low { self.sweep_now() } else { Ok(()) }
+    /// Returns true if appends, or a write of `bytes`, may soon need the space of deleted segments.
+    pub(super) fn is_low_on_space(&self, bytes: u64) -> bool {
+        self.check_space(bytes, MARGIN_BYTES_MAX).is_err()
     }
 }

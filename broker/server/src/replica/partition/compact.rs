@@ -32,7 +32,7 @@ pub(super) struct Compaction {
 #[derive(Debug, Clone, Copy)]
 struct Postponed {
     at: Timestamp,
-    /// The free space before that cleaning.
+    /// The free space at that time, plus the size of the discarded output.
     usable_bytes: u64,
 }
 
@@ -211,14 +211,10 @@ impl Cleaner<'_> {
             return Ok(None);
         }
         self.0.retention_limit().record_cleaning(plan.dirty.end);
-        let space = log.space();
         let done = self.clean_groups(&log, plan, limits, pace);
-        let lacks_space = done
-            .as_ref()
-            .is_err_and(|error| error.is_full() || matches!(error, StorageError::LowSpace { .. }));
-        *self.0.compaction.postponed.lock() = space
-            .filter(|_| lacks_space)
-            .map(|it| Box::new(Postponed { at: now(), usable_bytes: it.usable_bytes }));
+        if done.is_ok() {
+            *self.0.compaction.postponed.lock() = None;
+        }
         match done {
             Err(error @ StorageError::LowSpace { .. }) => {
                 tracing::warn!(topic = %self.0.topic, partition = self.0.index.0, %error, "compaction waits for more free space");
@@ -257,6 +253,13 @@ impl Cleaner<'_> {
                 return Ok(None);
             };
             if let Err(error) = cleaning.fill(&group, &mut cleaned, pace) {
+                if (error.is_full() || matches!(error, StorageError::LowSpace { .. }))
+                    && let Some(space) = log.space()
+                {
+                    let postponed =
+                        Postponed { at: now(), usable_bytes: space.usable_bytes + cleaned.sizes().0 };
+                    *self.0.compaction.postponed.lock() = Some(Box::new(postponed));
+                }
                 self.0.with_dir_lock(|| log.discard(&group))?;
                 return Err(error);
             }

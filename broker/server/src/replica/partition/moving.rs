@@ -221,7 +221,7 @@ impl LogCopy {
         if self.must_restart(&log) && !self.restart(partition, &mut state, &log)? {
             return Ok(Step::Copied(0));
         }
-        self.log.check_space(log.size_bytes().saturating_sub(self.log.size_bytes()))?;
+        self.log.check_space(STEP_BYTES as u64, log.size_bytes().saturating_sub(self.log.size_bytes()))?;
         let copied = match self.copy_step(&mut state, &log, segment_bytes) {
             // The next records were deleted from the log in the meantime.
             Err(StorageError::OutOfRange { .. }) if self.must_restart(&log) => {

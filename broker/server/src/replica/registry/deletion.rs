@@ -39,6 +39,10 @@ impl PendingDeletes {
         self.renamed.lock().push((Timestamp(now().0.saturating_add(delay_ms)), path));
     }
 
+    pub(super) fn has_logs_in(&self, dir: &LogDir) -> bool {
+        self.renamed.lock().iter().any(|(_, path)| path.parent() == Some(&*dir.path))
+    }
+
     pub(super) fn has_renames_in(&self, dir: &LogDir) -> bool {
         self.pending_renames.lock().iter().any(|log| log.log_dir == dir.path)
     }

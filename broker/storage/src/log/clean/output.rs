@@ -12,8 +12,8 @@ use crate::segment::{EXTENSIONS, Indexer, Segment, SegmentEnd, segment_path};
 
 /// The suffix of the files of a segment that is being written.
 pub(super) const CLEANED: &str = "cleaned";
-/// Bytes that are written at once.
-const WRITE_BYTES: usize = 1024 * 1024;
+/// The output leaves one byte free for this many of its own.
+const BYTES_PER_FREE_BYTE: u64 = 4;
 
 /// A new segment that holds the retained batches of a group of segments.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct CleanedSegment {
     /// Copies of the batches that are not written yet. They are copied because a slice of a batch would keep the whole read
     /// buffer in memory.
     buffer: Vec<u8>,
-    pub(super) written_bytes: u32,
+    written_bytes: u32,
 }
 
 impl Log {
@@ -35,7 +35,9 @@ impl Log {
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
     pub fn begin_cleaned(&self, group: &SegmentGroup) -> Result<CleanedSegment, StorageError> {
-        self.sweep_for(group.size_bytes())?;
+        if self.is_low_on_space(group.size_bytes()) {
+            self.sweep_now()?;
+        }
         let index_interval_bytes = self.lock_to_change()?.config.index_interval_bytes;
         let created = self.close_unless_transient(|| {
             let segment = Segment::create(&*self.disk, &self.dir, group.base_offset(), Some(CLEANED))?;
@@ -85,7 +87,7 @@ impl CleanedSegment {
         }
         self.indexer.add(&self.segment, position as u32, batch.header(), self.index_interval_bytes);
         self.buffer.extend_from_slice(batch.bytes());
-        if self.buffer.len() >= WRITE_BYTES { self.write() } else { Ok(()) }
+        Ok(())
     }
 
     pub(super) fn push_aborted(
@@ -96,7 +98,8 @@ impl CleanedSegment {
         self.segment.aborted.append(&*log.disk, aborted)
     }
 
-    fn write(&mut self) -> Result<(), StorageError> {
+    pub(super) fn write(&mut self, log: &Log) -> Result<(), StorageError> {
+        log.check_space(self.buffer.len() as u64, u64::from(self.written_bytes) / BYTES_PER_FREE_BYTE)?;
         self.segment.write(&[&self.buffer], self.written_bytes)?;
         self.written_bytes += self.buffer.len() as u32;
         self.buffer.clear();
@@ -105,8 +108,8 @@ impl CleanedSegment {
     }
 
     /// Makes the segment durable. It gets the modification time of the newest segment of its group.
-    pub(super) fn finish(&mut self, modified: Option<Timestamp>) -> Result<(), StorageError> {
-        self.write()?;
+    pub(super) fn finish(&mut self, log: &Log, modified: Option<Timestamp>) -> Result<(), StorageError> {
+        self.write(log)?;
         self.indexer.index_time(&self.segment);
         self.segment.set_end(SegmentEnd { position: self.written_bytes, offset: self.group.end });
         self.segment.sync_with_indexes()?;

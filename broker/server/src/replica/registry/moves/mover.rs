@@ -181,6 +181,8 @@ impl Partitions {
         let path = match error {
             // A copy that was cancelled during a stall can be removed before its last step ends.
             StorageError::Io { source, .. } if !is_moving && source.kind() == ErrorKind::NotFound => return,
+            // The removal of deleted logs may free enough space.
+            StorageError::LowSpace { .. } if self.0.pending_deletes.has_logs_in(target) => return,
             StorageError::Io { path, .. } => path.as_path(),
             _ => Path::new(""),
         };

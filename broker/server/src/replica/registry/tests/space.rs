@@ -88,8 +88,10 @@ async fn cleaner_skips_a_log_until_its_output_fits() {
     fill_compacted(&logs[0], 3, u32::MAX);
     fill_compacted(&logs[1], 1, 1);
     let compact = |usable_bytes| {
-        disk.set_usable_bytes(usable_bytes);
-        (0..2).for_each(|_| _ = partitions.compact_dirtiest(1, &CancellationToken::new()));
+        for _ in &logs {
+            disk.set_usable_bytes(usable_bytes);
+            partitions.compact_dirtiest(1, &CancellationToken::new());
+        }
         assert_eq!(logs[0].dir().health.check_write(), Ok(()));
         logs.each_ref().map(|it| (it.cleaner().cleaned_to().0, it.cleaner().is_uncleanable()))
     };
@@ -97,7 +99,8 @@ async fn cleaner_skips_a_log_until_its_output_fits() {
     let changes = disk.changes();
     compact(8 * MIB);
     assert_eq!(disk.changes(), changes, "no further attempt without more space");
-    assert_eq!(compact(25 * MIB), [(300, false), (100, false)], "the space for one segment is enough");
+    assert_eq!(compact(14 * MIB), [(300, false), (100, false)], "the space for one segment is enough");
+    assert!(!logs[0].log().has_pending_deletes(), "the replaced segments are removed");
 }
 
 #[tokio::test]
@@ -107,6 +110,10 @@ async fn move_is_cancelled_before_it_fills_its_target() {
     fill_compacted(&only_partition(&partitions), 1, 1);
     disk.set_usable_bytes(8 * MIB);
     partitions.move_replica(TOPIC, PartitionIndex(0), DIR_PATHS[1]).unwrap();
+    partitions.0.pending_deletes.add(Path::new(DIR_PATHS[1]).join("old-0.1-delete"), 0);
+    while partitions.advance_moves() {}
+    assert!(only_partition(&partitions).future().is_some(), "a deleted log may free enough space");
+    partitions.sweep_logs();
     while partitions.advance_moves() {}
     assert_eq!(partitions.dirs()[1].health.check_write(), Ok(()));
     assert!(only_partition(&partitions).future().is_none());
@@ -133,4 +140,23 @@ async fn preallocation_does_not_slow_down_recovery() {
     let disk = disk.crash(Survival::All);
     assert_eq!(only_partition(&open(&disk, &configured).await).log().segment_count(), 2);
     assert!(disk.bytes_read() < 10_000, "{} bytes", disk.bytes_read());
+}
+
+#[tokio::test]
+async fn cleaner_continues_when_the_space_returns_after_a_dip() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(1)).await;
+    let partition = only_partition(&partitions);
+    fill_compacted(&partition, 1, 1);
+    disk.set_usable_bytes(2 * MIB);
+    let plan = partition.cleaner().plan(now()).unwrap().unwrap();
+    let mut fill_disk = |_| {
+        disk.set_usable_bytes(MIB / 2);
+        true
+    };
+    let limits = TableLimits { bytes_max: MIB, load_factor: 0.9 };
+    partition.cleaner().compact(&plan, limits, &mut fill_disk).unwrap_err();
+    disk.set_usable_bytes(2 * MIB);
+    assert!(partitions.compact_dirtiest(1, &CancellationToken::new()));
+    assert!(partition.size_bytes() < MIB);
 }
