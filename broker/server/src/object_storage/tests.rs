@@ -7,9 +7,10 @@ use bytes::Bytes;
 use milena_bucket::{Faults, MemoryBucket};
 use milena_core::config::effective::TopicConfig;
 use milena_core::metadata::MetadataImage;
+use milena_core::partition::Leadership;
 use milena_core::remote::Chunk;
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 use milena_storage::{MemDisk, pack};
 
 use super::*;
@@ -320,4 +321,19 @@ async fn passes_over_the_chunks_do_not_grow_with_the_number_of_deletions() {
         passes += 1;
     }
     assert!(leader.chunk_keys().is_empty() && passes < 150, "{passes} passes");
+}
+
+#[tokio::test]
+async fn committed_part_of_a_segment_is_uploaded_while_too_few_replicas_are_in_sync() {
+    let leader =
+        Leader::new(|config| (config.segment_bytes, config.min_insync_replicas) = (1 << 20, 2)).await;
+    lead(&leader.partition, 0, &[1, 2]);
+    append_record(&leader.partition);
+    let mut leader = Leader::of(leader.partition).await;
+    leader.run(&[Step::List, Step::Upload]).await.unwrap();
+    assert!(leader.chunk_keys().is_empty());
+    let (replicas, isr) = (vec![NodeId(1), NodeId(2)], vec![NodeId(1)]);
+    leader.partition.lead(Leadership { epoch: LeaderEpoch(0), partition_epoch: 1, replicas, isr }, &|_| None);
+    leader.run(&[Step::Upload]).await.unwrap();
+    assert_eq!(leader.remote.catalog(&leader.partition).unwrap().covered_end(Offset(0)), Offset(5));
 }

@@ -82,7 +82,9 @@ impl Job {
         }
         self.unchunked.take_if(|(end, _)| *end <= from);
         let (_, due) = *self.unchunked.get_or_insert_with(|| (stable, Instant::now() + UNCHUNKED_AGE_MAX));
-        let is_overdue = is_backed_up(partition) && Instant::now() >= due;
+        // The chunk cannot grow while too few replicas are in sync, and full followers may need it to free their last segment.
+        let is_blocked = partition.in_sync().is_under_min && stable < partition.log_end_offset();
+        let is_overdue = is_blocked || is_backed_up(partition) && Instant::now() >= due;
         let resources = self.resources.clone();
         let Some(_permit) = resources.reserve_upload().await else { return Ok(Outcome::More) };
         self.upload_chunk(partition, if is_overdue { ChunkKind::Short } else { ChunkKind::Full }).await
