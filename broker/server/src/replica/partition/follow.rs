@@ -169,13 +169,15 @@ impl Partition {
 
     /// Returns the high watermark that applies after the sync, if one is due.
     fn append_unsynced(&self, fetched: FetchedRecords, epoch: LeaderEpoch) -> Result<Offset, Failure> {
-        let batches = complete_batches(fetched.records, epoch).map_err(|error| self.damaged(&error))?;
+        let mut batches = complete_batches(fetched.records, epoch).map_err(|error| self.damaged(&error))?;
         let writes = self.lock_writes();
         self.lock().check_follower(epoch).map_err(|_| Failure::Undone)?;
         let dir = self.dir();
         if !dir.is_online() {
             return Err(Failure::Closed);
         }
+        // A full directory still applies the leader's offsets, because they let it delete segments.
+        let lacks_space = dir.health.is_full() && !std::mem::take(&mut batches).is_empty();
         if !batches.is_empty()
             && (dir.health.check_write().is_err() || self.log().end_offset() != fetched.offset)
         {
@@ -198,7 +200,7 @@ impl Partition {
         if start > self.log().start_offset() {
             self.move_start(start).map_err(|_| Failure::Undone)?;
         }
-        Ok(fetched.high_watermark.min(validated_end))
+        if lacks_space { Err(Failure::Undone) } else { Ok(fetched.high_watermark.min(validated_end)) }
     }
 
     /// Returns the error for a rejected append or truncation. The error tells the fetcher to retry, unless the log is closed.

@@ -1,5 +1,7 @@
 //! Tests of a disk with little or no free space.
 
+use milena_core::fetcher::FetchedRecords;
+use milena_protocol::Records;
 use milena_protocol::messages::metadata_records::ConfigRecord;
 use tokio_util::sync::CancellationToken;
 
@@ -159,4 +161,29 @@ async fn cleaner_continues_when_the_space_returns_after_a_dip() {
     disk.set_usable_bytes(2 * MIB);
     assert!(partitions.compact_dirtiest(1, &CancellationToken::new()));
     assert!(partition.size_bytes() < MIB);
+}
+
+#[tokio::test]
+async fn full_follower_applies_the_offsets_of_a_rejected_fetch() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(1)).await;
+    let partition = only_partition(&partitions);
+    partition.follow(LeaderEpoch(1), 1);
+    let fetch = |offset: i64, committed| {
+        let mut batch = BatchBuilder::default().leader_epoch(LeaderEpoch(1));
+        batch.push(NewRecord { value: Some(&[1; 5_000]), ..NewRecord::default() });
+        let records = Records::Bytes([&offset.to_be_bytes(), &batch.build().bytes()[8..]].concat().into());
+        let fetched = FetchedRecords {
+            offset: Offset(offset),
+            records,
+            high_watermark: committed,
+            log_start: committed,
+        };
+        partition.append_fetched(fetched, LeaderEpoch(1))
+    };
+    fetch(0, Offset(0)).unwrap();
+    disk.set_usable_bytes(0);
+    fetch(1, Offset(0)).unwrap_err();
+    fetch(1, Offset(2)).unwrap_err();
+    assert_eq!([partition.log_start_offset(), partition.high_watermark()], [Offset(1); 2]);
 }
