@@ -12,14 +12,17 @@ use crate::runtime::clock::CLOCK_OFFSET_MS;
 const KEYS: i64 = 3;
 
 pub(super) fn mk_compacted_image(topic_id: u128) -> MetadataImage {
-    let mut image = mk_image(topic_id);
     let configs = [
         ("cleanup.policy", "compact"),
         ("internal.segment.bytes", "250"),
         ("min.cleanable.dirty.ratio", "0.01"),
         ("file.delete.delay.ms", "0"),
     ];
-    for (offset, (name, value)) in (2..).zip(configs) {
+    configured(mk_image(topic_id), &configs)
+}
+
+pub(super) fn configured(mut image: MetadataImage, configs: &[(&str, &str)]) -> MetadataImage {
+    for (offset, &(name, value)) in (2..).zip(configs) {
         let record = ConfigRecord {
             resource_type: 2,
             resource_name: TOPIC.into(),

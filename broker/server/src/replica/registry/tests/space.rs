@@ -2,9 +2,9 @@
 
 use milena_core::fetcher::FetchedRecords;
 use milena_protocol::Records;
-use milena_protocol::messages::metadata_records::ConfigRecord;
 use tokio_util::sync::CancellationToken;
 
+use super::crashes::configured;
 use super::dirs::{DIR_PATHS, IDS, names, partition_at};
 use super::*;
 use crate::runtime::clock::{CLOCK_OFFSET_MS, now};
@@ -125,18 +125,8 @@ async fn move_is_cancelled_before_it_fills_its_target() {
 async fn preallocation_does_not_slow_down_recovery() {
     let (disk, image) = (MemDisk::new(), mk_image(1));
     let partitions = open(&disk, &image).await;
-    let mut configured = image.clone();
-    for (offset, (name, value)) in
-        (2..).zip([("preallocate", "true"), ("segment.bytes", "5000000"), ("segment.ms", "1")])
-    {
-        let record = ConfigRecord {
-            resource_type: 2,
-            resource_name: TOPIC.into(),
-            name: name.into(),
-            value: Some(value.into()),
-        };
-        configured.replay(Offset(offset), &record.into()).unwrap();
-    }
+    let configured =
+        configured(image, &[("preallocate", "true"), ("segment.bytes", "5000000"), ("segment.ms", "1")]);
     partitions.apply(&configured);
     (0..2).for_each(|second| _ = produce(&only_partition(&partitions), Timestamp(second * 1_000)));
     let disk = disk.crash(Survival::All);

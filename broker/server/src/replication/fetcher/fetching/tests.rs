@@ -176,17 +176,23 @@ async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
     assert!(fetching.next_request(1).is_some());
 }
 
-#[tokio::test]
-async fn log_whose_truncation_failed_is_not_fetched_in_the_next_epoch() {
-    let (disk, image) = (MemDisk::new(), mk_image());
+async fn follow_one_batch(disk: &MemDisk) -> (FetcherTask, Partitions, Arc<Partition>) {
+    let image = mk_image();
     let config = Config::load(None, &[], std::iter::empty()).unwrap();
     let fetching =
         FetcherTask::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
-    let partitions = crate::replica::registry::tests::open(&disk, &MetadataImage::default()).await;
+    let partitions = crate::replica::registry::tests::open(disk, &MetadataImage::default()).await;
     partitions.apply(&image);
     let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
     fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
     fetching.do_steps(vec![mk_step()]).await;
+    (fetching, partitions, partition)
+}
+
+#[tokio::test]
+async fn log_whose_truncation_failed_is_not_fetched_in_the_next_epoch() {
+    let disk = MemDisk::new();
+    let (fetching, _partitions, partition) = follow_one_batch(&disk).await;
     assert_eq!(partition.log_end_offset(), Offset(1));
 
     disk.inject_error(milena_storage::Call::Rename, Some(rustix::io::Errno::NOSPC.raw_os_error()));
@@ -274,22 +280,15 @@ async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
 
 #[tokio::test]
 async fn log_start_is_reported_only_after_it_is_stored() {
-    let (disk, image, config) =
-        (MemDisk::new(), mk_image(), Config::load(None, &[], std::iter::empty()).unwrap());
-    let fetching =
-        FetcherTask::new(NodeId(2), SETTINGS, Throttles::new(&LiveProperties::new(&config, &image)).follower);
-    let partitions = crate::replica::registry::tests::open(&disk, &MetadataImage::default()).await;
-    partitions.apply(&image);
-    let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
-    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
-    fetching.do_steps(vec![mk_step()]).await;
+    let disk = MemDisk::new();
+    let (fetching, partitions, partition) = follow_one_batch(&disk).await;
     partition.move_start(Offset(1)).unwrap();
     let reported = || fetching.next_request(1).unwrap().topics[0].partitions[0].log_start_offset;
     assert_eq!(reported(), 0);
     for (usable_bytes, start) in [(0, 0), (1 << 20, 1)] {
         disk.set_usable_bytes(usable_bytes);
         fetching.store_starts(&partitions).await;
-        let killed = crate::replica::registry::tests::open(&disk.crash(Survival::All), &image).await;
+        let killed = crate::replica::registry::tests::open(&disk.crash(Survival::All), &mk_image()).await;
         assert_eq!(
             [reported(), killed.by_id(KEY.topic_id, KEY.partition).unwrap().log_start_offset().0],
             [start; 2]
