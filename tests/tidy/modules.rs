@@ -9,7 +9,7 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 26] = [
+const ORDER: [&str; 27] = [
     "runtime",
     "logging",
     "metrics",
@@ -24,6 +24,7 @@ const ORDER: [&str; 26] = [
     "object_storage",
     "membership",
     "replication",
+    "repair",
     "mirror",
     "share",
     "broker",

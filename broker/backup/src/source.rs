@@ -26,7 +26,7 @@ use super::{Backup, BackupError};
 mod download;
 mod layout;
 
-pub use download::{Piece, check_footer, download, read_object};
+pub use download::{Piece, check_footer, decode_chunk, download, read_object};
 pub use layout::Layout;
 
 /// Limit for the number of timelines that a restore reads. It also stops a cycle of plans that refer to each other.
@@ -113,8 +113,18 @@ impl Source {
         self: &Arc<Self>,
         keys: Vec<Key>,
     ) -> BoxStream<'static, Result<(Key, Vec<RecordBatch>), BackupError>> {
+        self.read_skipping(keys, |_, _| false)
+    }
+
+    /// Like [`Self::read`], but continues after the damage for which `skips` returns true. It then leaves out the batches of a
+    /// damaged object, or a partition whose objects cannot be located.
+    pub fn read_skipping(
+        self: &Arc<Self>,
+        keys: Vec<Key>,
+        skips: fn(Key, &BucketError) -> bool,
+    ) -> BoxStream<'static, Result<(Key, Vec<RecordBatch>), BackupError>> {
         let groups: Vec<_> =
-            keys.chunks(PARTITIONS_MAX).map(|keys| self.clone().read_group(keys.to_vec())).collect();
+            keys.chunks(PARTITIONS_MAX).map(|keys| self.clone().read_group(keys.to_vec(), skips)).collect();
         let items = stream::iter(groups).buffered(1).flatten().boxed();
         stream::unfold(Some(items), |items| async move {
             let mut items = items?;
@@ -128,25 +138,36 @@ impl Source {
     async fn read_group(
         self: Arc<Self>,
         keys: Vec<Key>,
+        skips: fn(Key, &BucketError) -> bool,
     ) -> BoxStream<'static, Result<(Key, Vec<RecordBatch>), BucketError>> {
-        let layouts = match self.locate_logs(&keys).await {
-            Ok(layouts) => layouts,
+        let is_skipped = move |key, error: &BucketError| is_damage(error) && skips(key, error);
+        let located = self.locate_logs(&keys).await.and_then(|layouts| {
+            let kept = keys
+                .into_iter()
+                .zip(layouts)
+                .filter(|(key, it)| !it.as_ref().is_err_and(|it| is_skipped(*key, it)));
+            kept.map(|(key, layout)| Ok((key, layout?))).collect()
+        });
+        let (keys, layouts): (Vec<_>, Vec<_>) = match located {
+            Ok(located) => located,
             Err(error) => return stream::iter([Err(error)]).boxed(),
         };
         let items = download(layouts).filter_map(move |(index, piece)| {
             let item = piece.map(|piece| (!piece.batches.is_empty()).then_some((keys[index], piece.batches)));
-            std::future::ready(item.transpose())
+            std::future::ready(
+                item.transpose().filter(|it| !it.as_ref().is_err_and(|it| is_skipped(keys[index], it))),
+            )
         });
         items.boxed()
     }
 
-    async fn locate_logs(&self, keys: &[Key]) -> Result<Vec<Layout>, BucketError> {
+    async fn locate_logs(&self, keys: &[Key]) -> Result<Vec<Result<Layout, BucketError>>, BucketError> {
         let mut extents = Vec::new();
         for &key in keys {
             let cut = self.plan().point.partitions.get(&key).ok_or_else(|| missing(key, Offset::ZERO))?;
             extents.push(Extent { key, offsets: cut.log_start..cut.restored_end() });
         }
-        self.locate(&extents).await?.into_iter().collect()
+        self.locate(&extents).await
     }
 
     /// Returns the cut of a partition that gets a remote part. Returns `None` if the partition is downloaded or not in the plan.

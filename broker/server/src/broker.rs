@@ -26,6 +26,7 @@ use crate::mirror::Mirrors;
 use crate::mirror::sync::SyncContext;
 use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
+use crate::repair::Repairs;
 use crate::replica::partition::Watcher;
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
@@ -51,6 +52,7 @@ pub(crate) struct Broker {
     pub(crate) partitions: Partitions,
     /// `None` unless the node uses a bucket, for tiered storage or backups.
     pub(crate) remote: Option<Arc<RemoteStorage>>,
+    pub(crate) repairs: Arc<Repairs>,
     pub(crate) isr_changes: IsrChanges,
     pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) throttles: Throttles,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytestring::ByteString;
+use milena_core::check_logs::CheckLogsResponse;
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use milena_sim_runtime::{HostId, task};
@@ -110,6 +111,14 @@ impl BrokerProbe {
             }
         };
         self.0.partitions.all().into_iter().map(replica).collect()
+    }
+
+    /// Like a CheckLogs request for one topic.
+    pub fn check_logs(&self, topic: &str, begins_check: bool) -> CheckLogsResponse {
+        if begins_check {
+            self.0.repairs.begin_check(Some(topic));
+        }
+        self.0.repairs.status(Some(topic))
     }
 
     /// Returns the broker epoch, or `None` before the broker is registered.

@@ -23,6 +23,7 @@ mod mirror;
 mod network;
 mod object_storage;
 mod quorum;
+mod repair;
 mod replica;
 mod replication;
 mod request;

@@ -8,6 +8,7 @@
 //! | `catalogs` | lists and caches the chunks of each partition |
 //! | `schedule`, `job` | run the periodic job of each replica, which uploads chunks and applies retention |
 //! | `chunk` | builds a chunk from the local log |
+//! | `stored` | reads whole chunks, to repair a log or to find damaged ones |
 //! | `tiering` | serves fetches and offset lookups from the remote part of a log |
 //! | `backup` | writes the journals of the backup, and reports its lag |
 //! | `restore` | creates the logs of a restored cluster, and imports its records |
@@ -42,7 +43,7 @@ use crate::config::LiveProperties;
 use crate::metrics::ObjectStorageMetrics;
 use crate::metrics::bucket::metered;
 use crate::quorum::QuorumHandle;
-use crate::replica::partition::TierState;
+use crate::replica::partition::{Partition, TierState};
 use crate::replica::registry::Partitions;
 use crate::runtime::clock::now;
 use crate::runtime::task;
@@ -56,6 +57,7 @@ mod job;
 mod predecessors;
 pub(crate) mod restore;
 mod schedule;
+pub(crate) mod stored;
 pub(crate) mod tiering;
 mod timeline;
 mod witness;
@@ -69,6 +71,7 @@ use tiering::read;
 pub(crate) struct RemoteStorage {
     pub(crate) bucket: Arc<dyn Bucket>,
     pub(crate) metrics: Arc<ObjectStorageMetrics>,
+    pub(crate) on_replaced: OnceLock<OnReplaced>,
     live: LiveProperties,
     reader: read::Reader,
     import: OnceLock<Arc<import::Import>>,
@@ -76,7 +79,7 @@ pub(crate) struct RemoteStorage {
     /// `remote.log.manager.task.interval.ms`.
     interval: Duration,
     /// `backup.enable`.
-    backs_up: bool,
+    pub(crate) backs_up: bool,
     status: status::Status,
     protected: ArcSwap<deletion::Protected>,
     clock: Mutex<deletion::SteadyClock>,
@@ -99,6 +102,9 @@ pub(crate) struct RemoteStorage {
     /// The topics that had chunks in the last listing of the bucket. Some of them may no longer be tiered.
     stored_topics: ArcSwap<BTreeSet<TopicId>>,
 }
+
+/// Called with the key of a damaged object, once its records are in the bucket again.
+type OnReplaced = Box<dyn Fn(&Partition, &str) + Send + Sync>;
 
 /// The cause of a failure of background work.
 #[derive(Debug, thiserror::Error)]
@@ -123,6 +129,7 @@ impl RemoteStorage {
             reader: read::Reader::new(live, metrics.clone()),
             metrics,
             import: OnceLock::new(),
+            on_replaced: OnceLock::new(),
             live: live.clone(),
             cluster_id,
             interval: clamp::millis(live.current().long(&REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)),

@@ -10,14 +10,16 @@
 //! | 26 | 8 | last stable offset when it was aborted |
 //!
 //! Each entry belongs to the segment that contains the abort marker, and entries are sorted by marker offset. The file is created
-//! with the first entry. The index keeps a file handle and the entry count in memory, so it detects a missing or damaged entry.
-//! It then returns an error, instead of reporting that nothing was aborted.
+//! with the first entry. The index keeps a file handle, the entry count and 16 bits of each entry's CRC in memory, so it detects a
+//! missing or damaged entry. It then returns an error, instead of reporting that nothing was aborted.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use crc_fast::crc32_iscsi;
 use milena_protocol::{Offset, ProducerId};
+use milena_sync::Mutex;
 
 use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
@@ -49,18 +51,32 @@ pub(crate) struct AbortedIndex {
     file: OnceLock<Arc<dyn DiskFile>>,
     /// The number of entries that are visible to readers.
     len: AtomicU64,
+    checks: Mutex<Checks>,
+}
+
+/// The short CRCs of the entries from index `first` on. An earlier process wrote the other entries.
+#[derive(Debug, Default)]
+struct Checks {
+    first: u64,
+    crcs: Vec<[u8; 2]>,
 }
 
 impl AbortedIndex {
     /// An index without a file.
     pub(crate) fn empty(path: impl Into<IndexPath>) -> Self {
-        Self { path: path.into(), file: OnceLock::new(), len: AtomicU64::new(0) }
+        Self { path: path.into(), file: OnceLock::new(), len: AtomicU64::new(0), checks: Mutex::default() }
     }
 
     /// Opens an existing index file of `size` bytes. A partial entry at the end is ignored.
     pub(crate) fn listed(disk: &dyn Disk, path: PathBuf, size: u64) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Listed).context("open", &path)?;
-        Ok(Self { path: path.into(), file: file.into(), len: AtomicU64::new(size / ENTRY_BYTES) })
+        let checks = Checks { first: size / ENTRY_BYTES, crcs: Vec::new() };
+        Ok(Self {
+            path: path.into(),
+            file: file.into(),
+            len: AtomicU64::new(checks.first),
+            checks: Mutex::new(checks),
+        })
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -88,26 +104,44 @@ impl AbortedIndex {
             .index_context("append to", &self.path)
     }
 
-    pub(crate) fn publish(&self, written: usize) {
+    pub(crate) fn publish(&self, written: &[AbortedTransaction]) {
         debug_assert!(self.has_file(), "entries are written before readers see them");
-        self.len.fetch_add(written as u64, Ordering::AcqRel);
+        self.checks.lock().crcs.extend(written.iter().map(short_crc));
+        self.len.fetch_add(written.len() as u64, Ordering::AcqRel);
     }
 
     /// Writes and publishes one entry.
     pub(crate) fn append(&self, disk: &dyn Disk, entry: AbortedTransaction) -> Result<(), StorageError> {
-        self.write(disk, &[entry]).map(|()| self.publish(1))
+        self.write(disk, &[entry]).map(|()| self.publish(&[entry]))
     }
 
     /// Keeps `len` entries, and removes any bytes after them.
     pub(crate) fn truncate(&self, len: u64) -> Result<(), StorageError> {
         debug_assert!(len <= self.len(), "a truncation adds no entries");
         self.len.store(len, Ordering::Release);
+        {
+            let Checks { first, crcs } = &mut *self.checks.lock();
+            *first = len.min(*first);
+            crcs.truncate((len - *first) as usize);
+        }
         let Some(file) = self.file.get() else { return Ok(()) };
         file.set_len(len * ENTRY_BYTES).index_context("truncate", &self.path)
     }
 
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.file.get().map_or(Ok(()), |file| file.sync().index_context("sync", &self.path))
+    }
+
+    /// Returns the number and the checksum of the first entries, up to `count_max`. The first call reads the file.
+    pub(crate) fn checksum(&self, count_max: u32) -> Result<(u32, u32), StorageError> {
+        let (unread, mut read) = (self.checks.lock().first, Vec::new());
+        for first in (0..unread).step_by(BLOCK_ENTRIES as usize) {
+            read.extend(self.read_valid(first, unread)?.iter().map(short_crc));
+        }
+        let Checks { first, crcs } = &mut *self.checks.lock();
+        crcs.splice(..0, read.into_iter().take(std::mem::take(first) as usize));
+        let count = crcs.len().min(count_max as usize);
+        Ok((count as u32, crc32_iscsi(crcs[..count].as_flattened())))
     }
 
     /// The number of entries whose marker is below `offset`.
@@ -169,12 +203,18 @@ impl AbortedIndex {
         Ok(index < self.len() && self.read(index, index + 1)? == [Some(entry)])
     }
 
-    fn read_valid(&self, first: u64, end: u64) -> Result<Vec<AbortedTransaction>, StorageError> {
+    pub(crate) fn read_valid(&self, first: u64, end: u64) -> Result<Vec<AbortedTransaction>, StorageError> {
         let damaged =
             |index: u64| StorageError::corrupt(&self.path.full(), index * ENTRY_BYTES, "invalid entry");
+        let (entries, checks) = (self.read(first, end)?, self.checks.lock());
+        let expected = |index: u64| checks.crcs.get(index.checked_sub(checks.first)? as usize);
         (first..)
-            .zip(self.read(first, end)?)
-            .map(|(index, entry)| entry.ok_or_else(|| damaged(index)))
+            .zip(entries)
+            .map(|(index, entry)| {
+                entry
+                    .filter(|it| expected(index).is_none_or(|crc| *crc == short_crc(it)))
+                    .ok_or_else(|| damaged(index))
+            })
             .collect()
     }
 
@@ -187,6 +227,10 @@ impl AbortedIndex {
         }
         Ok(bytes.chunks_exact(ENTRY_BYTES as usize).map(decode).collect())
     }
+}
+
+fn short_crc(aborted: &AbortedTransaction) -> [u8; 2] {
+    (crc32_iscsi(&encode(aborted)) as u16).to_be_bytes()
 }
 
 fn encode(aborted: &AbortedTransaction) -> Vec<u8> {

@@ -24,7 +24,7 @@ mod volume;
 pub use crash::{Crash, crash_everywhere};
 pub use fs::FsDisk;
 pub use lazy::LazyDisk;
-pub use memory::{Call, MemDisk, Survival};
+pub use memory::{Call, FileDamage, MemDisk, Survival};
 pub use nonblocking::{allow_blocking, check_may_block, is_nonblocking, nonblocking};
 pub use reserve::ReservingDisk;
 pub use volume::Volume;
@@ -109,6 +109,11 @@ pub trait Disk: Send + Sync + Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Fails if the file does not exist, even if it is still open.
+    fn check_exists(&self, path: &Path) -> io::Result<()> {
+        self.open(path, Open::Existing).map(drop)
+    }
+
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = self.open(path, Open::Existing)?;
@@ -170,6 +175,21 @@ pub trait DiskFile: Send + Sync + Debug {
     fn set_modified(&self, at: Timestamp) -> io::Result<()>;
     /// Returns a range of the file to send to a socket. The bytes are read as late as possible.
     fn slice(&self, position: u64, length: u64) -> io::Result<Records>;
+
+    /// Like [`DiskFile::read_at`], but neither uses nor fills the page cache, if the file system can bypass it.
+    fn read_uncached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buffer, position)
+    }
+
+    /// Returns the file's extended attribute `user.milena`. It is empty if it is not set or not supported.
+    fn attribute(&self) -> io::Result<Vec<u8>> {
+        Ok(Vec::new())
+    }
+
+    /// Sets [`DiskFile::attribute`], if the file system supports it. A power loss can undo this.
+    fn set_attribute(&self, _value: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Whether the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {

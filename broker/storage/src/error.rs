@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use milena_protocol::Offset;
+use rustix::io::Errno;
 
 /// The error numbers for "too many open files": `ENFILE` for the system's limit, and `EMFILE` for the limit of the process.
 const ENFILE: i32 = 23;
@@ -32,6 +33,14 @@ pub enum StorageError {
         position: u64,
         /// What is wrong there.
         reason: String,
+    },
+    /// A read begins in damage that an inspection has already found.
+    #[error("offset {offset} in {} is damaged", path.display())]
+    Damaged {
+        /// The segment.
+        path: PathBuf,
+        /// The requested offset.
+        offset: Offset,
     },
     /// The log is closed after an earlier failure. Recovery opens it again.
     #[error("{} is closed after an earlier failure", path.display())]
@@ -83,6 +92,19 @@ impl StorageError {
     /// Returns whether a file or directory does not exist.
     pub fn is_missing(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// Returns whether a file is corrupt or missing, or has a sector that cannot be read.
+    pub fn is_damage(&self) -> bool {
+        self.is_unreadable()
+            || self.is_missing()
+            || matches!(self, Self::Corrupt { .. } | Self::Damaged { .. })
+    }
+
+    /// Returns whether the device or the file system could not read a sector.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Io { action, source, .. } if action.starts_with("read")
+            && matches!(Errno::from_io_error(source), Some(Errno::IO | Errno::BADMSG | Errno::ILSEQ | Errno::NODATA)))
     }
 
     /// Returns whether the process or the system has run out of file descriptors. A later attempt may succeed.

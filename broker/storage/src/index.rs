@@ -241,6 +241,24 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
+    /// Returns all entries. Fails if there are more than `count_max`, or if some are missing or out of order.
+    pub(crate) fn entries(&self, count_max: usize) -> Result<Vec<E>, StorageError> {
+        let stored = self.file.len().index_context("get the size of index", &self.path)? / E::SIZE as u64;
+        let (written, buffered) = {
+            let tail = self.read_tail();
+            (tail.written, tail.entries.clone())
+        };
+        let mut entries = if written as usize > count_max { Vec::new() } else { self.read(0, written)? };
+        if entries.len() != written as usize
+            || buffered.is_empty() && stored > written.into()
+            || !entries.is_sorted_by(|a, b| b.follows(a))
+        {
+            return Err(StorageError::corrupt(&self.path.full(), 0, "the index has the wrong size or order"));
+        }
+        entries.extend(buffered);
+        Ok(entries)
+    }
+
     pub(crate) fn last(&self) -> Result<Option<E>, StorageError> {
         self.last_where(|_| true)
     }

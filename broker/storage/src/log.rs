@@ -38,8 +38,11 @@ use crate::transactions::OpenTransactions;
 
 mod append;
 mod clean;
+mod damage;
 mod epochs;
+mod first_segment;
 mod flush;
+mod inspect;
 pub(crate) mod leftovers;
 mod listing;
 mod loss;
@@ -56,15 +59,20 @@ mod snapshots;
 mod space;
 mod summary;
 mod truncate;
+mod unreadable;
 mod wal;
 
-pub use clean::{CleanRules, CleanedSegment, CleanerThrottle, Cleaning, LastBatch, SegmentGroup};
+pub use clean::{CleanRules, CleanedSegment, CleanerThrottle, Cleaning, LastBatch, Rewrite, SegmentGroup};
+pub use damage::{DamagedSegment, Hole, copied_end, gaps};
 pub use epochs::EpochStart;
+pub(crate) use epochs::epoch_at;
+pub use inspect::Inspection;
 pub use read::{ReadLimits, TimestampedOffset};
 pub use remote::Resume;
 pub use replay::ProducersAt;
 pub use retain::Retention;
 pub use summary::{SegmentSummary, SegmentTimes};
+pub use unreadable::set_aside_unreadable;
 
 /// The segment settings of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +114,8 @@ pub struct LogOpenOptions {
     pub clean: bool,
     /// The last [`Log::recovery_point`] before the crash. `None` means that nothing is known to be durable.
     pub recovery_point: Option<Offset>,
+    /// The stored high watermark, unless the log is compacted or mirrored.
+    pub high_watermark: Option<Offset>,
     /// The log start offset: records below it were deleted. If the log has no segment yet, its first segment starts here.
     /// The start in the `.milena_remote` file of a tiered log takes precedence.
     pub start_offset: Option<Offset>,
@@ -125,6 +135,8 @@ pub struct LogOpenOptions {
     /// [`Log::size_bytes`] at the clean shutdown. If this value is `None` or differs from the actual size, the log end offset is
     /// read from the last segment.
     pub size_bytes: Option<u64>,
+    /// True if missing first segments can be repaired. Otherwise the log starts at the first remaining segment.
+    pub has_other_replicas: bool,
     /// Whether to rebuild the whole aborted index from the transaction markers.
     pub rebuilds_aborted_index: bool,
     /// True if the machine has not lost power since the last recovery. Only the last write can then be partial.
@@ -195,9 +207,13 @@ pub struct Log {
     snapshots: Mutex<BTreeSet<Offset>>,
     /// False if no segment has an entry in its aborted index.
     has_aborted: AtomicBool,
+    /// [`LogOpenOptions::leader_epoch_max`].
+    opened_in: Option<LeaderEpoch>,
     scanned_bytes: u64,
     repair: Option<Repair>,
     has_lost_batches: AtomicBool,
+    /// True if a segment became suspect or damaged since [`Log::take_report`].
+    has_report: AtomicBool,
     pending_deletes: Mutex<PendingDeletes>,
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,

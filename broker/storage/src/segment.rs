@@ -9,17 +9,24 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use milena_protocol::records::{BatchHeader, RecordBatch};
 use milena_protocol::{Offset, Records, Timestamp};
+use milena_sync::Mutex;
 
 use crate::aborted::{self, AbortedIndex};
-use crate::disk::{Disk, DiskFile, Open, remove_if_exists};
+use crate::disk::{Disk, DiskFile, Open, nonblocking, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::index::{Entry as _, Index, OffsetEntry, TimeEntry};
 
+mod checker;
+mod health;
 mod index_path;
 mod indexer;
 mod legacy;
 pub(crate) mod scan;
+mod seal;
 
+pub(crate) use checker::Checker;
+pub(crate) use health::Findings;
+use health::Health;
 pub(crate) use index_path::{IndexContext, IndexPath};
 pub(crate) use indexer::Indexer;
 use scan::HeaderWalk;
@@ -64,6 +71,7 @@ pub(crate) struct Segment {
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) times: Index<TimeEntry>,
     pub(crate) aborted: AbortedIndex,
+    pub(crate) health: Mutex<Health>,
 }
 
 impl Segment {
@@ -103,6 +111,8 @@ impl Segment {
         if let Some(size) = listed.aborted_index_bytes {
             segment.aborted = AbortedIndex::listed(disk, name(aborted::EXTENSION), size)?;
         }
+        let health = segment.health.get_mut();
+        (health.needs_seal_check, health.needs_size_check, health.needs_time_check) = (true, true, true);
         Ok(segment)
     }
 
@@ -119,7 +129,18 @@ impl Segment {
         let (end, max_timestamp) = (AtomicU64::new(0), AtomicI64::new(-1));
         let (checkpointed, aborted) =
             (AtomicU32::new(0), AbortedIndex::empty(IndexPath::beside(&path, aborted::EXTENSION)));
-        Self { base_offset, path, file, end, max_timestamp, checkpointed, offsets, times, aborted }
+        Self {
+            base_offset,
+            path,
+            file,
+            end,
+            max_timestamp,
+            checkpointed,
+            offsets,
+            times,
+            aborted,
+            health: Mutex::default(),
+        }
     }
 
     /// Updates the paths of a segment that was created with a suffix, after its files were renamed.
@@ -246,6 +267,12 @@ impl Segment {
     }
 
     pub(crate) fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
+        if self.recent_from().is_some() {
+            match nonblocking(|| self.file.read_at(buffer, position)) {
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => self.forget_recent(),
+                read => return read.context("read", &self.path),
+            }
+        }
         self.file.read_at(buffer, position).context("read", &self.path)
     }
 
@@ -266,6 +293,30 @@ impl Segment {
         Ok(timestamp.or_else(|| self.modified()))
     }
 
+    /// Raises the largest timestamp to that of the batches, if it came from a time index that lacks its last entries.
+    pub(crate) fn check_max_timestamp(self: &Arc<Self>) -> Result<(), StorageError> {
+        if !self.health.lock().needs_time_check {
+            return Ok(());
+        }
+        let (mut max, last) = (self.max_timestamp()?, self.times.last()?);
+        let from = self.check_time_entry(last)?;
+        let mut batches = Checker::near(self, from, self.end(), Arc::default())?;
+        while let Some((_, header)) = batches.next(Offset(i64::MAX))? {
+            max = max.max(header.max_timestamp);
+        }
+        self.max_timestamp.fetch_max(max.0, Ordering::AcqRel);
+        self.health.lock().needs_time_check = false;
+        Ok(())
+    }
+
+    /// Returns the offset of `entry` if its batch has its timestamp, and otherwise the base offset.
+    pub(crate) fn check_time_entry(&self, entry: Option<TimeEntry>) -> Result<Offset, StorageError> {
+        let Some(TimeEntry { timestamp, relative_offset }) = entry else { return Ok(self.base_offset) };
+        let offset = self.base_offset + i64::from(relative_offset);
+        let matches = self.find(offset, self.end())?.is_some_and(|(_, it)| it.max_timestamp.0 == timestamp);
+        Ok(if matches { offset } else { self.base_offset })
+    }
+
     /// Walks the batch headers from `position` to `end`.
     pub(crate) fn walk(&self, position: u32, end: u32) -> HeaderWalk<'_> {
         HeaderWalk::new(self, position, end)
@@ -280,16 +331,51 @@ impl Segment {
         if offset >= end.offset {
             return Ok(None);
         }
-        let relative = u32::try_from(offset - self.base_offset).unwrap_or(0);
-        let before = self.offsets.last_where(|entry| entry.relative_offset <= relative)?;
-        let from = before.map_or(0, |entry| entry.position);
+        let from = self.position_before(offset, end)?;
         for found in self.walk(from, end.position) {
             let (position, header) = found?;
+            self.check_indexed(from, position, &header, offset)?;
             if header.last_offset() >= offset {
                 return Ok(Some((position, header)));
             }
         }
         Ok(None)
+    }
+
+    /// Returns the position from which to search for `offset`. The index of a damaged segment is not used.
+    pub(crate) fn position_before(&self, offset: Offset, end: SegmentEnd) -> Result<u32, StorageError> {
+        if let Some(findings) = self.findings() {
+            return Ok(findings
+                .boundaries
+                .iter()
+                .rfind(|it| it.offset <= offset)
+                .map_or(0, |it| it.position));
+        }
+        let relative = offset - self.base_offset;
+        match self.offsets.last_where(|entry| i64::from(entry.relative_offset) < relative)? {
+            Some(entry) if entry.position >= end.position => {
+                Err(self.corrupt(end.position, "an indexed batch is missing"))
+            }
+            entry => Ok(entry.map_or(0, |it| it.position)),
+        }
+    }
+
+    /// Fails if a search for `offset` begins with a later batch, because it would skip records.
+    fn check_indexed(
+        &self,
+        from: u32,
+        position: u32,
+        header: &BatchHeader,
+        offset: Offset,
+    ) -> Result<(), StorageError> {
+        if from > 0 && position == from && header.base_offset > offset && self.findings().is_none() {
+            return Err(self.corrupt(position, "the batch does not match the offset index"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn corrupt(&self, position: u32, reason: impl ToString) -> StorageError {
+        StorageError::corrupt(&self.path, position.into(), reason)
     }
 
     /// Returns the last batch boundary at or before position `limit`, searching from the batch at `from`.
@@ -309,11 +395,13 @@ impl Segment {
 
     /// Returns the end that the segment would have without the batch that contains `offset` and all later batches.
     pub(crate) fn end_before(&self, offset: Offset) -> Result<SegmentEnd, StorageError> {
-        let relative = offset - self.base_offset;
-        let indexed = self.offsets.last_where(|entry| i64::from(entry.relative_offset) < relative)?;
+        let from = if self.findings().is_some() { 0 } else { self.position_before(offset, self.end())? };
         let mut end = SegmentEnd { position: 0, offset: self.base_offset };
-        for found in self.walk(indexed.map_or(0, |entry| entry.position), self.end().position) {
+        for found in self.walk(from, self.end().position) {
             let (position, header) = found?;
+            if position > 0 && end.position == 0 && header.last_offset() >= offset {
+                return Err(self.corrupt(position, "the batch does not match the offset index"));
+            }
             if header.last_offset() >= offset {
                 break;
             }
@@ -329,6 +417,8 @@ impl Segment {
     /// indexes if a crash interrupts this call.
     pub(crate) fn truncate(&self, end: SegmentEnd) -> Result<(), StorageError> {
         self.set_end(end);
+        self.health.lock().on_truncate();
+        self.unseal_if_shorter()?;
         self.checkpointed.fetch_min(end.position, Ordering::Relaxed);
         self.truncate_to_end()?;
         self.sync()?;
@@ -336,6 +426,12 @@ impl Segment {
         self.times.truncate(|entry| i64::from(entry.relative_offset) < end.offset - self.base_offset)?;
         self.aborted.truncate(self.aborted.count_below(end.offset)?)?;
         self.aborted.sync()
+    }
+
+    /// Returns the paths of the files, in the order of [`EXTENSIONS`].
+    pub(crate) fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        let has_file = |extension: &&str| *extension != aborted::EXTENSION || self.aborted.has_file();
+        EXTENSIONS.into_iter().filter(has_file).map(|it| self.path.with_extension(it))
     }
 
     /// Removes the files. Readers that hold the segment can continue to read it.

@@ -1,6 +1,7 @@
-//! Permissions for mirrors, and the visibility of their credentials. Apache Kafka has no mirrors to compare with.
+//! Permissions for mirrors and log checks, and the visibility of a mirror's credentials. Apache Kafka has neither to compare with.
 
 use milena_client::admin::ConfigResource;
+use milena_core::check_logs::CheckLogsRequest;
 
 use super::calls::cluster;
 use super::*;
@@ -16,6 +17,9 @@ fn create(state: &str) -> CreateTopicsRequest {
 fn mirror_calls() -> Vec<Call> {
     let ([alter_configs], [alter]) = (cluster(ALTER_CONFIGS), cluster(ALTER));
     vec![
+        call(&cluster(DESCRIBE), CheckLogsRequest::default()),
+        call(&[alter], CheckLogsRequest { begins_check: true, ..Default::default() }),
+        call(&[alter], CheckLogsRequest { accepted_losses: vec![Default::default()], ..Default::default() }),
         call(&cluster(DESCRIBE), DescribeMirrorsRequest::default()),
         call(
             &cluster(CLUSTER_ACTION),

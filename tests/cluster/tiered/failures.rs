@@ -6,7 +6,7 @@ use milena_protocol::ErrorCode;
 use milena_storage::dir::START_OFFSETS;
 use milena_tests::{ObjectStorage, eventually};
 
-use super::fixture::{Tiered, has_records, old};
+use super::fixture::{RETENTION_MS, TIERED, Tiered, has_records, old, recent};
 use super::{PARTITION, TOPIC};
 use crate::TIMEOUT;
 use crate::mirror::data::trim;
@@ -64,6 +64,24 @@ fn removed_or_wrong_url_is_an_error_and_a_moved_bucket_works() {
     }
     tiered.await_remote(PARTITION, 0..40);
     tiered.assert_reads(PARTITION, 0..40);
+}
+
+#[test]
+fn retention_by_time_needs_no_bucket_after_a_restart_and_keeps_later_remote_records() {
+    let mut tiered = Tiered::start(1, &[]);
+    tiered.create_offloaded(TOPIC, 20);
+    tiered.create_with("later", 1, &[TIERED[0], ("local.retention.ms", "1")]);
+    tiered.append(("later", 0), 0..20, recent);
+    tiered.await_remote(("later", 0), 0..20);
+    tiered.cluster.stop(1);
+    tiered.storage = ObjectStorage::directory().unwrap();
+    tiered.restart(1);
+    for topic in ["later", TOPIC] {
+        tiered.append((topic, 0), 20..40, old);
+        tiered.alter(topic, &[("retention.ms", RETENTION_MS)]);
+    }
+    tiered.await_remote(PARTITION, 40..40);
+    tiered.await_remote(("later", 0), 0..20);
 }
 
 #[test]

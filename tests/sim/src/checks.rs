@@ -95,7 +95,7 @@ impl Checks {
             }
             let replicas = inspector.replicas();
             if !replicas.is_empty() {
-                node.end_damage();
+                node.follow_damage(&inspector);
             }
             self.transactions.stable(node, &replicas, history, written);
             // Few steps change a replica.
@@ -390,8 +390,9 @@ pub(crate) fn describe_problems(nodes: &[Node]) -> String {
             Some(inspector) => {
                 let (quorum, image) = (inspector.quorum(), inspector.image());
                 problems.push(format!(
-                    "node {}: ready {}, {quorum:?}, metadata {}",
+                    "node {}: damage {:?}, ready {}, {quorum:?}, metadata {}",
                     node.id,
+                    node.damage.borrow(),
                     inspector.is_ready(),
                     image.next_offset().0
                 ));

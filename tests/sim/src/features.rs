@@ -35,7 +35,7 @@ pub(crate) enum Feature {
     FullDisk,
     /// After the other faults, the disk of a leader was full until another replica took over.
     FullLeader,
-    /// A byte was changed in the log of a stopped or killed broker.
+    /// A file of a log was damaged.
     Damage,
     /// Background work was suspended between two disk calls, so that requests ran meanwhile.
     Interleaving,

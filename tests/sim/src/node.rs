@@ -10,9 +10,11 @@ use milena_broker::{Config, inspect};
 use milena_sim_runtime::{HostId, Random, State, task};
 use milena_storage::disk::Volume;
 use milena_storage::{Disk, MemDisk, Survival};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::disk::{DATA, Damage, FaultyDisk, Injector};
+use crate::counters::count;
+use crate::disk::{DATA, FaultyDisk, Injector, damage_record};
 use crate::shape::Shape;
 use crate::{blocking, disk_waits};
 
@@ -26,8 +28,18 @@ pub(crate) enum LogDamage {
     None,
     /// The log of this topic will be damaged before the next start.
     Planned { topic: String, seed: u64 },
-    /// The log is damaged, and no process has recovered its logs since then.
-    Inflicted(Damage),
+    /// The log may be damaged until a check finds it intact. Readers and the scrubber have time to find the damage first.
+    Inflicted { topic: String, next_poll: Instant, checking_process: Option<u64> },
+}
+
+impl LogDamage {
+    pub(crate) fn inflicted(topic: &str) -> Self {
+        Self::Inflicted {
+            topic: topic.to_owned(),
+            next_poll: Instant::now() + Duration::from_secs(2),
+            checking_process: None,
+        }
+    }
 }
 
 /// One node of the cluster.
@@ -93,9 +105,9 @@ impl Node {
         (self.is_up, self.is_stopping) = (true, false);
         let damage = self.damage.get_mut();
         if let LogDamage::Planned { topic, seed } = damage {
-            let inflicted = Damage::inflict(&self.disk, topic, &mut Random::new(*seed));
+            let inflicted = damage_record(&self.disk, topic, &mut Random::new(*seed));
             tracing::info!(node = self.id, topic, "simulation: log is damaged");
-            *damage = inflicted.map_or(LogDamage::None, LogDamage::Inflicted);
+            *damage = inflicted.map_or(LogDamage::None, |()| LogDamage::inflicted(topic));
         }
         self.injector.process_started();
         let (injector, flaw) = (self.injector.clone(), self.shape.flaw);
@@ -109,12 +121,20 @@ impl Node {
         task::spawn_on(self.host, OneThread(Box::pin(run)));
     }
 
-    /// Called when the process has recovered its logs.
-    pub(crate) fn end_damage(&self) {
+    /// Checks a damaged log until it is intact.
+    pub(crate) fn follow_damage(&self, probe: &inspect::BrokerProbe) {
         let mut state = self.damage.borrow_mut();
-        if let LogDamage::Inflicted(damage) = &*state {
-            damage.undo(&self.disk);
+        let LogDamage::Inflicted { topic, next_poll, checking_process } = &mut *state else { return };
+        if Instant::now() < *next_poll || !probe.is_ready() {
+            return;
+        }
+        *next_poll = Instant::now() + Duration::from_millis(200);
+        let status = probe.check_logs(topic, checking_process.replace(self.process) != Some(self.process));
+        if status.pending_logs == 0 && status.damaged.is_empty() && status.unavailable.is_empty() {
+            count("damaged logs repaired", u64::from(!status.repaired.is_empty()));
             *state = LogDamage::None;
+        } else if status.pending_logs == 0 {
+            *checking_process = None;
         }
     }
 

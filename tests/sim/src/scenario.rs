@@ -124,7 +124,7 @@ async fn run_faults(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> Histo
         if let Some(backup) = &backup {
             backup.catch_up(&mut faults).await;
         }
-        damage_synced_log(&nodes, &workload, &mut faults).await;
+        damage_healed_logs(&nodes, &workload, &mut faults).await;
         end(&nodes, &client, running, &mut faults).await.then(|| {
             checks::at_end(&nodes.borrow(), &history, &partitions);
             transactions::at_end(&nodes.borrow(), &history, &txn_partitions, &ledger);
@@ -213,13 +213,16 @@ fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &H
     Workload { features, topics, model: Model::new(history.clone()), background: BackgroundWork::default() }
 }
 
-/// Damage needs a healthy cluster, which is rare between the power losses of a run with synced writes.
-async fn damage_synced_log(nodes: &Nodes, workload: &Workload, faults: &mut Faults) {
-    if workload.features.has(Feature::SyncedWrites)
-        && workload.features.has(Feature::Damage)
+/// Damage needs a healthy cluster, which is rare between the other faults.
+async fn damage_healed_logs(nodes: &Nodes, workload: &Workload, faults: &mut Faults) {
+    if workload.features.has(Feature::Damage)
         && eventually(RECOVERY_TIMEOUT, faults, || Faults::tolerates_data_loss(&nodes.borrow())).await
     {
-        faults.damage(0).await;
+        if workload.features.has(Feature::SyncedWrites) {
+            faults.damage(0).await
+        } else {
+            faults.damage_replicas()
+        }
         faults.heal().await;
     }
 }

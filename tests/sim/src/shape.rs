@@ -91,7 +91,7 @@ pub(crate) struct Shape {
     /// The bucket that all nodes share, if the cluster has tiered storage or a backup.
     pub(crate) tier: Option<Tier>,
     /// Intervals of background work on logs, as configuration keys with milliseconds.
-    intervals: [(&'static str, u64); 4],
+    intervals: [(&'static str, u64); 5],
 }
 
 /// Returns the address of a controller listener in the first cluster.
@@ -332,8 +332,9 @@ fn metadata_version(features: Features, random: &mut Random) -> i16 {
 }
 
 /// A checkpoint is written either often or, as by default, less than once in a run.
-fn intervals(random: &mut Random) -> [(&'static str, u64); 4] {
+fn intervals(random: &mut Random) -> [(&'static str, u64); 5] {
     [
+        ("log.scrub.bytes.per.second", if random.one_in(3) { 64 << 20 } else { 4 << 20 }),
         ("log.retention.check.interval.ms", random.between(300, 2_500)),
         ("log.cleaner.backoff.ms", random.between(200, 2_000)),
         ("log.flush.offset.checkpoint.interval.ms", if random.one_in(2) { 2_000 } else { 60_000 }),

@@ -65,7 +65,7 @@ const REACHED: [&str; 74] = [
     "single calls failed with ENOSPC",
     "single calls failed with EMFILE",
     "single calls failed with EIO",
-    "damaged batches removed by recovery",
+    "damaged logs repaired",
     "committed records delivered",
     "aborted records hidden",
     "replicas read in full",

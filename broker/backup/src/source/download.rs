@@ -188,17 +188,12 @@ impl Part {
         let mut piece = Piece { batches: Vec::new(), end: self.offsets.end, aborted: Vec::new() };
         let stored = match self.data {
             Data::Chunk { key, chunk, cut_end, .. } => {
-                let footer = ChunkFooter::decode(&bytes, chunk.size_bytes)?;
-                check_footer(&footer, key, chunk)?;
-                let mut rest = bytes.clone();
-                for block in &footer.blocks {
-                    block.verify(&rest.split_to(rest.len().min(block.size_bytes as usize)))?;
-                }
+                let (footer, batches) = decode_chunk(&bytes, key, chunk)?;
                 let aborts = footer.info.aborted.iter().filter(|it| it.last_offset < cut_end);
                 piece
                     .aborted
                     .extend(aborts.filter_map(|it| abort(it.producer_id, it.first_offset, it.last_offset)));
-                parse(bytes.slice(..bytes.len() - rest.len()))?
+                batches
             }
             Data::Journal { crc, .. } if pack::checksum(&bytes) == crc => parse(bytes)?,
             Data::Journal { .. } => {
@@ -223,6 +218,21 @@ impl Part {
         }
         Ok(piece)
     }
+}
+
+/// Checks the whole object of a chunk, and returns its footer and its batches.
+pub fn decode_chunk(
+    bytes: &Bytes,
+    key: Key,
+    chunk: Chunk,
+) -> Result<(ChunkFooter, Vec<RecordBatch>), PackError> {
+    let footer = ChunkFooter::decode(bytes, chunk.size_bytes)?;
+    check_footer(&footer, key, chunk)?;
+    let mut rest = bytes.clone();
+    for block in &footer.blocks {
+        block.verify(&rest.split_to(rest.len().min(block.size_bytes as usize)))?;
+    }
+    Ok((footer, parse(bytes.slice(..bytes.len() - rest.len()))?))
 }
 
 fn replacement(listed: &[Chunk], old: Chunk) -> Option<Chunk> {

@@ -53,7 +53,7 @@ async fn a_chunk_that_is_replaced_after_the_listing_is_read_from_its_replacement
     let plan = mk_backup(&bucket).await;
     let layouts = open(&bucket, &plan).await.locate_logs(&KEYS[..1]).await.unwrap();
     replace_chunks(&bucket, &plan).await;
-    let pieces: Vec<_> = download(layouts).collect().await;
+    let pieces: Vec<_> = download(layouts.into_iter().map(Result::unwrap).collect()).collect().await;
     let batches = pieces.into_iter().flat_map(|(_, piece)| piece.unwrap().batches);
     assert_eq!(Vec::from_iter(batches.map(|it| it.header().base_offset.0)), Vec::from_iter(0..9_i64));
 }

@@ -145,8 +145,7 @@ impl Catalog {
         let mut start = remote.start;
         for span in spans {
             rest_bytes -= size(span);
-            let Chunk { max_timestamp, written, .. } = span.chunk;
-            let age_ms = now.ms_since(if max_timestamp.0 < 0 { written } else { max_timestamp });
+            let age_ms = now.ms_since(span.chunk.retention_timestamp());
             let is_expired = limits.age_ms_max.is_some_and(|max| age_ms > max)
                 || limits.bytes_max.is_some_and(|max| rest_bytes >= u128::from(max));
             if span.base > start || !is_expired {

@@ -242,6 +242,11 @@ impl Upload {
 }
 
 impl Chunk {
+    /// Returns the largest timestamp, or the time of the upload if no record has one.
+    pub fn retention_timestamp(&self) -> Timestamp {
+        if self.max_timestamp.0 < 0 { self.written } else { self.max_timestamp }
+    }
+
     /// Returns the chunk with a name of format version 2.
     #[must_use]
     pub fn with_upload(self, timeline: &Timeline, position: Position) -> Self {

@@ -27,6 +27,7 @@ use crate::request::{
 
 /// The request types of the protocol table.
 mod messages {
+    pub(super) use milena_core::check_logs::CheckLogsRequest;
     pub(super) use milena_protocol::messages::kafka_4_4::{
         ApiVersionsRequest, DeleteGroupsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
         TxnOffsetCommitRequest,
@@ -34,6 +35,7 @@ mod messages {
     pub(super) use milena_protocol::messages::*;
 
     pub(super) use crate::quorum::history::DescribeHistoryRequest;
+    pub(super) use crate::repair::sources::ReadReplicaRequest;
     pub(super) use crate::transactions::WriteTxnMarkersRequest;
 }
 
@@ -330,6 +332,8 @@ apis! {
     UnregisterControllerRequest, 0..=0, A => unregister_controller;
     DescribeMirrorsRequest, 0..=0, B => describe_mirrors;
     DescribeHistoryRequest, 0..=0, BC => describe_history;
+    CheckLogsRequest, 0..=0, B => check_logs;
+    ReadReplicaRequest, 0..=0, B => read_replica;
 }
 
 /// Returns true if brokers forward requests with this API key to the active controller.

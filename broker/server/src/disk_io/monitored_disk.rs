@@ -160,6 +160,18 @@ impl DiskFile for MonitoredFile {
         self.dir.calls.track(|| self.file().set_modified(to))
     }
 
+    fn read_uncached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.track_read(|| self.file().read_uncached(buffer, position))
+    }
+
+    fn attribute(&self) -> io::Result<Vec<u8>> {
+        self.dir.calls.track(|| self.file().attribute())
+    }
+
+    fn set_attribute(&self, value: &[u8]) -> io::Result<()> {
+        self.dir.calls.track(|| self.file().set_attribute(value))
+    }
+
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
         let records = self.track_read(|| self.file().slice(position, length))?;
         if let Records::File(slice) = &records {

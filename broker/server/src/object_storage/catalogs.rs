@@ -16,6 +16,7 @@ use milena_protocol::{LeaderEpoch, Offset};
 use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
+use super::stored::DamagedChunk;
 use super::{Backoff, RemoteStorage};
 use crate::object_storage::backup::coverage::Baseline;
 use crate::replica::partition::Partition;
@@ -46,6 +47,10 @@ pub(super) struct Entry {
     baseline: Mutex<Option<Baseline>>,
     /// Journals keep using this baseline briefly after a new compacted copy. Lock it before you lock any other field.
     previous_baseline: Mutex<Option<Baseline>>,
+    /// By object key.
+    pub(super) damaged: Mutex<BTreeMap<String, DamagedChunk>>,
+    /// Alive while the remote part has a gap.
+    pub(super) gap_error: Mutex<Weak<BucketError>>,
 }
 
 #[derive(Default)]
@@ -84,6 +89,23 @@ impl RemoteStorage {
     pub(crate) fn catalog(&self, partition: &Partition) -> Option<Arc<Catalog>> {
         let entry = self.catalogs.entries.lock().get(&partition.key()).cloned();
         entry.filter(|entry| entry.is_for(partition))?.catalog(partition)
+    }
+
+    /// Returns one damaged object of each partition that this broker leads, and the error if it cannot be replaced.
+    pub(crate) fn damaged_chunks(&self) -> Vec<(Arc<Partition>, String, Option<Arc<BucketError>>)> {
+        let entries = self.catalogs.entries.lock();
+        let damaged = entries.values().filter_map(|entry| {
+            let chunk = entry
+                .damaged
+                .lock()
+                .iter()
+                .min_by_key(|it| it.1.error.is_some())
+                .map(|it| (it.0.clone(), it.1.error.clone()));
+            let (object, error) =
+                chunk.or_else(|| Some(("a chunk".to_owned(), Some(entry.gap_error.lock().upgrade()?))))?;
+            Some((entry.partition.upgrade().filter(|it| entry.is_leader && entry.is_for(it))?, object, error))
+        });
+        damaged.collect()
     }
 
     /// Lists all chunks, and returns the resulting catalog. It never reuses a listing that has already begun. Dropping the future
@@ -246,6 +268,8 @@ impl Entry {
             state: Mutex::default(),
             baseline: Mutex::default(),
             previous_baseline: Mutex::default(),
+            damaged: Mutex::default(),
+            gap_error: Mutex::default(),
             refreshes: Mutex::new(Refreshes {
                 newest: None,
                 is_waiting: false,
@@ -357,7 +381,7 @@ impl Cached {
     }
 }
 
-fn cancelled() -> BucketError {
+pub(super) fn cancelled() -> BucketError {
     BucketError::Unreachable("the listing was cancelled".to_owned())
 }
 

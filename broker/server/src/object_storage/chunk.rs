@@ -40,6 +40,8 @@ pub(crate) enum ChunkKind {
     Short,
     /// Like `Short`, but the chunk has no batch that begins at or above this offset.
     Until(Offset),
+    /// Like `Until` the end of this chunk, but across segments, because another replica may have built it.
+    Like(Chunk),
     /// A chunk of this compacted copy, without producer state. Like `Full`, but it can also end where the copy ends. It uses the
     /// copy's id as its `written` time, so a retry produces the same key.
     Of(CompactedCopy),
@@ -68,8 +70,8 @@ pub(crate) fn build_chunk(
     if !Arc::ptr_eq(&log, &partition.log()) || from < log.local_start_offset() {
         return Ok(None);
     }
-    if matches!(built, Err(StorageError::Corrupt { .. })) {
-        partition.retention_limit().record_unreadable(from);
+    if built.as_ref().is_err_and(StorageError::is_damage) {
+        partition.retention_limit().set_unreadable(Some(from));
     }
     built.map_err(|error| partition.handle(&log, &error).into())
 }
@@ -137,6 +139,7 @@ fn read_chunk(
     let limit = match kind {
         ChunkKind::Full if is_copy_delayed(partition, log, base)? => return Ok(None),
         ChunkKind::Until(end) if end < limit => batch_boundary(log, end, limit)?,
+        ChunkKind::Like(chunk) => limit.min(chunk.end),
         _ => limit,
     };
     // Call `epochs` first and `start_offset` second. Old epochs are removed when the log start rises, so in the other order `all`
@@ -147,7 +150,11 @@ fn read_chunk(
     let index = all.partition_point(|start| start.start_offset <= base).saturating_sub(1);
     let epoch_end = all.get(index + 1).map(|next| next.start_offset);
     let end_max = epoch_end.into_iter().chain((kind != ChunkKind::Full).then_some(limit)).min();
-    let Some((bytes, end)) = read_if_due(log, base, limit, end_max)? else { return Ok(None) };
+    let Some((mut bytes, mut end)) = read_if_due(log, base, limit, end_max)? else { return Ok(None) };
+    while matches!(kind, ChunkKind::Like(_)) && Some(end) < end_max && bytes.len() < CHUNK_BYTES {
+        let Some((more, next)) = read_if_due(log, end, limit, end_max)? else { return Ok(None) };
+        (bytes, end) = ([bytes, more].concat().into(), next);
+    }
     let epoch = match (all.get(index), kind) {
         (Some(start), _) => start.epoch,
         (None, ChunkKind::Of(_)) => LeaderEpoch(0),
@@ -202,13 +209,12 @@ fn read_if_due(
         return Ok(None);
     }
     let end_offset = boundary.unwrap_or(limit);
-    let slice = |bytes_max| log.read(base, ReadLimits { end_offset, bytes_max, at_least_one: true });
-    let available = slice(u32::MAX as usize)?;
-    let (records, boundary) = match boundary {
-        None if available.len() < CHUNK_BYTES => return Ok(None),
-        _ if available.len() > CHUNK_BYTES => (slice(CHUNK_BYTES)?, None),
-        _ => (available, boundary),
-    };
+    if boundary.is_none() && log.bytes_from(base)?.saturating_sub(log.bytes_from(limit)?) < CHUNK_BYTES as u64
+    {
+        return Ok(None);
+    }
+    let slice = |from, bytes_max| log.read(from, ReadLimits { end_offset, bytes_max, at_least_one: true });
+    let records = slice(base, CHUNK_BYTES)?;
     let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
     let bytes = records.into_bytes().map_err(failed)?;
     let mut end = base;
@@ -220,7 +226,9 @@ fn read_if_due(
             return Err(invalid(log, base, "a batch has an invalid leader epoch or offset"));
         }
     }
-    Ok(Some((bytes, boundary.unwrap_or(end))))
+    // A read can also end before damage, so only another read shows that a gap follows.
+    let end = if boundary.is_some() && slice(end, 1)?.is_empty() { end_offset } else { end };
+    Ok(Some((bytes, end)))
 }
 
 fn invalid(log: &Log, base: Offset, reason: impl Display) -> StorageError {

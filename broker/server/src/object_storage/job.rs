@@ -6,6 +6,7 @@
 //! | confirm | any replica | if the replica has lost its log start offset, derives it from a full listing |
 //! | cover | the leader | finds the baseline: the compacted copy and the chunks from which the backup continues |
 //! | expire | the leader | raises the log start offset as `retention.*` requires |
+//! | replace | the leader | uploads the records of damaged chunks again |
 //! | offload | any replica | deletes the segments that exceed `local.retention.*`, if a new listing shows their chunks |
 //! | collect | the leader | deletes unneeded chunks and compacted copies, in `deletion/chunks.rs` |
 //! | measure | the leader | updates the metric of the bytes that are not uploaded |
@@ -34,6 +35,7 @@ use crate::replica::throttle::Throttle;
 use crate::runtime::clock::now;
 
 mod backup;
+mod replace;
 mod upload;
 
 /// Limit for the chunks that are in memory for an upload.
@@ -46,11 +48,12 @@ const LIST_INTERVALS_MAX: u32 = 2_880;
 /// The longest pause between two listings of the step `Offload` or `RaiseLimit`, in task intervals.
 const TAIL_INTERVALS_MAX: u32 = 10;
 
-const STEPS: [Step; 10] = [
+const STEPS: [Step; 11] = [
     Step::List,
     Step::Confirm,
     Step::Cover,
     Step::Expire,
+    Step::Replace,
     Step::Offload,
     Step::Collect,
     Step::Measure,
@@ -65,6 +68,7 @@ pub(super) enum Step {
     Confirm,
     Cover,
     Expire,
+    Replace,
     Offload,
     Collect,
     Measure,
@@ -205,6 +209,7 @@ impl Job {
             Step::Cover => self.cover(partition).await?,
             Step::Expire if self.remote.running_import().is_some() => {}
             Step::Expire => self.expire(partition).await?,
+            Step::Replace => return self.replace_damaged(partition).await,
             Step::Offload => return self.offload(partition).await,
             Step::Collect => return self.chunk_deleter.run(&self.remote, &self.entry, partition).await,
             Step::Measure => self.measure(partition).await?,
@@ -278,7 +283,9 @@ impl Job {
         let error = self.remote.rejected(format!(
             "in {topic}-{index}, no chunk has offset {start}; restore the object or delete the records below {end}{later}"
         ));
-        self.remote.report_gap(self.gap_error.insert(Arc::new(error.clone())));
+        let shared = self.gap_error.insert(Arc::new(error.clone()));
+        *self.entry.gap_error.lock() = Arc::downgrade(shared);
+        self.remote.report_gap(shared);
         Err(error.into())
     }
 
@@ -306,7 +313,9 @@ impl Job {
         }
         let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
         let compacted_copies = Arc::new(self.remote.compacted_copies_if_any(partition.key()).await?);
-        let listed = compacted_copies.clone();
+        let (listed, cached) = (compacted_copies.clone(), self.entry.catalog(partition));
+        let due_end =
+            self.entry.first_damaged(partition.local_start_offset()).map_or(due_end, |it| it.min(due_end));
         // Build the catalog inside the blocking call, so that it uses the newest history. A follower may have truncated its log
         // since the listing. Its records could then differ from the chunks, and must not be offloaded.
         let offload = move |partition: &Partition| {
@@ -314,7 +323,9 @@ impl Job {
                 (Catalog::new(chunks, &partition.history()), partition.local_start_offset());
             let limit =
                 listed.superseded(&catalog, start).first().map_or(due_end, |span| span.base.max(start));
-            RemotePart(partition).offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)
+            let deleted =
+                RemotePart(partition).offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)?;
+            cached.map_or(Ok(()), |it| RemotePart(partition).store_timestamp(&it, epoch)).map(|()| deleted)
         };
         let deleted = self.blocking(partition, offload).await?;
         let outcome = self.renew_superseded(partition, &compacted_copies).await?;

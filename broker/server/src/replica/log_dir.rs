@@ -77,7 +77,7 @@ pub(crate) struct LogDir {
     /// See the table of locks in [`super::registry`].
     pub(super) changes: Mutex<()>,
     pub(super) truncations: Mutex<()>,
-    pub(super) activity: Activity,
+    pub(crate) activity: Activity,
     /// Held while a checkpoint file is written.
     pub(super) checkpoint_writes: Mutex<()>,
     /// The image with which `.milena_history` was last written. Held during that write.

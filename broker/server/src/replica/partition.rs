@@ -36,6 +36,7 @@ mod activity;
 mod append;
 mod append_at;
 mod compact;
+mod damage;
 mod failure;
 mod flush;
 mod follow;
@@ -57,6 +58,7 @@ mod watchers;
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
 pub(crate) use append_at::padding::is_padding;
 pub(crate) use compact::{CleanerGuard, CompactionStats, TableLimits};
+pub(crate) use damage::{Copied, LogRewrite};
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;

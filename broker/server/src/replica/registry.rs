@@ -45,6 +45,7 @@ mod apply;
 mod assignments;
 mod checkpoints;
 mod compact;
+mod damage;
 mod deletion;
 mod dir_failure;
 mod dir_job;

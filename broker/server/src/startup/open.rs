@@ -20,6 +20,7 @@ use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::object_storage::RemoteStorage;
+use crate::repair::Repairs;
 use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
 use crate::replication::alter_partition::IsrChanges;
@@ -60,15 +61,10 @@ impl Broker {
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {
             let local_controller = || LocalChannel::controller(broker.clone(), &config);
             let local_broker = || LocalChannel::broker(broker.clone(), &config);
+            let channel = || BrokerChannel::new(local_broker(), quorum.clone(), &config);
             let controller =
                 ControllerChannel::new(local_controller(), quorum.leader(), quorum.history(), &config);
-            let images = quorum.clone();
-            let context = coordinator::CoordinatorContext {
-                node_id: config.node_id,
-                image: Arc::new(move || images.image()),
-                applied: quorum.applied_ends(),
-                partitions: partitions.clone(),
-            };
+            let context = coordinator_context(&config, &quorum, &partitions);
             Self {
                 forwarding: controller.with_separate_connection(),
                 controller,
@@ -89,13 +85,14 @@ impl Broker {
                     &config.properties,
                     transactions::effect_executor(broker.clone()),
                 )),
-                channel: Arc::new(BrokerChannel::new(local_broker(), quorum.clone(), &config)),
-                marker_channel: BrokerChannel::new(local_broker(), quorum.clone(), &config),
+                channel: Arc::new(channel()),
+                marker_channel: channel(),
                 lifecycle: Arc::new(Lifecycle::new(config.node_id)),
                 failure_detector: FailureDetector::new(),
                 leader_liveness: Arc::default(),
                 throttles: Throttles::new(&live),
                 quotas: Quotas::new(&config.properties),
+                repairs: Repairs::new(config.node_id, partitions.clone(), remote.clone(), channel()),
                 mirrors: Mirrors::new(partitions.clone()),
                 live,
                 disk_io,
@@ -114,6 +111,20 @@ impl Broker {
                 _log_dirs: log_dirs,
             }
         }))
+    }
+}
+
+fn coordinator_context(
+    config: &Config,
+    quorum: &quorum::QuorumHandle,
+    partitions: &Partitions,
+) -> coordinator::CoordinatorContext {
+    let images = quorum.clone();
+    coordinator::CoordinatorContext {
+        node_id: config.node_id,
+        image: Arc::new(move || images.image()),
+        applied: quorum.applied_ends(),
+        partitions: partitions.clone(),
     }
 }
 

@@ -8,7 +8,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use milena_protocol::{FileSlice, Records, Timestamp};
-use rustix::fs::OFlags;
+use rustix::fs::{OFlags, XattrFlags};
+use rustix::io::Errno;
 
 use super::page_cache::{self, ColdRange};
 use super::{DirEntry, Disk, DiskFile, FileTimes, Open, Space, check_may_block, is_nonblocking};
@@ -19,6 +20,8 @@ const UNTESTED_SLICE_BYTES_MAX: u64 = 16 * 1024;
 /// Maximum number of buffers in one `pwritev` call. The kernel's limit is 1024.
 const PARTS_PER_WRITE_MAX: usize = 64;
 
+const ATTRIBUTE: &str = "user.milena";
+const ATTRIBUTE_BYTES_MAX: usize = 64;
 /// The file in which Linux exposes the id of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -178,7 +181,7 @@ impl DiskFile for FsFile {
                 let written = match rustix::io::pwritev(&*self.file, rest, position) {
                     Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                     Ok(written) => written,
-                    Err(rustix::io::Errno::INTR) => 0,
+                    Err(Errno::INTR) => 0,
                     Err(error) => return Err(error.into()),
                 };
                 position += written as u64;
@@ -208,6 +211,31 @@ impl DiskFile for FsFile {
 
     fn set_modified(&self, at: Timestamp) -> io::Result<()> {
         self.file.set_modified(UNIX_EPOCH + Duration::from_millis(u64::try_from(at.0).unwrap_or(0)))
+    }
+
+    fn read_uncached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        // The ordinary read finds the cause of an error.
+        match page_cache::bypass(&self.file, buffer, position) {
+            Err(error) if Errno::from_io_error(&error) != Some(Errno::IO) => self.read_at(buffer, position),
+            read => read,
+        }
+    }
+
+    fn attribute(&self) -> io::Result<Vec<u8>> {
+        let mut value = [0; ATTRIBUTE_BYTES_MAX];
+        match rustix::fs::fgetxattr(&*self.file, ATTRIBUTE, &mut value) {
+            Err(
+                Errno::NODATA | Errno::OPNOTSUPP | Errno::NOSYS | Errno::RANGE | Errno::PERM | Errno::ACCESS,
+            ) => Ok(Vec::new()),
+            length => Ok(value[..length?].to_vec()),
+        }
+    }
+
+    fn set_attribute(&self, value: &[u8]) -> io::Result<()> {
+        match rustix::fs::fsetxattr(&*self.file, ATTRIBUTE, value, XattrFlags::empty()) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM | Errno::ACCESS) => Ok(()),
+            set => Ok(set?),
+        }
     }
 
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {

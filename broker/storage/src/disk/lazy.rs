@@ -166,6 +166,10 @@ impl Disk for LazyDisk {
         self.0.disk.sync_all(path)
     }
 
+    fn check_exists(&self, path: &Path) -> io::Result<()> {
+        self.0.disk.check_exists(path)
+    }
+
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.0.disk.read(path)
     }
@@ -281,6 +285,18 @@ impl DiskFile for LazyFile {
 
     fn set_modified(&self, at: Timestamp) -> io::Result<()> {
         self.file()?.set_modified(at)
+    }
+
+    fn read_uncached(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.file()?.read_uncached(buffer, position)
+    }
+
+    fn attribute(&self) -> io::Result<Vec<u8>> {
+        self.file()?.attribute()
+    }
+
+    fn set_attribute(&self, value: &[u8]) -> io::Result<()> {
+        self.file()?.set_attribute(value)
     }
 
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {

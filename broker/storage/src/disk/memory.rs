@@ -17,7 +17,10 @@ use milena_sync::Mutex;
 use super::name::Name;
 use super::{DirEntry, Disk, DiskFile, Open, Space, check_may_block};
 
+mod damage;
 mod limits;
+
+pub use damage::FileDamage;
 
 /// Added to a file's id to get the id of its copy.
 const COPY_ID_OFFSET: u64 = 1 << 40;
@@ -87,6 +90,9 @@ pub(super) struct Contents {
     modified: Option<Timestamp>,
     /// The file id: the number of files that were created before this one.
     number: u64,
+    attribute: Vec<u8>,
+    /// `Some` after [`MemDisk::damage`]: the positions that cannot be read.
+    unreadable: Option<std::ops::Range<usize>>,
 }
 
 #[derive(Debug, Clone)]
@@ -220,7 +226,14 @@ impl Contents {
                 bytes
             }
         };
-        Self { current: durable.clone(), durable, pending: Vec::new(), ..*self }
+        Self {
+            current: durable.clone(),
+            durable,
+            pending: Vec::new(),
+            attribute: self.attribute.clone(),
+            unreadable: self.unreadable.clone(),
+            ..*self
+        }
     }
 }
 
@@ -407,6 +420,7 @@ impl DiskFile for MemFile {
         let contents = self.contents.lock();
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(contents.current.len());
         let count = buffer.len().min(contents.current.len() - start);
+        contents.check_read(start..start + count)?;
         buffer[..count].copy_from_slice(&contents.current[start..start + count]);
         Ok(count)
     }
@@ -446,6 +460,15 @@ impl DiskFile for MemFile {
 
     fn set_modified(&self, at: Timestamp) -> io::Result<()> {
         self.contents.lock().modified = Some(at);
+        Ok(())
+    }
+
+    fn attribute(&self) -> io::Result<Vec<u8>> {
+        Ok(self.contents.lock().attribute.clone())
+    }
+
+    fn set_attribute(&self, value: &[u8]) -> io::Result<()> {
+        self.contents.lock().attribute = value.to_vec();
         Ok(())
     }
 

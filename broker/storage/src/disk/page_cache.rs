@@ -5,7 +5,8 @@
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
-use std::os::unix::fs::FileExt as _;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -19,6 +20,8 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 const PROBE_INTERVAL_BYTES: usize = 128 * 1024;
 /// The size of one read in [`load`].
 const LOAD_BYTES: usize = 128 * 1024;
+/// The alignment of a read with `O_DIRECT`.
+const BLOCK_BYTES: usize = 4096;
 /// How long a [`ColdRange`] lasts after its last use.
 const COLD_DURATION: Duration = Duration::from_secs(5);
 
@@ -33,6 +36,23 @@ pub(super) fn read(file: &File, buffer: &mut [u8], position: u64) -> bool {
         }
         Err(_) => false,
     }
+}
+
+/// Reads from the disk itself. `O_DIRECT` needs its own descriptor, because the flag would also apply to other readers.
+pub(super) fn bypass(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
+    let direct =
+        File::options().read(true).custom_flags(flags).open(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+    let skipped = (position % BLOCK_BYTES as u64) as usize;
+    let length = (skipped + buffer.len()).next_multiple_of(BLOCK_BYTES);
+    let mut memory = vec![0; length + BLOCK_BYTES];
+    let aligned = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+    let blocks = &mut memory[aligned..aligned + length];
+    if direct.read_at(blocks, position - skipped as u64)? < skipped + buffer.len() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    buffer.copy_from_slice(&blocks[skipped..skipped + buffer.len()]);
+    Ok(buffer.len())
 }
 
 /// Returns the bytes of `slice` if all of them are cached.

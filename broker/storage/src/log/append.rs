@@ -80,10 +80,11 @@ impl Log {
             return Err(error);
         }
         if !changes.aborted.is_empty() {
-            active.aborted.publish(changes.aborted.len());
+            active.aborted.publish(&changes.aborted);
             self.has_aborted.store(true, Ordering::Release);
         }
         let (mut position, interval_bytes) = (active.end().position, writer.config.index_interval_bytes);
+        active.mark_recent(position);
         let indexer = writer.indexer.as_mut().expect("the append was prepared");
         for assigned in batches {
             let header = assigned.header();

@@ -34,16 +34,18 @@ use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use super::Log;
 use crate::error::StorageError;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
-use crate::segment::Segment;
-use crate::segment::scan::{BatchCheck, CheckedBatch};
+use crate::segment::scan::take_checked;
+use crate::segment::{Checker, Segment};
 
 mod keys;
 mod output;
+mod rewrite;
 pub(super) mod swap;
 mod transactions;
 
 use keys::KeyTable;
 pub use output::CleanedSegment;
+pub use rewrite::Rewrite;
 use transactions::{Transactions, TxnOutcome};
 
 /// Compaction loads the aborted transactions for this many offsets into memory at a time.
@@ -171,26 +173,31 @@ impl Cleaning<'_> {
         Arc::make_mut(&mut self.segments).retain(|segment| segment.base_offset >= group.base_offset());
         let mut step_bytes = 0;
         for segment in &group.segments {
-            each_batch(segment, 0, throttle, |position, batch| {
-                let outcome = self.classify(segment, position, batch)?;
-                let retained = self
-                    .filter(batch, outcome)
-                    .map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
-                debug_assert!(
-                    retained.iter().all(|it| identity(it) == identity(batch)),
-                    "a batch keeps its identity"
-                );
-                if let TxnOutcome::Aborts(aborted) = outcome {
-                    cleaned.push_aborted(self.log, aborted)?;
-                }
-                retained.map_or(Ok(()), |retained| cleaned.push(&retained))?;
-                step_bytes += batch.size_bytes();
-                if step_bytes >= STEP_BYTES {
-                    cleaned.write(self.log)?;
-                    step_bytes = 0;
-                }
-                Ok(true)
-            })?;
+            each_batch(
+                self.log.checker(&self.segments, segment, Offset::ZERO)?,
+                Offset::ZERO,
+                throttle,
+                |position, batch| {
+                    let outcome = self.classify(segment, position, batch)?;
+                    let retained = self
+                        .filter(batch, outcome)
+                        .map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
+                    debug_assert!(
+                        retained.iter().all(|it| identity(it) == identity(batch)),
+                        "a batch keeps its identity"
+                    );
+                    if let TxnOutcome::Aborts(aborted) = outcome {
+                        cleaned.push_aborted(self.log, aborted)?;
+                    }
+                    retained.map_or(Ok(()), |retained| cleaned.push(retained.header(), retained.bytes()))?;
+                    step_bytes += batch.size_bytes();
+                    if step_bytes >= STEP_BYTES {
+                        cleaned.write(self.log)?;
+                        step_bytes = 0;
+                    }
+                    Ok(true)
+                },
+            )?;
         }
         cleaned.finish(self.log, group.segments.last().and_then(|last| last.modified()))
     }
@@ -223,17 +230,19 @@ impl Cleaning<'_> {
             if segment.base_offset >= dirty.end || next <= dirty.start {
                 continue;
             }
-            let from = segment.find(dirty.start.max(segment.base_offset), segment.end())?;
             let mut is_full = false;
-            if let Some((position, _)) = from {
-                each_batch(segment, position, throttle, |position, batch| {
+            each_batch(
+                self.log.checker(&segments, segment, dirty.start)?,
+                dirty.start,
+                throttle,
+                |position, batch| {
                     let outcome = self.classify(segment, position, batch)?;
                     let has_room = self.add_keys(batch, outcome, dirty.start);
                     is_full =
                         !has_room.map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
                     Ok(!is_full)
-                })?;
-            }
+                },
+            )?;
             if is_full {
                 return Ok(());
             }
@@ -402,30 +411,28 @@ fn identity(batch: &RecordBatch) -> impl PartialEq + use<> {
     (it.base_offset, it.last_offset(), it.leader_epoch, it.producer_id, it.producer_epoch, it.base_sequence)
 }
 
-/// Calls `visit` for every batch from `position` on, until it returns false.
+/// Calls `visit` for every batch that ends after `from`, until it returns false.
 fn each_batch(
-    segment: &Segment,
-    position: u32,
+    mut batches: Checker,
+    from: Offset,
     throttle: &mut CleanerThrottle<'_>,
     mut visit: impl FnMut(u64, &RecordBatch) -> Result<bool, StorageError>,
 ) -> Result<(), StorageError> {
-    let mut batches = BatchCheck::new(segment, position);
-    let mut next = u64::from(position);
-    for found in &mut batches {
-        let CheckedBatch { position: at, batch, .. } = found?;
-        let legacy =
-            || StorageError::corrupt(&segment.path, at, "the message formats 0 and 1 cannot be compacted");
-        let batch = batch.ok_or_else(legacy)?;
+    let segment = batches.segment.clone();
+    while let Some((position, header)) = batches.next(Offset(i64::MAX))? {
+        if header.last_offset() < from {
+            continue;
+        }
+        let (_, batch) = take_checked(&mut batches.bytes(position, &header)?)
+            .map_err(|error| segment.corrupt(position, error))?;
+        let batch = batch
+            .ok_or_else(|| segment.corrupt(position, "the message formats 0 and 1 cannot be compacted"))?;
         if !throttle(batch.size_bytes() as u64) {
             return Err(StorageError::Interrupted { path: segment.path.to_path_buf() });
         }
-        if !visit(at, &batch)? {
-            return Ok(());
+        if !visit(position.into(), &batch)? {
+            break;
         }
-        next = at + batch.size_bytes() as u64;
     }
-    match batches.damage() {
-        Some(damage) => Err(StorageError::corrupt(&segment.path, next, damage)),
-        None => Ok(()),
-    }
+    Ok(())
 }

@@ -159,7 +159,7 @@ impl RecoveredEpochs {
     }
 }
 
-fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
+pub(crate) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
     epochs[..epochs.partition_point(|start| start.start_offset <= offset)].last().map(|start| start.epoch)
 }
 

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use milena_protocol::Offset;
 
+use super::replay::{end_of, next_base};
 use super::{Log, epochs};
 use crate::error::{Context, StorageError};
 use crate::segment::Segment;
@@ -60,7 +61,8 @@ impl Log {
         let Some((active, finished)) = segments.split_last() else { return Ok(()) };
         let end = active.end();
         let mut indexes_written = Ok(());
-        for segment in finished.iter().filter(|segment| segment.end().offset > indexed) {
+        for (segment, next) in finished.iter().zip(&segments[1..]).filter(|(it, _)| it.end().offset > indexed)
+        {
             // The segment's records may already be durable, but its final file length may not be.
             match segment.sync_with_indexes() {
                 // Only the recovery point needs the indexes, so the records become durable even on a full disk.
@@ -71,6 +73,7 @@ impl Log {
                 }
                 synced => synced?,
             }
+            segment.renew_seal(Some(next.base_offset))?;
         }
         if end.offset > durable || self.wal.has_token() {
             active.sync()?;
@@ -93,8 +96,9 @@ impl Log {
 
     /// Syncs a segment that ends at the recovery point, and the snapshot at that offset. [`Log::flush`] skips both. They must
     /// still be durable, because recovery trusts the segment and retention relies on the snapshot.
-    pub(super) fn sync_finished(&self, segment: &Segment) -> Result<(), StorageError> {
+    pub(super) fn sync_finished(&self, segment: &Segment, next: Offset) -> Result<(), StorageError> {
         segment.sync_with_indexes()?;
+        segment.renew_seal(Some(next))?;
         self.sync_snapshots(segment.end().offset)?;
         self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)
     }
@@ -122,7 +126,9 @@ impl Log {
             let _writer = self.lock();
             if active.end() == end && !Arc::ptr_eq(&active, &self.active()) {
                 // The segment was rolled after the flush above. Later flushes would skip it, so sync it here.
-                self.sync_finished(&active)?;
+                self.sync_finished(&active, end_of(&self.segments.load(), &active).offset)?;
+            } else if active.end() == end {
+                active.renew_seal(None)?;
             }
             self.recovery_point.fetch_max(end.offset.0, Ordering::AcqRel);
             active.set_checkpointed(end.position);
@@ -171,6 +177,11 @@ impl Log {
 
     /// Records that the whole log is durable. Call it after [`Log::finish`] and a sync of the whole disk.
     pub fn mark_durable(&self) {
+        let (segments, was_written) = (self.segments.load(), self.was_written());
+        for segment in segments.iter().filter(|it| was_written && it.end().offset >= self.recovery_point()) {
+            // The next inspection seals a segment for which this fails.
+            segment.renew_seal(next_base(&segments, segment)).ok();
+        }
         let end = self.end_offset();
         for point in [&self.durable_end, &self.recovery_point] {
             point.store(end.0, Ordering::Release);

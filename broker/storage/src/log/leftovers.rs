@@ -71,11 +71,14 @@ fn read_end(disk: &dyn Disk, dir: &Path, listed: &ListedSegment) -> Result<Optio
 }
 
 /// Returns true if `cp -a` has written over the log and `segment`, but not over `next`. A broker writes `partition.metadata` once.
+/// An extended attribute changes the times of that file and of a `.log` file in the same way as a copy, but not those of an index.
 fn is_end_of_copy(disk: &dyn Disk, segment: &Path, next: &Path) -> bool {
-    let times = [&next.with_file_name("partition.metadata"), segment, next].map(|path| disk.file_times(path));
-    let [Some(log), Some(segment), Some(next)] = times else { return false };
-    next.changed == next.modified
-        && [log, segment]
+    let [index, next_index] = [segment, next].map(|it| it.with_extension("index"));
+    let times = [&next.with_file_name("partition.metadata"), segment, &index, next, &next_index]
+        .map(|path| disk.file_times(path));
+    let [Some(log), Some(segment), Some(index), Some(next), Some(next_index)] = times else { return false };
+    next_index.changed == next_index.modified
+        && [log, segment, index]
             .iter()
             .all(|copied| copied.modified < next.modified && next.changed < copied.changed)
 }

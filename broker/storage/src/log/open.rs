@@ -17,8 +17,8 @@ use super::listing::Listing;
 use super::loss::{PREALLOCATION_MARKER, create_marker};
 use super::recover::Recovery;
 use super::remote::StoredStart;
-use super::replay::index_of;
-use super::{EpochStart, Log, LogConfig, LogOpenOptions, Writer, epochs};
+use super::replay::{index_of, next_base};
+use super::{EpochStart, Log, LogConfig, LogOpenOptions, Writer, epochs, first_segment};
 use crate::aborted;
 use crate::dir::EPOCHS_FILE;
 use crate::disk::{Disk, remove_if_exists};
@@ -44,19 +44,15 @@ pub(super) fn open(
     options: LogOpenOptions,
 ) -> Result<Log, StorageError> {
     disk.create_dir_all(dir).context("create", dir)?;
-    let listing = Listing::read(&*disk, dir)?;
+    let (listing, lacks_start) = first_segment::list(&*disk, dir, &options)?;
     let options = check_later_segments(&listing, options);
-    let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(&listing, &options);
-    if rebuilds {
-        // Record the need for a rebuild before recovery runs. A missing offset index or time index may be the only sign that the
-        // aborted index has lost entries, and recovery recreates those missing files.
-        create_marker(&*disk, dir, REBUILD_MARKER)?;
-    }
+    let rebuilds = plan_rebuild(&*disk, dir, &listing, &options)?;
     let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
     let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
         recover(&*disk, dir, config, options, &listing, &stored_start)?;
     let has_lost_batches = AtomicBool::new(listing.has_loss_marker || recovery.has_lost_batches);
-    let Recovery { segments, repair, scanned_bytes, has_scanned_marker, indexer, .. } = recovery;
+    let Recovery { segments, repair, scanned_bytes, has_scanned_marker, lacks_aborts, indexer, .. } =
+        recovery;
     let recovery_point =
         if options.clean { end } else { options.recovery_point.unwrap_or(Offset(0)).min(end) };
     let unsynced = &segments[index_of(&segments, recovery_point)..];
@@ -67,6 +63,7 @@ pub(super) fn open(
     let log = Log {
         disk,
         dir: dir.to_owned(),
+        has_report: AtomicBool::new(segments.iter().any(|it| it.health.lock().is_suspect)),
         has_aborted: AtomicBool::new(segments.iter().any(|segment| segment.aborted.len() > 0)),
         segments: ArcSwap::from_pointee(segments),
         start_offset: AtomicI64::new(start_offset.0),
@@ -81,6 +78,7 @@ pub(super) fn open(
         epochs_synced: AtomicU64::new(u64::from(!has_stale_epochs && (epochs.is_empty() || options.clean))),
         epochs: ArcSwap::from_pointee(epochs),
         snapshots: Mutex::new(listing.snapshots),
+        opened_in: options.leader_epoch_max,
         scanned_bytes,
         repair,
         has_lost_batches,
@@ -101,12 +99,30 @@ pub(super) fn open(
     log.trim_epochs(&mut log.lock(), start_offset);
     log.remove_snapshots(end + 1..)?;
     log.open_remote(&stored_start, listing.has_remote_file)?;
-    if rebuilds {
+    if rebuilds || lacks_aborts {
         rebuild_aborted_index(&log)?;
     } else if checks_aborts {
         log.repair_aborted_index(recovery_point)?;
     }
+    if lacks_start || options.size_bytes.is_some_and(|bytes| options.clean && bytes != log.size_bytes()) {
+        log.report_incomplete()?;
+    }
     Ok(log)
+}
+
+/// Records the need for a rebuild before recovery runs. A missing offset index or time index may be the only sign that the aborted
+/// index has lost entries, and recovery recreates those missing files.
+fn plan_rebuild(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: &Listing,
+    options: &LogOpenOptions,
+) -> Result<bool, StorageError> {
+    let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(listing, options);
+    if rebuilds {
+        create_marker(disk, dir, REBUILD_MARKER)?;
+    }
+    Ok(rebuilds)
 }
 
 /// A copy that is written over a later state of the log leaves the later segments in place. Returns options with which recovery
@@ -227,16 +243,32 @@ fn may_lack_aborts(listing: &Listing, options: &LogOpenOptions) -> bool {
 fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
     // Check for damaged batches before the index is changed. Otherwise the rebuild could truncate the old index and then fail at
     // a damaged batch, and the truncated entries would be lost.
-    log.check_markers().map_err(|mut error| {
+    let segments = log.segments.load_full();
+    let is_sealed = || {
+        segments.iter().rev().skip(1).try_fold(true, |all, it| Ok::<_, StorageError>(all && it.is_sealed()?))
+    };
+    let from = match log.check_markers(log.first_base_offset()) {
+        // The seals show which inactive segments have lost entries, and their repair rebuilds those.
+        Err(error) if error.is_damage() && is_sealed()? && log.report(&error) => {
+            let from = segments[index_of(&segments, log.recovery_point())].base_offset;
+            log.check_markers(from).map(|()| from)
+        }
+        checked => checked.map(|()| log.first_base_offset()),
+    };
+    log.repair_aborted_index(from.map_err(|mut error| {
         if let StorageError::Corrupt { reason, .. } = &mut error {
             *reason = format!(
                 "{reason}; the aborted index cannot be rebuilt (delete {REBUILD_MARKER} to skip the rebuild)"
             );
         }
         error
-    })?;
-    log.repair_aborted_index(log.first_base_offset())?;
-    log.segments.load().iter().try_for_each(|segment| segment.aborted.sync())?;
+    })?)?;
+    for segment in segments.iter() {
+        segment.aborted.sync()?;
+        if segment.end().offset <= log.recovery_point() {
+            segment.renew_seal(next_base(&segments, segment))?;
+        }
+    }
     log.sync_names()?;
     remove_if_exists(&*log.disk, &log.dir.join(REBUILD_MARKER))
 }

@@ -1,6 +1,7 @@
 //! Reads from a log: segment slices to send to a socket, their aborted transactions, and lookups by timestamp.
 //!
 //! A read gets its records and its aborted transactions from the same immutable list of segments, using their file handles.
+//! It checks each batch that this process did not write recently, and ends before known damage.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,11 +10,14 @@ use milena_protocol::records::BatchHeader;
 use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp};
 
 use super::Log;
-use super::replay::index_of;
+use super::replay::{end_of, index_of};
 use crate::aborted::AbortedTransaction;
-use crate::disk::check_may_block;
+use crate::disk::{check_may_block, nonblocking};
 use crate::error::{Context as _, StorageError};
-use crate::segment::{Segment, SegmentEnd, batch_size};
+use crate::segment::{Checker, Segment, SegmentEnd, batch_size};
+
+/// A read that checks more bytes needs a thread that may block.
+const NONBLOCKING_CHECK_BYTES_MAX: u32 = 256 << 10;
 
 /// The limits of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +47,16 @@ struct Span<'a> {
     segment_end: SegmentEnd,
     from: u32,
     to: u32,
+    /// For checked batches: their end offset, and whether any is transactional.
+    checked: Option<(Offset, bool)>,
+    /// Unchecked batches, which were found in the page cache.
+    records: Option<Records>,
+}
+
+impl Span<'_> {
+    fn into_records(self) -> Result<Records, StorageError> {
+        self.records.map_or_else(|| self.segment.slice(self.from, self.to), Ok)
+    }
 }
 
 impl Log {
@@ -50,17 +64,16 @@ impl Log {
     /// empty if `from` is the log end or no batch is within the limits.
     ///
     /// # Errors
-    /// `OutOfRange` if `from` is below the local start or after the log end. Also disk errors.
+    /// `OutOfRange` if `from` is below the local start or after the log end. Also disk errors and `Corrupt`.
     pub fn read(&self, from: Offset, limits: ReadLimits) -> Result<Records, StorageError> {
         let segments = self.segments.load_full();
-        self.locate(&segments, from, limits)?
-            .map_or(Ok(Records::EMPTY), |it| it.segment.slice(it.from, it.to))
+        self.locate(&segments, from, limits)?.map_or(Ok(Records::EMPTY), Span::into_records)
     }
 
     /// Like [`Log::read`], and also returns the aborted transactions among the records, sorted by first offset.
     ///
     /// # Errors
-    /// The same as [`Log::read`]. A damaged aborted index closes the log.
+    /// The same as [`Log::read`].
     pub fn read_committed(
         &self,
         from: Offset,
@@ -76,20 +89,26 @@ impl Log {
             return Err(self.out_of_range(from));
         }
         let Some(span) = span else { return Ok((Records::EMPTY, Vec::new())) };
-        let mut aborted = Vec::new();
-        if self.has_aborted.load(Ordering::Acquire) {
-            let next = span.segment.walk(span.to, span.segment_end.position).next().transpose()?;
-            let to = next.map_or(span.segment_end.offset, |(_, header)| header.base_offset);
-            aborted = self.aborted_in(&segments, from, to)?;
-            aborted.sort_unstable();
-        }
-        Ok((span.segment.slice(span.from, span.to)?, aborted))
+        let mut aborted = match span.checked {
+            Some((to, true)) => self.aborted_in(&segments, from, to)?,
+            None if self.has_aborted.load(Ordering::Acquire) => {
+                let next = span.segment.walk(span.to, span.segment_end.position).next().transpose()?;
+                self.aborted_in(
+                    &segments,
+                    from,
+                    next.map_or(span.segment_end.offset, |(_, header)| header.base_offset),
+                )?
+            }
+            _ => Vec::new(),
+        };
+        aborted.sort_unstable();
+        Ok((span.into_records()?, aborted))
     }
 
     /// Returns the aborted transactions with records in `from..to`, in the order of their markers.
     ///
     /// # Errors
-    /// Disk errors. A damaged aborted index closes the log.
+    /// Disk errors and `Corrupt`.
     pub fn aborted_transactions(
         &self,
         from: Offset,
@@ -107,6 +126,7 @@ impl Log {
         let collect = || {
             let mut found = Vec::new();
             for segment in &segments[index_of(segments, from)..] {
+                segment.check_seal(end_of(segments, segment).offset)?;
                 if !segment.aborted.collect(from, to, &mut found)? {
                     break;
                 }
@@ -120,7 +140,7 @@ impl Log {
         // A concurrent truncation can look like damage, so retry under the writer lock.
         check_may_block().context("lock", self.dir())?;
         let _writer = self.lock();
-        self.close_unless_transient(collect)
+        collect()
     }
 
     fn locate<'a>(
@@ -135,21 +155,101 @@ impl Log {
         if from < self.start_offset().max(first_base) || from > end {
             return Err(self.out_of_range(from));
         }
-        if from >= limits.end_offset.min(end) {
+        if from >= limits.end_offset.min(end) || limits.bytes_max == 0 && !limits.at_least_one {
             return Ok(None);
         }
-        for segment in &segments[index_of(segments, from)..] {
-            let segment_end = segment.end();
-            if let Some((position, header)) = segment.find(from, segment_end)? {
-                // If `from` is in a gap between offsets, the next batch can start at or after `limits.end_offset`.
-                if header.base_offset >= limits.end_offset {
-                    return Ok(None);
+        let later = &segments[index_of(segments, from)..];
+        if later[0].recent_from().is_some() && later[0].findings().is_none() {
+            match nonblocking(|| unchecked_span(&later[0], from, limits)) {
+                Ok(Some(span)) if later[0].recent_from().is_some_and(|it| span.from >= it) => {
+                    return Ok((span.to > span.from).then_some(span));
                 }
-                let to = end_of_read(segment, position, &header, segment_end, limits)?;
-                return Ok((to > position).then_some(Span { segment, segment_end, from: position, to }));
+                Ok(_) => {}
+                // The checked read finds the cause.
+                Err(_) => later[0].forget_recent(),
+            }
+        }
+        for segment in later.iter().take_while(|it| it.base_offset < limits.end_offset) {
+            if let Some(span) = self.checked_span(segments, segment, from, limits)? {
+                return Ok((span.to > span.from).then_some(span));
             }
         }
         Ok(None)
+    }
+
+    pub(super) fn checker(
+        &self,
+        segments: &[Arc<Segment>],
+        segment: &Arc<Segment>,
+        from: Offset,
+    ) -> Result<Checker, StorageError> {
+        let mut checker = Checker::near(segment, from, end_of(segments, segment), self.epochs())?;
+        checker.current_epoch = self.opened_in;
+        Ok(checker)
+    }
+
+    /// Returns `None` if the segment has no batch from `from` on.
+    fn checked_span<'a>(
+        &self,
+        segments: &[Arc<Segment>],
+        segment: &'a Arc<Segment>,
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Result<Option<Span<'a>>, StorageError> {
+        let hole = segment
+            .findings()
+            .and_then(|it| it.holes.iter().find(|it| it.end.offset > from).map(|it| it.start));
+        if hole.is_some_and(|it| it.offset <= from.max(segment.base_offset)) {
+            return Err(StorageError::Damaged { path: segment.path.to_path_buf(), offset: from });
+        }
+        let mut batches = self.checker(segments, segment, from)?;
+        let (mut span, mut is_transactional, mut last_gap) = (None::<Span<'a>>, false, None);
+        let stop = hole.unwrap_or(batches.end).position;
+        while span.is_none() || batches.at.position < stop && batches.at.offset < limits.end_offset {
+            let SegmentEnd { position, offset } = batches.at;
+            let empty = Span {
+                segment,
+                segment_end: batches.end,
+                from: position,
+                to: position,
+                checked: None,
+                records: None,
+            };
+            let bytes = span.as_ref().map_or(0, |it| position - it.from);
+            if let Some(header) = batches.valid_header_at(position)? {
+                let total = bytes.saturating_add(batch_size(&header));
+                if span.is_some() && total as usize > limits.bytes_max {
+                    break;
+                }
+                if total > NONBLOCKING_CHECK_BYTES_MAX {
+                    check_may_block().context("check", &segment.path)?;
+                }
+            }
+            let Some((_, header)) = batches.next(from)? else { break };
+            if header.last_offset() < from {
+                continue;
+            }
+            if header.base_offset > offset.max(from) {
+                last_gap = Some((position, header.base_offset));
+            }
+            let span = span.get_or_insert(empty);
+            if header.base_offset >= limits.end_offset
+                || bytes > 0 && header.last_offset() >= limits.end_offset
+                || !limits.at_least_one
+                    && (header.size_bytes() > limits.bytes_max || header.last_offset() >= limits.end_offset)
+            {
+                break;
+            }
+            is_transactional |= header.attributes.is_transactional();
+            (span.to, span.checked) = (batches.at.position, Some((batches.at.offset, is_transactional)));
+        }
+        match last_gap {
+            // A misplaced block can have valid batches.
+            Some((position, offset)) if segment.position_before(offset, batches.end)? > position => {
+                Err(segment.corrupt(position, "the offset index has batches in the gap before this one"))
+            }
+            _ => Ok(span),
+        }
     }
 
     /// Returns the first record between the local start and `end_offset` whose timestamp is at least `timestamp`.
@@ -197,11 +297,16 @@ impl Log {
         end_offset: Offset,
     ) -> Result<Option<TimestampedOffset>, StorageError> {
         self.check_open()?;
-        for segment in self.segments.load_full().iter() {
+        let segments = self.segments.load_full();
+        for segment in &segments[index_of(&segments, start)..] {
+            segment.check_seal(end_of(&segments, segment).offset)?;
+            segment.check_max_timestamp()?;
             if segment.end().offset <= start || segment.max_timestamp()? < timestamp {
                 continue;
             }
-            if let Some(found) = find_timestamp(segment, timestamp, start)? {
+            let before = segment.times.last_where(|entry| entry.timestamp < timestamp.0)?;
+            let from = segment.check_time_entry(before.filter(|it| it.timestamp < timestamp.0))?.max(start);
+            if let Some(found) = find_timestamp(self.checker(&segments, segment, from)?, timestamp, start)? {
                 return Ok(Some(found).filter(|found| found.offset < end_offset));
             }
         }
@@ -223,6 +328,20 @@ impl Log {
         }
         if max.0 >= 0 { self.first_not_older(max, Offset::ZERO, end_offset) } else { Ok(None) }
     }
+}
+
+fn unchecked_span(
+    segment: &Segment,
+    from: Offset,
+    limits: ReadLimits,
+) -> Result<Option<Span<'_>>, StorageError> {
+    let segment_end = segment.end();
+    let Some((position, header)) = segment.find(from, segment_end)? else { return Ok(None) };
+    // If `from` is in a gap between offsets, the next batch can start at or after `limits.end_offset`.
+    let is_beyond = header.base_offset >= limits.end_offset;
+    let to = if is_beyond { position } else { end_of_read(segment, position, &header, segment_end, limits)? };
+    let records = (to > position).then(|| segment.slice(position, to)).transpose()?;
+    Ok(Some(Span { segment, segment_end, from: position, to, checked: None, records }))
 }
 
 /// Returns the position after the last batch of a read whose first batch is at `position`.
@@ -248,20 +367,15 @@ fn end_of_read(
 }
 
 fn find_timestamp(
-    segment: &Segment,
+    mut batches: Checker,
     timestamp: Timestamp,
     start: Offset,
 ) -> Result<Option<TimestampedOffset>, StorageError> {
-    let end = segment.end();
-    let before = segment.times.last_where(|entry| entry.timestamp < timestamp.0)?;
-    let skipped =
-        before.map_or(segment.base_offset, |entry| segment.base_offset + i64::from(entry.relative_offset));
-    let Some((position, _)) = segment.find(skipped.max(start), end)? else { return Ok(None) };
-    for found in segment.walk(position, end.position) {
-        let (position, header) = found?;
-        if header.max_timestamp < timestamp {
+    while let Some((position, header)) = batches.next(start)? {
+        if header.max_timestamp < timestamp || header.last_offset() < start {
             continue;
         }
+        let segment = &batches.segment;
         let batch = segment.read_batch(position, &header)?;
         let damage = |error| StorageError::corrupt(&segment.path, position.into(), error);
         for record in batch.records().map_err(damage)? {

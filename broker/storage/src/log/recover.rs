@@ -17,11 +17,12 @@ use super::append::OFFSET_MAX;
 use super::epochs::{self, RecoveredEpochs};
 use super::listing::Listing;
 use super::loss::{LOSS_MARKER, create_marker, ends_with_partial_write};
+use super::open::REBUILD_MARKER;
 use super::side_files::SideFiles;
 use super::{LogConfig, LogOpenOptions, Repair};
 use crate::disk::Disk;
 use crate::error::StorageError;
-use crate::segment::scan::{BatchCheck, CheckedBatch, find_whole_batch};
+use crate::segment::scan::{BatchCheck, find_whole_batch};
 use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd, segment_path};
 use crate::transactions::ends_transaction;
 
@@ -36,6 +37,7 @@ pub(super) struct Recovery<'a> {
     pub(super) has_lost_batches: bool,
     pub(super) scanned_bytes: u64,
     pub(super) has_scanned_marker: bool,
+    pub(super) lacks_aborts: bool,
     /// The indexer of the last segment, if that segment was read.
     pub(super) indexer: Option<Indexer>,
 }
@@ -60,6 +62,7 @@ impl<'a> Recovery<'a> {
             has_lost_batches: false,
             scanned_bytes: 0,
             has_scanned_marker: false,
+            lacks_aborts: false,
             indexer,
         }
     }
@@ -77,14 +80,33 @@ impl<'a> Recovery<'a> {
                 continue;
             }
             let (from, damage) = self.check(&segment, next)?;
-            let damage = damage.or_else(|| self.damage_before(next, segment.end().offset));
+            let mut damage = damage.or_else(|| self.damage_before(next, segment.end().offset));
+            if let Some(next) = next
+                && !self.options.one_unsynced_batch
+                && segment.is_sealed()?
+            {
+                damage = self.check_sealed(&segment, listed, next, damage)?;
+            }
             if let Some(reason) = damage {
                 // Apache Kafka and Milena 0.1.0 write no preallocation marker, so also check the file size.
                 let is_preallocated = listing.has_preallocation_marker
                     || listed.log_bytes == u64::from(self.config.segment_bytes);
                 self.truncate(&segment, later, reason, is_preallocated)?;
             }
+            // A file that was put in the place of a missing segment has only that segment's empty indexes.
+            if self.has_scanned_marker
+                && next.is_some()
+                && self.is_durable(next)
+                && !segment.aborted.has_file()
+                && !segment.is_sealed()?
+            {
+                create_marker(self.disk, self.dir, REBUILD_MARKER)?;
+                self.lacks_aborts = true;
+            }
             self.store_indexes(&segment, from, next)?;
+            if next.is_none() || self.repair.is_some() {
+                segment.unseal_if_shorter()?;
+            }
             if self.repair.is_some() {
                 return Ok(());
             }
@@ -99,6 +121,26 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
+    /// Returns the damage at which the log must be truncated. A durable segment is left to a repair instead.
+    fn check_sealed(
+        &self,
+        segment: &Segment,
+        listed: &ListedSegment,
+        next: Offset,
+        damage: Option<String>,
+    ) -> Result<Option<String>, StorageError> {
+        let damage = match segment.check_end(next) {
+            Err(StorageError::Corrupt { reason, .. }) => damage.or(Some(reason)),
+            checked => checked.map(|()| damage)?,
+        };
+        if damage.is_none() || !self.is_durable(Some(next)) {
+            return Ok(damage);
+        }
+        segment.set_end(SegmentEnd { position: size_of(segment, listed.log_bytes)?, offset: next });
+        segment.health.lock().is_suspect = true;
+        Ok(None)
+    }
+
     /// Returns the local start offset and the log end offset.
     pub(super) fn range(&self) -> (Offset, Offset) {
         let end = self.segments.last().map_or(Offset(0), |segment| segment.end().offset);
@@ -110,7 +152,10 @@ impl<'a> Recovery<'a> {
     pub(super) fn collect_epochs(&mut self) -> Result<(), StorageError> {
         let known = std::mem::take(&mut self.epochs.starts);
         for found in self.segments.iter().flat_map(|it| it.walk(0, it.end().position).with_large_reads()) {
-            let (_, header) = found?;
+            let header = match found {
+                Err(error) if error.is_damage() && !known.is_empty() => break,
+                found => found?.1,
+            };
             if known.first().is_some_and(|first| first.start_offset <= header.base_offset) {
                 break;
             }
@@ -159,12 +204,15 @@ impl<'a> Recovery<'a> {
             self.indexer = None;
             return Ok(true);
         }
-        if position > 0 && listed.time_index_bytes.is_none() {
+        if position > 0 && listed.time_index_bytes.is_none() || position == 0 && segment.times.len() > 0 {
             return Ok(false);
         }
         match Indexer::at_end(segment, position) {
             Ok((indexer, end)) if is_in_range(segment, end.offset) => {
                 segment.set_end(end);
+                if position > 0 || self.options.recovery_point > Some(end.offset) {
+                    segment.unseal_if_shorter()?;
+                }
                 self.indexer = Some(indexer);
                 Ok(true)
             }
@@ -239,7 +287,7 @@ impl<'a> Recovery<'a> {
         segment.set_end(end);
         let mut batches = BatchCheck::new(segment, from);
         for checked in &mut batches {
-            let CheckedBatch { header, .. } = checked?;
+            let header = checked?;
             let next_position = end.position + crate::segment::batch_size(&header);
             let is_indexed = from > 0 && end.position == from;
             if !is_indexed && !self.follows(segment, end, &header, next)? {
@@ -275,6 +323,13 @@ impl<'a> Recovery<'a> {
         }
         if header.base_offset == end || self.options.one_unsynced_batch {
             return Ok(header.base_offset == end);
+        }
+        // A stored offset is the end of a batch, so it also shows where the last batch began.
+        let unshifted_end = Some(end + (header.next_offset() - header.base_offset));
+        if next_segment.is_none()
+            && [self.options.recovery_point, self.options.high_watermark].contains(&unshifted_end)
+        {
+            return Ok(false);
         }
         let next = header_at(segment, position + crate::segment::batch_size(header), u32::MAX)?
             .map(|it| it.base_offset)

@@ -15,7 +15,7 @@ use super::{Log, Writer};
 use crate::aborted::AbortedTransaction;
 use crate::error::StorageError;
 use crate::producers::{ProducerEntry, ProducerState};
-use crate::segment::Segment;
+use crate::segment::{Segment, SegmentEnd};
 use crate::transactions::{EndedTransactions, Marker, OpenTransactions, ends_transaction};
 
 type OnAbort<'a> = dyn FnMut(&Segment, AbortedTransaction) -> Result<(), StorageError> + 'a;
@@ -110,9 +110,9 @@ impl Log {
         self.write_snapshot_at(base_offset, scratch)
     }
 
-    /// Checks that a rebuild of the whole aborted index can read everything that it needs. Changes nothing.
-    pub(super) fn check_markers(&self) -> Result<(), StorageError> {
-        self.replay_range(self.first_base_offset()..self.end_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
+    /// Checks that a rebuild of the aborted index from `from` on can read everything that it needs. Changes nothing.
+    pub(super) fn check_markers(&self, from: Offset) -> Result<(), StorageError> {
+        self.replay_range(from..self.end_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
     }
 
     /// Corrects the aborted index so that it matches the transaction markers at or after offset `from`. Correct entries are not
@@ -120,6 +120,7 @@ impl Log {
     pub(super) fn repair_aborted_index(&self, from: Offset) -> Result<(), StorageError> {
         let segments = self.segments.load_full();
         let segments = &segments[index_of(&segments, from)..];
+        segments.iter().filter(|it| it.base_offset >= from).try_for_each(|it| it.unseal_aborted())?;
         let mut verified = BTreeMap::new();
         if let Some(first) = segments.first() {
             verified.insert(first.base_offset, first.aborted.count_below_after_crash(from)?);
@@ -140,7 +141,11 @@ impl Log {
             segment.aborted.truncate(verified.get(&segment.base_offset).copied().unwrap_or(0))?;
         }
         self.names_changed.fetch_add(1, Ordering::AcqRel);
-        Ok(())
+        let first = &segments[0];
+        match (first.base_offset < from).then(|| first.check_seal(end_of(segments, first).offset)) {
+            Some(Err(StorageError::Corrupt { .. })) => self.repair_aborted_index(first.base_offset),
+            checked => checked.unwrap_or(Ok(())),
+        }
     }
 
     /// Replays the batches up to `offsets.end`. The replay begins at the newest snapshot at or below `offsets.start`. Without
@@ -157,6 +162,22 @@ impl Log {
         Ok((from, self.replay_after(entries, from..offsets.end, producers, on_abort)?))
     }
 
+    /// Returns the transactions that are open at `offset`, the base of a segment. Unlike a replay, it checks each batch.
+    pub(super) fn open_transactions_at(&self, offset: Offset) -> Result<OpenTransactions, StorageError> {
+        let snapshot = self.lock_to_change().and_then(|_writer| self.read_snapshot(offset))?;
+        let ((from, entries), segments) = (snapshot.unwrap_or_default(), self.segments.load_full());
+        let mut open = OpenTransactions::from_snapshot(&entries);
+        for segment in segments[index_of(&segments, from)..].iter().take_while(|it| it.base_offset < offset) {
+            let mut batches = self.checker(&segments, segment, from)?;
+            while let Some((position, header)) = batches.next(from)? {
+                if header.base_offset >= from {
+                    open.apply(&header, marker_at(segment, position, &header)?);
+                }
+            }
+        }
+        Ok(open)
+    }
+
     /// Restores `entries`, the state at `offsets.start`, and applies the batches in `offsets`.
     fn replay_after(
         &self,
@@ -167,10 +188,13 @@ impl Log {
     ) -> Result<OpenTransactions, StorageError> {
         let mut open = OpenTransactions::from_snapshot(&entries);
         producers.restore(entries);
+        let segments = self.segments.load_full();
+        let mut passed = segments[index_of(&segments, offsets.start)..]
+            .windows(2)
+            .take_while(|it| it[1].base_offset <= offsets.end);
+        passed.try_for_each(|it| it[0].check_end(it[1].base_offset))?;
         self.each_header(offsets, |segment, position, header| {
-            let batch =
-                ends_transaction(header).then(|| segment.read_checked_batch(position, header)).transpose()?;
-            let marker = batch.as_ref().and_then(Marker::from_batch);
+            let marker = marker_at(segment, position, header)?;
             producers.apply(header, marker);
             open.apply(header, marker).map_or(Ok(()), |aborted| on_abort(segment, aborted))
         })?;
@@ -241,7 +265,25 @@ impl Log {
     }
 }
 
+fn marker_at(segment: &Segment, position: u32, header: &BatchHeader) -> Result<Option<Marker>, StorageError> {
+    let batch = ends_transaction(header).then(|| segment.read_checked_batch(position, header)).transpose()?;
+    Ok(batch.as_ref().and_then(Marker::from_batch))
+}
+
 /// Returns the index of the segment that contains `offset`, or 0 if `offset` is before the first segment.
 pub(super) fn index_of(segments: &[Arc<Segment>], offset: Offset) -> usize {
     segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
+}
+
+/// Returns the base offset of the segment after `segment`.
+pub(super) fn next_base(segments: &[Arc<Segment>], segment: &Segment) -> Option<Offset> {
+    segments
+        .get(segments.partition_point(|it| it.base_offset <= segment.base_offset))
+        .map(|it| it.base_offset)
+}
+
+/// Returns the end of `segment`, including any gap before the next one.
+pub(super) fn end_of(segments: &[Arc<Segment>], segment: &Segment) -> SegmentEnd {
+    let end = segment.end();
+    SegmentEnd { offset: next_base(segments, segment).unwrap_or(end.offset), ..end }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use milena_protocol::{Offset, Timestamp};
 
-use super::replay::index_of;
+use super::replay::{end_of, index_of};
 use super::{Log, Writer};
 use crate::error::StorageError;
 use crate::producers::ProducerState;
@@ -107,18 +107,39 @@ impl Log {
         } else {
             index_of(&segments, high_watermark)
         };
-        let mut left = self.size_bytes();
-        let is_excess = |segment: &&Arc<Segment>| {
-            left -= u64::from(segment.end().position);
-            retention.bytes_max.is_some_and(|max| left >= max)
-        };
-        let mut count = segments[..committed].iter().take_while(is_excess).count();
+        let mut count = 0;
+        if let Some(max) = retention.bytes_max.filter(|max| self.size_bytes() >= *max) {
+            let size = |it: &Arc<Segment>| {
+                it.sealed_size().or_else(|error| if self.report(&error) { Ok(0) } else { Err(error) })
+            };
+            let sizes = segments.iter().map(|it| size(it).map(u64::from)).collect::<Result<Vec<_>, _>>()?;
+            let mut left: u64 = sizes.iter().sum();
+            let is_excess = |size: &&u64| {
+                left -= **size;
+                left >= max
+            };
+            count = sizes[..committed].iter().take_while(is_excess).count();
+        }
         count = count.max(index_of(&segments, self.start_offset()).min(committed));
-        if let Some(age_ms_max) = retention.age_ms_max {
-            while count < committed
-                && segments[count].largest_timestamp()?.is_some_and(|at| now.ms_since(at) > age_ms_max)
-            {
-                count += 1;
+        let Some(age_ms_max) = retention.age_ms_max else { return Ok(count) };
+        for (index, segment) in segments.iter().enumerate().take(committed).skip(count) {
+            let is_old = || {
+                Ok::<_, StorageError>(
+                    segment.largest_timestamp()?.is_some_and(|at| now.ms_since(at) > age_ms_max),
+                )
+            };
+            let check = || {
+                segment
+                    .check_seal(end_of(&segments, segment).offset)
+                    .and_then(|()| segment.check_max_timestamp())
+            };
+            match is_old().and_then(|was_old| Ok(was_old && check().and_then(|()| is_old())?)) {
+                Ok(true) => count = index + 1,
+                Ok(false) => break,
+                // The age of a damaged segment is unknown. If it is not repaired, it expires with a later segment.
+                Err(error) if error.is_damage() && segment.findings().is_some() => {}
+                Err(error) if self.report(&error) => break,
+                Err(error) => return Err(error),
             }
         }
         Ok(count)
@@ -158,6 +179,9 @@ impl Log {
         let segments = self.segments.load_full();
         debug_assert!(start <= self.end_offset().max(self.start_offset()), "the start does not pass the end");
         let (removed, remaining) = segments.split_at(count);
+        if count > 0 {
+            self.close_unless_transient(|| self.store_first_base(remaining[0].base_offset))?;
+        }
         if count > 0 || start > self.start_offset() {
             self.store_start(writer, start.max(self.start_offset()), remaining[0].base_offset)?;
         }

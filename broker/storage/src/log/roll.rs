@@ -23,10 +23,22 @@ impl Log {
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
     pub fn begin_segment(&self, now: Timestamp) -> Result<(), StorageError> {
+        self.begin_segment_with(now, &())
+    }
+
+    /// Like [`Log::begin_segment`], and writes a snapshot of `producers`.
+    ///
+    /// # Errors
+    /// The same as [`Log::begin_segment`].
+    pub fn begin_segment_with(
+        &self,
+        now: Timestamp,
+        producers: &dyn ProducerState,
+    ) -> Result<(), StorageError> {
         let mut writer = self.lock_to_change()?;
         let end = self.active().end();
         if end.position > 0 {
-            self.close_unless_transient(|| self.roll(&mut writer, end.offset, now, &()))?;
+            self.close_unless_transient(|| self.roll(&mut writer, end.offset, now, producers))?;
         }
         Ok(())
     }
@@ -89,11 +101,14 @@ impl Log {
         );
         writer.indexer(&active)?.index_time(&active);
         active.truncate_excess()?;
+        if self.segment_count() == 1 {
+            self.store_first_base(active.base_offset)?;
+        }
         if !self.has_snapshot_at(active.end().offset) {
             self.write_snapshot_at(active.end().offset, producers)?;
         }
         if active.end().offset <= self.recovery_point() {
-            self.sync_finished(&active)?;
+            self.sync_finished(&active, base_offset)?;
         }
         let created = Segment::create(&*self.disk, &self.dir, base_offset, None).map(Arc::new);
         self.names_changed.fetch_add(1, Ordering::AcqRel);

@@ -120,7 +120,13 @@ impl Log {
             let newest = self.snapshots.lock().range(..=limit).next_back().copied();
             let Some(offset) = newest.filter(|offset| *offset >= first) else { return Ok(None) };
             let path = self.snapshot_path(offset);
-            match producers::decode(&self.disk.read(&path).context("read", &path)?) {
+            let bytes = match self.disk.read(&path).context("read", &path) {
+                Err(error) if error.is_damage() && !self.is_retired() && self.disk.read(&path).is_err() => {
+                    Vec::new()
+                }
+                read => read?,
+            };
+            match producers::decode(&bytes) {
                 Some(entries) => return Ok(Some((offset, entries))),
                 None => self.remove_snapshots(offset..=offset)?,
             }

@@ -126,6 +126,7 @@ impl Log {
         offset: Offset,
     ) -> Result<(), StorageError> {
         debug_assert!(start <= offset, "an empty log does not start after its end");
+        self.store_first_base(offset)?;
         let segment = Segment::create(&*self.disk, &self.dir, offset, None)?;
         self.start_offset.fetch_max(start.0, Ordering::AcqRel);
         self.publish_segments(vec![Arc::new(segment)]);

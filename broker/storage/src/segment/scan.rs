@@ -55,8 +55,29 @@ impl<'a> HeaderWalk<'a> {
     }
 }
 
-fn parse_header(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
+pub(crate) fn parse_header(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     if legacy::is_legacy(bytes) { legacy::parse_header(bytes) } else { BatchHeader::parse(bytes) }
+}
+
+/// Returns the digest for the CRC of the batch that begins with `bytes`, and the position of the first byte that it covers.
+pub(crate) fn digest_for(bytes: &[u8]) -> (Digest, u64) {
+    match legacy::is_legacy(bytes) {
+        true => (Digest::new(CrcAlgorithm::Crc32IsoHdlc), legacy::MAGIC_AT as u64),
+        false => (Digest::new(CrcAlgorithm::Crc32Iscsi), CRC_COVERS_FROM),
+    }
+}
+
+/// Removes the first batch from `bytes`, unless it is damaged. The batch is `None` for the message formats 0 and 1.
+pub(crate) fn take_checked(bytes: &mut Bytes) -> Result<(BatchHeader, Option<RecordBatch>), BatchError> {
+    let (header, batch) = if legacy::is_legacy(bytes) {
+        (legacy::check(bytes)?, None)
+    } else {
+        let batch = RecordBatch::take(&mut bytes.clone())?;
+        batch.check_crc()?;
+        (*batch.header(), Some(batch))
+    };
+    bytes.advance(header.size_bytes());
+    Ok((header, batch))
 }
 
 impl Iterator for HeaderWalk<'_> {
@@ -73,14 +94,6 @@ impl Iterator for HeaderWalk<'_> {
         self.position = next.unwrap_or(self.end).min(self.end);
         Some(header.map(|header| (position, header)))
     }
-}
-
-/// A batch with a correct CRC.
-pub(crate) struct CheckedBatch {
-    pub(crate) position: u64,
-    pub(crate) header: BatchHeader,
-    /// `None` for an entry of the message formats 0 and 1.
-    pub(crate) batch: Option<RecordBatch>,
 }
 
 /// Reads batches from the file and checks their CRCs. It stops at the first batch that is truncated or corrupt.
@@ -110,18 +123,6 @@ impl<'a> BatchCheck<'a> {
         Ok(grew)
     }
 
-    fn take_from_chunk(&mut self) -> Result<CheckedBatch, BatchError> {
-        if legacy::is_legacy(&self.chunk) {
-            let header = legacy::check(&self.chunk)?;
-            self.chunk.advance(header.size_bytes());
-            return Ok(CheckedBatch { position: self.position, header, batch: None });
-        }
-        let batch = RecordBatch::take(&mut self.chunk.clone())?;
-        batch.check_crc()?;
-        self.chunk.advance(batch.size_bytes());
-        Ok(CheckedBatch { position: self.position, header: *batch.header(), batch: Some(batch) })
-    }
-
     /// Returns the declared size of the next batch, or the size of a header if its header is invalid.
     pub(crate) fn declared_bytes(&self) -> u64 {
         parse_header(&self.chunk).map_or(BATCH_HEADER_BYTES, |header| header.size_bytes()) as u64
@@ -134,11 +135,7 @@ impl<'a> BatchCheck<'a> {
             Ok(header) => header.crc,
             Err(damage) => return Ok(Some(damage)),
         };
-        let (algorithm, covered_from) = match legacy::is_legacy(&self.chunk) {
-            true => (CrcAlgorithm::Crc32IsoHdlc, legacy::MAGIC_AT as u64),
-            false => (CrcAlgorithm::Crc32Iscsi, CRC_COVERS_FROM),
-        };
-        let (mut digest, mut piece) = (Digest::new(algorithm), vec![0; CHECK_BYTES]);
+        let ((mut digest, covered_from), mut piece) = (digest_for(&self.chunk), vec![0; CHECK_BYTES]);
         for from in (covered_from..size).step_by(CHECK_BYTES) {
             let piece = &mut piece[..(size - from).min(CHECK_BYTES as u64) as usize];
             self.segment.read_at(piece, self.position + from)?;
@@ -148,9 +145,9 @@ impl<'a> BatchCheck<'a> {
         Ok((computed != stored).then_some(BatchError::Crc { stored, computed }))
     }
 
-    fn take(&mut self) -> Result<Option<Result<CheckedBatch, BatchError>>, StorageError> {
+    fn take(&mut self) -> Result<Option<Result<BatchHeader, BatchError>>, StorageError> {
         loop {
-            match self.take_from_chunk() {
+            match take_checked(&mut self.chunk).map(|(header, _)| header) {
                 Err(BatchError::Truncated { needed, .. }) => {
                     let left = self.segment.file_size()?.saturating_sub(self.position);
                     if left == 0 {
@@ -181,7 +178,7 @@ impl<'a> BatchCheck<'a> {
 }
 
 impl Iterator for BatchCheck<'_> {
-    type Item = Result<CheckedBatch, StorageError>;
+    type Item = Result<BatchHeader, StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.damage.is_some() {
@@ -190,7 +187,7 @@ impl Iterator for BatchCheck<'_> {
         match self.take() {
             Ok(None) => None,
             Ok(Some(Ok(checked))) => {
-                self.position += checked.header.size_bytes() as u64;
+                self.position += checked.size_bytes() as u64;
                 Some(Ok(checked))
             }
             Ok(Some(Err(damage))) => {

@@ -52,7 +52,11 @@ fn transact(log: &Log, count: i64) -> Vec<AbortedTransaction> {
 }
 
 fn all_aborted(log: &Log) -> Vec<AbortedTransaction> {
-    log.aborted_transactions(Offset(0), Offset(i64::MAX)).unwrap()
+    try_all_aborted(log).unwrap()
+}
+
+fn try_all_aborted(log: &Log) -> Result<Vec<AbortedTransaction>, StorageError> {
+    log.aborted_transactions(Offset(0), Offset(i64::MAX))
 }
 
 fn mk_large_log(disk: &MemDisk, options: LogOpenOptions) -> Log {
@@ -214,7 +218,19 @@ fn durable_index_is_rebuilt_on_request_and_where_files_show_a_loss() {
         }
     }
     lose(&disk);
-    assert_ne!(all_aborted(&open(&disk, clean)), aborted, "an ordinary start reads no durable segment");
+    assert!(try_all_aborted(&open(&disk, clean)).is_err(), "an ordinary start reads no durable segment");
+}
+
+#[test]
+fn segment_that_is_put_back_beside_empty_indexes_gets_its_aborted_index() {
+    let disk = MemDisk::new();
+    let log = open(&disk, LogOpenOptions::default());
+    let (aborted, clean) = (transact(&log, 30), stop(&log));
+    let path = segment_file(0, "log");
+    disk.replace(&path, &disk.read(&path).unwrap(), true).unwrap();
+    disk.replace(&segment_file(0, "timeindex"), &[], true).unwrap();
+    disk.remove_file(&segment_file(0, "txnindex")).unwrap();
+    assert_eq!(all_aborted(&open(&disk, clean)), aborted);
 }
 
 #[test]
@@ -244,7 +260,8 @@ fn damaged_or_missing_entry_is_an_error_and_not_a_commit() {
     assert!(matches!(lookup(), Err(StorageError::Corrupt { .. })));
     overwrite(&disk, &path, ENTRY_BYTES, &[0; 34]);
     assert!(matches!(lookup(), Err(StorageError::Corrupt { position: ENTRY_BYTES, .. })));
-    assert!(log.is_closed());
+    assert!(log.report(&lookup().unwrap_err()));
+    assert_eq!(log.suspects(false), [Offset(0)]);
 }
 
 #[test]
@@ -312,7 +329,11 @@ fn ordinary_traces_of_a_crash_cause_no_rebuild() {
     for (number, (damage, options, is_rebuilt)) in cases.into_iter().enumerate() {
         let disk = disk.crash(Survival::All);
         damage(&disk);
-        assert_eq!(all_aborted(&open(&disk, options)) == aborted, is_rebuilt, "{number}");
+        assert_eq!(
+            try_all_aborted(&open(&disk, options)).ok().as_ref(),
+            is_rebuilt.then_some(&aborted),
+            "{number}"
+        );
     }
 }
 

@@ -320,7 +320,7 @@ fn damage_ends_a_cleaning() {
     (0..4).for_each(|_| assert!(append(&log, &mk_batch(1, "a"), 0).is_ok()));
     let path = Path::new(support::LOG_DIR).join("00000000000000000001.log");
     let file = disk.open(&path, Open::Existing).unwrap();
-    file.write_all_at(&[b"?"], 70).unwrap();
+    file.write_all_at(&[b"?"], file.len().unwrap() - 1).unwrap();
     assert!(clean(&log, Offset(0)..log.active_base_offset(), mk_rules(1)).is_err());
     assert_eq!(log.segment_count(), 4);
 }

@@ -6,6 +6,7 @@ mod aborts;
 mod cleanings;
 mod compaction;
 mod crashes;
+mod damage;
 mod losses;
 mod recovery;
 mod remote;

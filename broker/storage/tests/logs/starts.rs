@@ -193,6 +193,11 @@ fn full_disk_postpones_the_indexes_of_a_recovery_and_a_broken_one_fails_it() {
     }
 }
 
+/// A segment that Kafka has compacted has no seal.
+fn unseal_first(disk: &MemDisk) {
+    disk.open(&segment_file(0, "log"), Open::Existing).unwrap().set_attribute(&[]).unwrap();
+}
+
 #[test]
 fn gap_is_damage_unless_it_is_durable_or_allowed() {
     let strict = LogOpenOptions { one_unsynced_batch: true, ..after_crash(16) };
@@ -208,6 +213,7 @@ fn gap_is_damage_unless_it_is_durable_or_allowed() {
     ] {
         let (disk, _) = mk_stopped();
         resize(&disk, 0, "log", 500);
+        unseal_first(&disk);
         resize(&disk, 0, "timeindex", 0);
         assert_eq!(try_open(&disk, options).ok().map(|log| log.end_offset().0), end, "{options:?}");
     }
@@ -227,6 +233,7 @@ fn gap_after_the_last_shutdown_is_damage_unless_a_compaction_has_passed_that_off
         remove(&disk, 6, "log");
         if is_compacted {
             remove(&disk, 6, "snapshot");
+            unseal_first(&disk);
         }
         assert_eq!(open(&disk, LogOpenOptions { may_have_gaps: true, ..stopped }).end_offset(), Offset(end));
     }

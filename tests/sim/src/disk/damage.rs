@@ -1,79 +1,71 @@
-//! Changes one byte of a record in the log of a broker that is not running.
-//!
-//! The byte is covered by the batch's checksum and is below the stored high watermark, so the broker can detect that it has lost
-//! committed records. As in Apache Kafka, recovery does not read flushed segments. Damage that recovery leaves in place is
-//! therefore undone before the broker serves.
+//! Damages the files of a log. Nothing undoes that but the broker.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use bytes::Bytes;
 use milena_protocol::records::{BATCH_HEADER_BYTES, batches};
 use milena_sim_runtime::Random;
+use milena_storage::disk::FileDamage;
 use milena_storage::{Disk, MemDisk, Open};
 
 use super::{partition_dir, segments_of};
-use crate::counters::count;
 use crate::features::{Feature, occur};
 
-/// A damaged batch.
-#[derive(Debug)]
-pub(crate) struct Damage {
-    segment: PathBuf,
-    position: usize,
-    original: Bytes,
-    damaged: Vec<u8>,
-}
-
-impl Damage {
-    /// Damages a batch of partition 0 of `topic`, if the disk has one. Later segments are preferred, as recovery reads those.
-    pub(crate) fn inflict(disk: &MemDisk, topic: &str, random: &mut Random) -> Option<Self> {
-        let dir = partition_dir(disk, topic, 0);
-        let high_watermark = stored_high_watermark(disk, dir.parent()?, topic)?;
-        let mut candidates = Vec::new();
-        for segment in segments_of(disk, &dir).into_iter().rev() {
-            let mut position = 0;
-            for batch in batches(disk.read(&segment).ok()?.into()).map_while(Result::ok) {
-                let size = batch.size_bytes();
-                if batch.header().next_offset().0 <= high_watermark && size > BATCH_HEADER_BYTES {
-                    candidates.push((segment.clone(), position, batch.into_bytes()));
-                }
-                position += size;
+/// Changes a byte of a committed record in partition 0 of `topic`. Later segments are preferred, as recovery reads those.
+pub(crate) fn damage_record(disk: &MemDisk, topic: &str, random: &mut Random) -> Option<()> {
+    let dir = partition_dir(disk, topic, 0);
+    let high_watermark = stored_offset(disk, &dir.with_file_name("replication-offset-checkpoint"), topic)?;
+    let mut candidates = Vec::new();
+    for segment in segments_of(disk, &dir).into_iter().rev() {
+        let mut position = 0;
+        for batch in batches(disk.read(&segment).ok()?.into()).map_while(Result::ok) {
+            let size = batch.size_bytes();
+            if batch.header().next_offset().0 <= high_watermark && size > BATCH_HEADER_BYTES {
+                candidates.push((segment.clone(), position + BATCH_HEADER_BYTES, position + size - 1));
             }
-            if !candidates.is_empty() && !random.one_in(4) {
-                break;
-            }
+            position += size;
         }
-        let (segment, position, original) = random.pick(&candidates)?.clone();
-        let mut damaged = original.to_vec();
-        let index = random.between(BATCH_HEADER_BYTES as u64, damaged.len() as u64 - 1);
-        damaged[index as usize] ^= 1 << random.below(8);
-        overwrite(disk, &segment, position, &damaged)?;
-        tracing::info!(segment = %segment.display(), position, "simulation: batch damaged");
-        occur(Feature::Damage, "batches damaged");
-        Some(Self { segment, position, original, damaged })
-    }
-
-    /// Restores the batch if recovery has left it in the log.
-    pub(crate) fn undo(&self, disk: &MemDisk) {
-        let contents = disk.read(&self.segment).unwrap_or_default();
-        if contents.get(self.position..).is_some_and(|rest| rest.starts_with(&self.damaged)) {
-            overwrite(disk, &self.segment, self.position, &self.original);
-        } else if contents.get(self.position..).is_some_and(|rest| rest.starts_with(&self.original)) {
-            count("damaged batches restored from the WAL", 1);
-        } else {
-            count("damaged batches removed by recovery", 1);
+        if !candidates.is_empty() && !random.one_in(4) {
+            break;
         }
     }
+    let (segment, first, last) = random.pick(&candidates)?;
+    damage(disk, segment, FileDamage::Flipped, random.between(*first as u64, *last as u64))
 }
 
-fn overwrite(disk: &MemDisk, path: &Path, position: usize, bytes: &[u8]) -> Option<()> {
-    let file = disk.open(path, Open::Existing).ok()?;
-    file.write_all_at(&[bytes], position as u64).ok()?;
-    file.sync().ok()
+/// Damages any file of a sealed segment in partition 0 of `topic`. With `avoids_recovery`, the segment is one that the next
+/// recovery does not read, because recovery truncates the later records too.
+pub(crate) fn damage_file(
+    disk: &MemDisk,
+    topic: &str,
+    avoids_recovery: bool,
+    random: &mut Random,
+) -> Option<()> {
+    let dir = partition_dir(disk, topic, 0);
+    let recovery_point =
+        stored_offset(disk, &dir.with_file_name("recovery-point-offset-checkpoint"), topic).unwrap_or(0);
+    let is_sealed = |path: &Path| {
+        disk.open(path, Open::Existing).and_then(|it| it.attribute()).is_ok_and(|it| it.first() == Some(&0))
+    };
+    let (segments, limit) = (segments_of(disk, &dir), dir.join(format!("{recovery_point:020}.log")));
+    let candidates: Vec<_> = segments
+        .windows(2)
+        .take_while(|it| is_sealed(&it[0]) && (!avoids_recovery || it[1] <= limit))
+        .collect();
+    let extension =
+        random.pick(&["log", "log", "log", "log", "index", "timeindex", "txnindex", "snapshot"])?;
+    let path = random.pick(&candidates)?[0].with_extension(extension);
+    damage(disk, &path, *random.pick(&FileDamage::ALL)?, random.below(1 << 20))
 }
 
-/// Reads the line `<topic> 0 <offset>` of Kafka's checkpoint file.
-fn stored_high_watermark(disk: &MemDisk, log_dir: &Path, topic: &str) -> Option<i64> {
-    let text = String::from_utf8(disk.read(&log_dir.join("replication-offset-checkpoint")).ok()?).ok()?;
+fn damage(disk: &MemDisk, path: &Path, kind: FileDamage, position: u64) -> Option<()> {
+    disk.damage(path, kind, position as usize).then(|| {
+        tracing::info!(path = %path.display(), ?kind, position, "simulation: file damaged");
+        occur(Feature::Damage, "files damaged");
+    })
+}
+
+/// Reads the line `<topic> 0 <offset>` of one of Kafka's checkpoint files.
+fn stored_offset(disk: &MemDisk, file: &Path, topic: &str) -> Option<i64> {
+    let text = String::from_utf8(disk.read(file).ok()?).ok()?;
     text.lines().find_map(|line| line.strip_prefix(topic)?.strip_prefix(" 0 ")?.parse().ok())
 }

@@ -163,6 +163,16 @@ impl DiskFile for FaultyFile {
         self.file.set_modified(at)
     }
 
+    fn attribute(&self) -> io::Result<Vec<u8>> {
+        self.injector.wait_for_disk(Call::Stat, &self.path);
+        self.file.attribute()
+    }
+
+    fn set_attribute(&self, value: &[u8]) -> io::Result<()> {
+        self.injector.wait_for_disk(Call::Overwrite, &self.path);
+        self.file.set_attribute(value)
+    }
+
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {
         self.before(Call::Read)?;
         self.file.slice(position, length)

@@ -6,13 +6,14 @@
 //! | the disk is full | at any time | after a while; the broker must recover without a restart |
 //! | a new disk has no space for `meta.properties` | at any time | with a restart |
 //! | one call, or every call of one kind, fails with EIO | while all replicas are in sync | with a restart |
-//! | a byte of a log changes while its broker is down | while all replicas are in sync | with log recovery |
+//! | a byte of a log changes while its broker is down | while all replicas are in sync | with log recovery or a repair |
+//! | a file of a log is damaged on two of three replicas | while all replicas are in sync | with a repair |
 
 use libc::{EIO, EMFILE, ENOSPC};
 
 use super::{Faults, Undo};
 use crate::counters::count;
-use crate::disk::{Call, Full};
+use crate::disk::{Call, Full, damage_file, damage_record};
 use crate::features::Feature;
 use crate::node::LogDamage;
 
@@ -23,7 +24,8 @@ impl Faults {
         match self.random.below(17) {
             0..=7 if self.features.has(Feature::FailedCalls) => self.fail_one_call(at),
             8 | 9 => self.fill(at),
-            10..=13 if self.features.has(Feature::Damage) => self.damage(at).await,
+            10 | 11 if self.features.has(Feature::Damage) => self.damage(at).await,
+            12 | 13 if self.features.has(Feature::Damage) => self.damage_replicas(),
             14 if self.random.one_in(2) => self.leave(at),
             15 | 16 => self.lose_power(at).await,
             _ => {}
@@ -78,6 +80,30 @@ impl Faults {
         if self.node(at, |node| node.injector.had_eio()) {
             self.bounce(at).await;
         }
+    }
+
+    /// Damages two replicas of a storage topic, or one of the group coordinator's log, while their brokers run.
+    pub(crate) fn damage_replicas(&mut self) {
+        let Some(topic) = self.random.pick(&self.workload.topics).map(|it| it.name.clone()) else { return };
+        if !self.permit_data_loss() {
+            return;
+        }
+        let (nodes, is_coordinator) = (self.nodes.borrow(), self.random.one_in(8));
+        let (topic, wanted) = if is_coordinator { ("__consumer_offsets", 1) } else { (&*topic, 2) };
+        let mut damaged = 0;
+        for node in nodes.iter().cycle().skip(self.random.below(8) as usize).take(nodes.len()) {
+            let inflicted = match is_coordinator {
+                _ if damaged == wanted => break,
+                true => damage_record(&node.disk, topic, &mut self.random),
+                false => damage_file(&node.disk, topic, damaged > 0, &mut self.random),
+            };
+            if inflicted.is_some() {
+                tracing::info!(node = node.id, topic, "simulation: log is damaged");
+                node.damage.replace(LogDamage::inflicted(topic));
+                damaged += 1;
+            }
+        }
+        count("logs damaged on two replicas", u64::from(damaged == 2));
     }
 
     /// Stops or kills a broker and damages one of its logs before it restarts. Often the other brokers are stopped too, so that

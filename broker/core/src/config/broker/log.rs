@@ -95,6 +95,8 @@ keys! {
     LOG_ROLL_JITTER_MS "log.roll.jitter.ms" Long = None, Valid::AtLeast(0), ClusterWide, High;
     /// Time after which a new segment is rolled; overrides `log.roll.hours`.
     LOG_ROLL_MS "log.roll.ms" Long = None, Valid::AtLeast(1), ClusterWide, High;
+    /// Rate at which the scrubber reads each log directory to find damage; 0 turns it off.
+    LOG_SCRUB_BYTES_PER_SECOND "log.scrub.bytes.per.second" Long = Some("4194304"), Valid::AtLeast(0), ClusterWide, Medium internal;
     /// Size at which a new segment is rolled.
     LOG_SEGMENT_BYTES "log.segment.bytes" Int = Some("1073741824"), Valid::AtLeast(1048576), ClusterWide, High;
     /// Delay between removing a segment from the log and deleting its files.

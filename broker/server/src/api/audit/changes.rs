@@ -4,6 +4,7 @@ use std::any::Any;
 
 use bytestring::ByteString;
 use milena_core::acl::AclText;
+use milena_core::check_logs::CheckLogsRequest;
 use milena_core::metadata::ResourceType;
 use milena_protocol::messages::{alter_configs, incremental_alter_configs, *};
 
@@ -72,6 +73,9 @@ macro_rules! changing {
     ($($request:ty: $resources:expr;)*) => {
         /// Returns the resources that a request changes, or `None` if this type of request is not audited.
         fn resources(request: &dyn Any) -> Option<Vec<String>> {
+            if let Some(CheckLogsRequest { accepted_losses: losses, .. }) = request.downcast_ref() {
+                return (!losses.is_empty()).then(|| topics(losses.iter().map(|it| &it.topic)));
+            }
             $(if let Some(request) = request.downcast_ref::<$request>() {
                 let resources: fn(&$request) -> Vec<String> = $resources;
                 return Some(resources(request));

@@ -1,6 +1,7 @@
 //! Authorization of requests about the cluster, its nodes and its metadata.
 
 use milena_core::acl::{CLUSTER, Kind, Operation};
+use milena_core::check_logs::{CheckLogsRequest, CheckLogsResponse};
 use milena_protocol::messages::alter_client_quotas::{ResponseEntityData, ResponseEntryData};
 use milena_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -14,6 +15,7 @@ use milena_protocol::messages::*;
 
 use super::{Access, CLUSTER_DENIED, Guard, GuardOutcome, message};
 use crate::quorum::history::DescribeHistoryRequest;
+use crate::repair::sources::ReadReplicaRequest;
 
 /// Implements `Guard` for requests that need no permission.
 macro_rules! open {
@@ -62,7 +64,7 @@ whole_request! {
         UnregisterControllerRequest, AddRaftVoterRequest, RemoveRaftVoterRequest;
     ClusterAction: EnvelopeRequest, VoteRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest,
         UpdateRaftVoterRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, BrokerHeartbeatRequest,
-        AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest, DescribeHistoryRequest;
+        AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest, DescribeHistoryRequest, ReadReplicaRequest;
 }
 
 impl Guard for DescribeClusterRequest {
@@ -99,6 +101,16 @@ impl Guard for DescribeMirrorsRequest {
             error_message: message(CLUSTER_DENIED),
             ..Default::default()
         })
+    }
+}
+
+impl Guard for CheckLogsRequest {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<CheckLogsResponse> {
+        let alters = self.begins_check || !self.accepted_losses.is_empty();
+        match access.authorize_cluster(if alters { Operation::Alter } else { Operation::Describe }) {
+            true => GuardOutcome::Proceed(None),
+            false => GuardOutcome::Rejected(whole_request!(@response [] CheckLogsRequest)),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Topic and partition metrics: traffic and log sizes. Limited to [`PARTITIONS_MAX`] partitions.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,6 +9,7 @@ use milena_core::config::broker::coordinators;
 
 use crate::broker::Broker;
 use crate::metrics::{Family, Page, Traffic, family};
+use crate::repair::Repairs;
 use crate::replica::partition::{InSync, Partition};
 
 /// Maximum number of partitions on the page. Partitions are sorted by topic name, and those beyond the limit are omitted. The
@@ -73,6 +75,20 @@ const UNAVAILABLE: Family = family(
     "1 for each replica on this broker that cannot serve requests or cannot append",
 );
 
+const DAMAGED_TOTAL: Family =
+    family("milena_damaged_replicas", "Replicas on this broker with damage that is not repaired yet");
+const DAMAGED: Family = family(
+    "milena_replica_damaged",
+    "1 for each replica on this broker with damage that is not repaired yet",
+);
+const REPAIRS: Family = family("milena_log_repairs", "Finished repairs of damaged segments");
+const REPAIRED: Family = family(
+    "milena_replica_repair_timestamp_seconds",
+    "When each replica was last repaired, for the last 100 repairs",
+);
+const SCRUBBED: Family =
+    family("milena_log_scrubbed_bytes", "Bytes of segments that the scrubber and checks have read");
+
 const UNDER_REPLICATED: Family = family(
     "milena_under_replicated_partitions",
     "Partitions led by this broker that have an out-of-sync replica",
@@ -111,6 +127,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     let late = all.iter().filter(|partition| partition.has_late_transaction(silence_ms_max));
     page.gauge(LATE_TRANSACTIONS, count(late.count()))?;
     write_unavailable(broker, page)?;
+    write_damage(broker.map(|it| &*it.repairs), page)?;
     sort_and_limit(&mut all);
     write_topics(&all, page)?;
     let numbers: Vec<String> = all.iter().map(|partition| partition.index().to_string()).collect();
@@ -143,6 +160,25 @@ fn write_unavailable(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Resul
         ([("topic", topic), ("partition", number.as_str()), ("reason", reason)], 1_i64)
     });
     page.gauges(UNAVAILABLE, series)
+}
+
+fn write_damage(repairs: Option<&Repairs>, page: &mut Page<'_>) -> fmt::Result {
+    let (damaged, history) = repairs.map(|it| (it.damaged(), it.history())).unwrap_or_default();
+    let damaged: BTreeMap<_, _> =
+        damaged.into_iter().map(|it| ((it.topic, it.partition.to_string()), 1)).collect();
+    let repaired = history
+        .into_iter()
+        .map(|it| ((it.topic, it.partition.to_string()), it.repaired_ms / 1_000))
+        .collect();
+    page.gauge(DAMAGED_TOTAL, count(damaged.len()))?;
+    for (family, values) in [(DAMAGED, damaged), (REPAIRED, repaired)] {
+        let series = values
+            .iter()
+            .map(|((topic, index), value)| ([("topic", &**topic), ("partition", &**index)], *value));
+        page.gauges(family, series.take(PARTITIONS_MAX))?;
+    }
+    page.counter(REPAIRS, repairs.map_or(0, |it| it.repair_count.load(Ordering::Relaxed)))?;
+    page.counter(SCRUBBED, repairs.map_or(0, |it| it.scrubbed_bytes.load(Ordering::Relaxed)))
 }
 
 fn write_topics(all: &[Arc<Partition>], page: &mut Page<'_>) -> fmt::Result {

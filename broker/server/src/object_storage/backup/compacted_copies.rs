@@ -32,7 +32,7 @@ pub(crate) struct CompactedCopies {
     id_max: i64,
     pub(crate) newest: Option<CompactedCopy>,
     /// The chunks of `newest`, in ascending order.
-    chunks: Vec<Chunk>,
+    pub(crate) chunks: Vec<Chunk>,
 }
 
 impl RemoteStorage {

@@ -152,11 +152,6 @@ pub(crate) fn is_backed_up(partition: &Partition) -> bool {
     partition.retention_limit().is_enabled()
 }
 
-/// Returns true if the topic is compacted, or this replica knows that it was.
-pub(crate) fn is_or_was_compacted(partition: &Partition) -> bool {
-    partition.config().cleanup_compact || partition.cleaner().cleaned_to() > partition.local_start_offset()
-}
-
 /// Returns true if a scan finds a record at every offset in `offsets`. That proves that compaction has removed none. Returns
 /// false without a scan if the log has no leader epoch, or has more than [`SCAN_BYTES_MAX`] from `offsets.start` on. Blocks.
 ///

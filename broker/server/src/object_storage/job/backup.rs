@@ -14,7 +14,7 @@ use milena_protocol::{ErrorCode, Offset, Timestamp};
 use super::{Job, Outcome};
 use crate::object_storage::TaskError;
 use crate::object_storage::backup::compacted_copies::{CompactedCopies, StoredCopy};
-use crate::object_storage::backup::coverage::{Baseline, has_all_records, is_backed_up, is_or_was_compacted};
+use crate::object_storage::backup::coverage::{Baseline, has_all_records, is_backed_up};
 use crate::object_storage::chunk::ChunkKind;
 use crate::replica::partition::{CleanerGuard, Partition, TierState};
 use crate::runtime::clock::now;
@@ -55,7 +55,7 @@ impl Job {
         let cleanings = partition.retention_limit().cleanings().count;
         let mut baseline = Baseline { compacted_copy, since, cleanings, ..Baseline::default() };
         let is_listed = listed.newest.is_some_and(|it| it.end > start);
-        if is_listed || is_or_was_compacted(partition) {
+        if is_listed || partition.cleaner().is_or_was_enabled() {
             let from = compacted_copy.map_or(start, |it| it.compacted_copy.end);
             let end = catalog.covered_end(from);
             let scan = move |partition: &Partition| has_all_records(partition, end..stable);
@@ -268,7 +268,7 @@ fn listed_end(
     let (start, history) = (partition.local_start_offset(), partition.history());
     let catalog = Catalog::new(chunks, &history);
     let end = catalog.covered_end(listed.valid(start, &history).map_or(start, |it| it.compacted_copy.end));
-    if is_leader || !is_or_was_compacted(partition) {
+    if is_leader || !partition.cleaner().is_or_was_enabled() {
         return end;
     }
     // If compaction removed all records of an epoch before a follower fetched them, the follower's history lacks that epoch. Its

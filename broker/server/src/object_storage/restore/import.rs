@@ -31,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::metrics::bucket::metered_opener;
 use crate::object_storage::RemoteStorage;
-use crate::object_storage::backup::coverage::is_or_was_compacted;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::{Partition, TierState};
 use crate::runtime::task;
@@ -106,7 +105,7 @@ impl RemoteStorage {
             return false;
         };
         importer.excludes_compacted_copies(partition.key(), epoch, TierState::of(partition).remote)
-            && !is_or_was_compacted(partition)
+            && !partition.cleaner().is_or_was_enabled()
     }
 
     /// During an import, returns the partition's restored log start offset. A listing cannot show that offset, because the import

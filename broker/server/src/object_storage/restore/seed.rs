@@ -22,6 +22,8 @@ use futures::future::join;
 use futures::stream::BoxStream;
 use milena_backup::BackupError;
 use milena_backup::source::bucket_error;
+use milena_bucket::BucketError;
+use milena_core::config::broker::tier::RESTORE_PARTIAL;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::topic_name::TRANSACTION_STATE;
@@ -69,7 +71,7 @@ pub(crate) async fn seed(
             tracing::warn!(%error, "cannot read the backup; the restored replicas start as new followers");
             return Ok(image);
         }
-        tracing::warn!(%error, "cannot restore logs from the backup; retrying");
+        tracing::warn!(%error, "cannot restore logs from the backup; retrying (restore.partial=true on this broker skips damage)");
         remote.report_journal(Err(&error));
         tokio::time::sleep(delay).await;
         delay = (delay * 2).min(RETRY_DELAY_MAX);
@@ -96,7 +98,15 @@ async fn attempt(
     let source = remote.source().await?;
     let seeding =
         Seeding { partitions: partitions.clone(), image: image.clone(), plan: source.plan().clone() };
-    Arc::new(seeding).run(seeds, move |keys| source.read(keys)).await
+    let is_partial = remote.live.current().boolean(&RESTORE_PARTIAL);
+    let read =
+        move |keys| if is_partial { source.read_skipping(keys, report_skipped) } else { source.read(keys) };
+    Arc::new(seeding).run(seeds, read).await
+}
+
+fn report_skipped(Key { topic_id, partition }: Key, error: &BucketError) -> bool {
+    tracing::error!(%topic_id, %partition, %error, "the partial restore skips damaged records");
+    true
 }
 
 /// One attempt to seed this broker's logs. They stay in a staging directory until all of them are complete.

@@ -161,6 +161,7 @@ impl RemoteStorage {
             Listing::Complete { is_new } => {
                 if is_new {
                     self.report_unreadable(partition, offset, &error);
+                    self.mark_damaged_at(partition, offset);
                 }
                 Err(ErrorCode::KafkaStorageError)
             }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use milena_sync::Mutex;
+use tokio::sync::Notify;
 
 use crate::rpc::update_queue::Key;
 
@@ -29,6 +30,9 @@ pub(crate) struct Activity {
     pub(crate) changed: Mutex<Vec<Key>>,
     /// Indexed by [`Work`].
     pub(crate) due: Mutex<[BTreeSet<Key>; Work::ALL.len()]>,
+    /// The partitions with a new suspect or damaged segment.
+    pub(crate) reported: Mutex<BTreeSet<Key>>,
+    pub(crate) on_report: Notify,
 }
 
 impl Activity {

@@ -97,12 +97,21 @@ impl Cleaner<'_> {
         Offset(self.0.compaction.cleaned_to.load(Ordering::Acquire))
     }
 
+    /// Returns true if the replicas of this log can have different records.
+    pub(crate) fn is_or_was_enabled(&self) -> bool {
+        self.0.config().cleanup_compact || self.cleaned_to() > self.0.local_start_offset()
+    }
+
     /// Restores the offset up to which the log is compacted, from the cleaner's checkpoint.
     pub(crate) fn resume(&self, cleaned_to: Offset) {
         self.0.compaction.cleaned_to.store(cleaned_to.0, Ordering::Release);
     }
 
-    /// Disables cleaning until the log is reopened.
+    pub(super) fn on_repair(&self) {
+        self.0.compaction.is_uncleanable.store(false, Ordering::Relaxed);
+    }
+
+    /// Disables cleaning until the log is reopened or repaired.
     pub(crate) fn mark_uncleanable(&self) {
         self.0.compaction.is_uncleanable.store(true, Ordering::Relaxed);
     }
@@ -126,7 +135,7 @@ impl Cleaner<'_> {
     }
 
     /// Returns true if a thread has reserved the partition for a cleaning.
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.0.compaction.is_busy.load(Ordering::Acquire)
     }
 
@@ -136,6 +145,7 @@ impl Cleaner<'_> {
         let is_excluded = self.0.compaction.is_uncleanable.load(Ordering::Relaxed)
             || self.awaits_space(now)
             || self.is_busy()
+            || self.0.damage().is_known_or_suspected()
             || self.0.failures.close_cause().is_some()
             || self.0.future_dir().is_some();
         if !config.cleanup_compact || is_excluded {
@@ -231,7 +241,7 @@ impl Cleaner<'_> {
         let failure = self.0.handle(log, error);
         if failure == Failure::Undone && !error.is_transient() {
             self.mark_uncleanable();
-            tracing::error!(topic = %self.0.topic, partition = self.0.index.0, %error, "compaction failed; it is disabled until the log is reopened");
+            tracing::error!(topic = %self.0.topic, partition = self.0.index.0, %error, "compaction failed; it is disabled until the log is reopened or repaired");
         }
         failure
     }

@@ -6,14 +6,15 @@
 //! | closed | any other failure, or appends that keep failing for [`UNDONE_MS_MAX`] while another replica can take over | the replica serves no requests until `registry::offline` reopens it |
 //!
 //! The log decides which result applies. This module updates the log directory's health, fails the waiting requests and logs the
-//! error.
+//! error. A read that meets damage leaves the log open, and `repair` takes over.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use milena_core::partition::Replica;
-use milena_protocol::{ErrorCode, Timestamp};
+use milena_protocol::{ErrorCode, LeaderEpoch, Timestamp};
 use milena_storage::{Log, StorageError};
+use milena_sync::Mutex;
 
 use super::{Failure, Partition};
 use crate::runtime::clock::now;
@@ -41,6 +42,11 @@ pub(crate) struct Failures {
     has_logged: AtomicBool,
     /// The number of consecutive failures before this log was opened, and the time at which it was opened.
     inherited: OnceLock<(u32, Timestamp)>,
+    pub(crate) has_failing_repair: AtomicBool,
+    /// True if the next recovery must truncate the log at its first damage.
+    pub(crate) needs_whole_check: AtomicBool,
+    /// The epoch in which this replica gives up its leadership, because it is damaged.
+    pub(crate) resigns_in: Mutex<Option<LeaderEpoch>>,
 }
 
 impl Failures {
@@ -110,7 +116,11 @@ impl Partition {
             return Failure::Undone;
         }
         let dir = self.dir();
-        let is_directory_failure = dir.health.report(error);
+        if !log.is_closed() && !log.is_retired() && log.report(error) {
+            self.damage().forward_report();
+            return Failure::Undone;
+        }
+        let is_directory_failure = !error.is_unreadable() && dir.health.report(error);
         if log.is_retired() {
             return Failure::Closed;
         }

@@ -228,7 +228,10 @@ impl Partition {
         if let TruncationTarget::All(_) | TruncationTarget::Resume(_) = target {
             return Ok((target, offset));
         }
-        let end = self.change_log(|log| log.end_after_truncation(offset));
+        let end = self
+            .damage()
+            .check_truncation(offset)
+            .and_then(|()| self.change_log(|log| log.end_after_truncation(offset)));
         Ok((TruncationTarget::At(offset), end.map_err(|failure| step_error(failure, self.position()))?))
     }
 

@@ -137,10 +137,18 @@ pub(super) fn recent_batches(log: &Log) -> Result<Vec<BatchHeader>, StorageError
 
 fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {
     let from = log.start_of_last_segments(RECALLED_BYTES).unwrap_or(end).min(end + -RECALLED_OFFSETS);
-    let (from, mut headers) = (from.max(log.local_start_offset()), Vec::new());
     let is_relevant = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
-    log.headers_from(from, |header| headers.extend(is_relevant(header).then_some(*header)))?;
-    Ok(headers)
+    // The scan is limited anyway, so damage only shortens it.
+    for from in [from, log.active_base_offset()] {
+        let mut headers = Vec::new();
+        match log.headers_from(from.max(log.local_start_offset()), |header| {
+            headers.extend(is_relevant(header).then_some(*header))
+        }) {
+            Err(error) if log.report(&error) => {}
+            scanned => return scanned.map(|()| headers),
+        }
+    }
+    Ok(Vec::new())
 }
 
 fn from_entry(entry: &ProducerEntry, now: Timestamp) -> ProducerSnapshotEntry {

@@ -2,7 +2,7 @@
 
 use milena_core::config::effective::TopicConfig;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use milena_storage::Retention;
+use milena_storage::{Log, Retention};
 
 use super::retention_limit::is_nearly_full;
 use super::tier::{RemotePart, remote_part};
@@ -44,7 +44,12 @@ impl Partition {
         let has_expired = config.restored_at.is_some_and(|at| now.ms_since(at) > config.retention_ms)
             && !(has_remote && config.remote_storage_enable);
         // Deleting a segment also discards the remote part, whose timestamps can be later.
-        let waits = has_remote || is_paused(config, now);
+        let is_old = |at| config.retention_ms >= 0 && now.ms_since(at) > config.retention_ms;
+        let has_old_remote = || {
+            self.progress().is_leader
+                && self.read_log(Log::remote_timestamp).is_ok_and(|it| it.is_some_and(is_old))
+        };
+        let waits = has_remote && !has_old_remote() || is_paused(config, now);
         let ignores_age = waits && !(has_expired && (dir.health.is_full() || is_nearly_full(&self.log())));
         retention_of(if ignores_age { -1 } else { config.retention_ms }, config.retention_bytes)
     }

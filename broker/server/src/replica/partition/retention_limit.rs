@@ -87,7 +87,8 @@ impl RetentionLimit<'_> {
         let Some(unreadable) = self.lock().map(|limit| limit.unreadable) else { return Ok(committed) };
         let wanted = self.0.change_log(|log| log.expired_end(now, retention, committed))?;
         // Ignore the limit if that deletes unreadable records, because uploads cannot continue until they are deleted.
-        let frees_uploads = unreadable.is_some_and(|at| (self.0.local_start_offset()..wanted).contains(&at));
+        let frees_uploads = !self.0.damage().is_being_repaired()
+            && unreadable.is_some_and(|at| (self.0.local_start_offset()..wanted).contains(&at));
         let end = if frees_uploads { wanted } else { self.permitted_end(wanted) };
         self.report_overrun(end);
         Ok(end.min(committed))
@@ -113,16 +114,21 @@ impl RetentionLimit<'_> {
 
     /// Records that the cleaner will compact the log below `end`. Call it before the cleaner changes any record.
     pub(super) fn record_cleaning(&self, end: Offset) {
+        self.count_cleaning(end);
+        self.report_overrun(end);
+    }
+
+    /// Like [`Self::record_cleaning`], for records that the cleaner of another replica has compacted.
+    pub(super) fn count_cleaning(&self, end: Offset) {
         if let Some(mut limit) = self.lock() {
             limit.cleanings =
                 Cleanings { count: limit.cleanings.count + 1, end: limit.cleanings.end.max(end) };
         }
-        self.report_overrun(end);
     }
 
-    pub(crate) fn record_unreadable(&self, base: Offset) {
+    pub(crate) fn set_unreadable(&self, base: Option<Offset>) {
         if let Some(mut limit) = self.lock() {
-            limit.unreadable = Some(base);
+            limit.unreadable = base;
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use milena_core::remote::Limits;
+use milena_core::remote::{Catalog, Limits};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::Log;
 
@@ -102,6 +102,19 @@ impl RemotePart<'_> {
         self.0.change_in_epoch(epoch, || {
             self.0.check_leader(epoch)?;
             self.0.raise_start(start)
+        })
+    }
+
+    /// Stores the largest timestamp of the remote part, so that retention by time needs no listing after a restart. Blocks.
+    pub(crate) fn store_timestamp(&self, catalog: &Catalog, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+        let remote = remote_part(&self.0.log());
+        let spans = catalog.spans().iter().filter(|it| it.base < remote.end);
+        let largest = spans.map(|it| it.chunk.retention_timestamp()).max();
+        let Some(largest) = largest.filter(|_| catalog.covered_end(remote.start) >= remote.end) else {
+            return Ok(());
+        };
+        self.0.change_in_epoch(epoch, || {
+            Ok(self.0.change_log(|log| log.set_remote_timestamp(remote.end, largest))?)
         })
     }
 

@@ -8,13 +8,15 @@ use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
 use milena_core::metadata::topic_name::TRANSACTION_STATE;
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{NodeId, Offset, PartitionIndex};
+use milena_storage::log::set_aside_unreadable;
 use milena_storage::{LogOpenOptions, PartitionKey, StorageError, dir};
 
 use super::checkpoints::store_offsets;
-use super::lost::is_electable;
+use super::lost::{has_other_electable, is_electable};
 use super::{Inner, LogDir, key, live_replica};
 use crate::replica::log_dir::File;
 use crate::replica::partition::{Partition, PartitionParams};
+use crate::runtime::clock::now;
 
 /// A log to open or to create.
 pub(super) struct LogToOpen<'a> {
@@ -77,9 +79,13 @@ impl LogToOpen<'_> {
             clean: recovery.is_clean,
             recovery_point,
             start_offset: checkpoints.offset(File::StartOffsets, key),
+            high_watermark: checkpoints
+                .offset(File::HighWatermarks, key)
+                .filter(|_| !self.config.cleanup_compact && self.config.mirror.is_none()),
             may_have_gaps,
             cleaned_to: checkpoints.offset(File::CleanerOffsets, key),
             size_bytes: recovery.size_bytes,
+            has_other_replicas: self.assigned().is_some_and(|it| it.replicas.len() > 1),
             rebuilds_aborted_index: recovery.rebuilds_aborted_index,
             has_kept_writes: recovery.has_kept_writes,
             leader_epoch_max: self.assigned().map(|assigned| assigned.leader_epoch),
@@ -111,6 +117,7 @@ impl Inner {
 
     /// Reports a replica's directory to the controller unless the metadata already has it. If the directory is stalled or stays
     /// full and another replica can lead, reports [`CLOSED`] instead, so that this replica stops leading and leaves the ISR.
+    /// A damaged leader does so until its epoch ends.
     pub(super) fn report_directory(&self, image: &MetadataImage, partition: &Partition) {
         if let Some((_, assigned)) = self.assignment(image, &partition.id()) {
             self.report_assigned(image, partition, assigned);
@@ -130,6 +137,11 @@ impl Inner {
         let dir = partition.dir();
         let directory = match target {
             _ if self.is_closed_by_stall(image, partition, assigned) => CLOSED,
+            _ if *partition.failures().resigns_in.lock() == Some(assigned.leader_epoch)
+                && self.can_another_lead(image, assigned) =>
+            {
+                CLOSED
+            }
             Some(target) => target.id,
             None if dir.health.stays_full() && self.can_another_lead(image, assigned) => CLOSED,
             None => dir.id,
@@ -186,6 +198,10 @@ impl Inner {
             dir: log_dir.clone(),
             lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
             has_topic_id: found == Some(topic.id),
+        })
+        .map_err(|error| {
+            let may_truncate = log.assigned().is_some_and(|it| has_other_electable(self.node_id, it));
+            set_aside_unreadable(disk, &error, may_truncate, now()).err().unwrap_or(error)
         })?;
         // A restore needs no records of `__transaction_state`.
         if self.backs_up && &*topic.name != TRANSACTION_STATE {

@@ -129,6 +129,7 @@ impl Inner {
                 continue;
             };
             partition.mark_unchanged();
+            partition.damage().forward_report();
             for work in Work::ALL.into_iter().filter(|work| partition.needs(*work)) {
                 due[work as usize].insert(id);
             }

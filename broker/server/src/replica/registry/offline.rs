@@ -18,6 +18,7 @@
 //!   any replica, so the controller's unclean shutdown handling then chooses the leader.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, LOST};
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
@@ -95,7 +96,7 @@ impl Inner {
             }
             Err(error) => {
                 let storage_error = error.downcast_ref::<StorageError>();
-                if storage_error.is_none_or(|error| !log.dir.health.report(error)) {
+                if storage_error.is_none_or(|error| error.is_unreadable() || !log.dir.health.report(error)) {
                     let error = format!("{error:#}");
                     tracing::error!(
                         topic = key.topic,
@@ -157,6 +158,7 @@ impl Inner {
         let is_damaged = partition.failures().close_cause().is_some_and(|cause| cause.is_damage);
         let recovery = Some(Recovery {
             rebuilds_aborted_index: is_damaged,
+            checks_whole_log: partition.failures().needs_whole_check.load(Ordering::Relaxed),
             has_kept_writes: true,
             ..Recovery::default()
         });

@@ -1,13 +1,13 @@
 //! The output segment of a compaction. Its files have the suffix `.cleaned` until the swap.
 
-use milena_protocol::Timestamp;
-use milena_protocol::records::RecordBatch;
+use milena_protocol::records::BatchHeader;
+use milena_protocol::{Offset, Timestamp};
 
 use super::SegmentGroup;
 use crate::aborted::AbortedTransaction;
 use crate::disk::remove_if_exists;
 use crate::error::{Context, StorageError};
-use crate::log::Log;
+use crate::log::{Log, LogConfig};
 use crate::segment::{EXTENSIONS, Indexer, Segment, SegmentEnd, segment_path};
 
 /// The suffix of the files of a segment that is being written.
@@ -21,7 +21,7 @@ pub struct CleanedSegment {
     pub(super) group: SegmentGroup,
     pub(super) segment: Segment,
     indexer: Indexer,
-    index_interval_bytes: u32,
+    config: LogConfig,
     /// Copies of the batches that are not written yet. They are copied because a slice of a batch would keep the whole read
     /// buffer in memory.
     buffer: Vec<u8>,
@@ -35,26 +35,34 @@ impl Log {
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
     pub fn begin_cleaned(&self, group: &SegmentGroup) -> Result<CleanedSegment, StorageError> {
+        self.begin_cleaned_at(group, group.base_offset())
+    }
+
+    pub(super) fn begin_cleaned_at(
+        &self,
+        group: &SegmentGroup,
+        base_offset: Offset,
+    ) -> Result<CleanedSegment, StorageError> {
         if self.is_low_on_space(group.size_bytes()) {
             self.sweep_now()?;
         }
-        let index_interval_bytes = self.lock_to_change()?.config.index_interval_bytes;
+        let config = self.lock_to_change()?.config;
         let created = self.close_unless_transient(|| {
-            let segment = Segment::create(&*self.disk, &self.dir, group.base_offset(), Some(CLEANED))?;
+            let segment = Segment::create(&*self.disk, &self.dir, base_offset, Some(CLEANED))?;
             if group.segments.iter().any(|segment| segment.aborted.len() > 0) {
                 segment.aborted.create(&*self.disk)?;
             }
             Ok(segment)
         });
         if created.as_ref().is_err_and(StorageError::is_transient) {
-            self.discard(group)?;
+            self.discard_at(base_offset)?;
         }
         let (indexer, buffer) = (Indexer::default(), Vec::new());
         Ok(CleanedSegment {
             group: group.clone(),
             segment: created?,
             indexer,
-            index_interval_bytes,
+            config,
             buffer,
             written_bytes: 0,
         })
@@ -66,9 +74,12 @@ impl Log {
     /// Disk errors, which close the log. The log cannot continue with a leftover `.cleaned` file: after a crash, recovery would
     /// take that file as a sign that a later swap was incomplete, and would partly undo that swap.
     pub fn discard(&self, group: &SegmentGroup) -> Result<(), StorageError> {
+        self.discard_at(group.base_offset())
+    }
+
+    pub(super) fn discard_at(&self, base_offset: Offset) -> Result<(), StorageError> {
         self.check_open()?;
-        let path =
-            |extension| segment_path(&self.dir, group.base_offset(), extension).with_added_extension(CLEANED);
+        let path = |extension| segment_path(&self.dir, base_offset, extension).with_added_extension(CLEANED);
         self.or_close(|| EXTENSIONS.into_iter().try_for_each(|it| remove_if_exists(&*self.disk, &path(it))))
     }
 }
@@ -79,14 +90,20 @@ impl CleanedSegment {
         (self.written_bytes.into(), self.group.size_bytes())
     }
 
-    pub(super) fn push(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+    /// Returns true if `bytes` more would exceed both `segment.bytes` and the old size.
+    pub(super) fn is_full(&self, bytes: usize) -> bool {
+        let size = self.written_bytes as usize + self.buffer.len();
+        size > 0 && (size + bytes) as u64 > self.group.size_bytes().max(self.config.segment_bytes.into())
+    }
+
+    pub(super) fn push(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), StorageError> {
         let position = self.written_bytes as usize + self.buffer.len();
-        if i32::try_from(position + batch.size_bytes()).is_err() {
+        if i32::try_from(position + bytes.len()).is_err() {
             return Err(std::io::Error::from(std::io::ErrorKind::FileTooLarge))
                 .context("write", &self.segment.path);
         }
-        self.indexer.add(&self.segment, position as u32, batch.header(), self.index_interval_bytes);
-        self.buffer.extend_from_slice(batch.bytes());
+        self.indexer.add(&self.segment, position as u32, header, self.config.index_interval_bytes);
+        self.buffer.extend_from_slice(bytes);
         Ok(())
     }
 
@@ -112,6 +129,7 @@ impl CleanedSegment {
         self.write(log)?;
         self.indexer.index_time(&self.segment);
         self.segment.set_end(SegmentEnd { position: self.written_bytes, offset: self.group.end });
+        self.segment.renew_seal(Some(self.group.end))?;
         self.segment.sync_with_indexes()?;
         modified.map_or(Ok(()), |at| self.segment.set_modified(at))
     }

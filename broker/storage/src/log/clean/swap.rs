@@ -18,7 +18,6 @@ use milena_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
 
 use super::SegmentGroup;
 use super::output::{CLEANED, CleanedSegment};
-use crate::aborted;
 use crate::disk::{DirEntry, Disk, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::log::Log;
@@ -39,13 +38,24 @@ impl Log {
     /// Disk errors. If the swap is not complete, the log is closed. The next recovery then completes or undoes the swap.
     pub fn swap(&self, cleaned: CleanedSegment) -> Result<bool, StorageError> {
         let CleanedSegment { group, segment, .. } = cleaned;
+        // A replay from a producer snapshot in the cleaned range could miss a transaction marker that compaction removed.
+        self.replace(&group, vec![segment], group.end)
+    }
+
+    /// Like [`Log::swap`], for any number of new segments. Removes the group's producer snapshots below `snapshots_end`.
+    pub(super) fn replace(
+        &self,
+        group: &SegmentGroup,
+        new: Vec<Segment>,
+        snapshots_end: Offset,
+    ) -> Result<bool, StorageError> {
         self.or_close(|| self.leave_wal_if_rolled())?;
         {
             let _writer = self.lock_to_change()?;
             let segments = self.segments.load_full();
             let is_current = self.truncations.load(Ordering::Acquire) == group.truncations;
-            let Some(first) = find_group(&segments, &group).filter(|_| is_current) else {
-                return self.discard(&group).map(|()| false);
+            let Some(first) = find_group(&segments, group).filter(|_| is_current) else {
+                return new.iter().try_for_each(|it| self.discard_at(it.base_offset)).map(|()| false);
             };
             let next = segments.get(first + group.segments.len());
             assert!(next.is_some(), "the active segment is not replaced");
@@ -55,13 +65,15 @@ impl Log {
                 "a swap leaves no gap or overlap"
             );
             self.or_close(|| {
-                // Remove the producer snapshots in the cleaned range. A replay from one of them could miss a transaction marker
-                // that compaction removed.
-                self.remove_snapshots(segment.base_offset..group.end)?;
-                self.rename_cleaned(&segment, &group)
+                self.remove_snapshots(group.base_offset()..snapshots_end.max(group.base_offset()))?;
+                self.rename_cleaned(&new, group)
             })?;
+            self.has_aborted.fetch_or(new.iter().any(|it| it.aborted.len() > 0), Ordering::AcqRel);
             let mut list = segments.to_vec();
-            list.splice(first..first + group.segments.len(), [Arc::new(segment.renamed())]);
+            list.splice(
+                first..first + group.segments.len(),
+                new.into_iter().map(|it| Arc::new(it.renamed())),
+            );
             self.publish_segments(list);
             self.names_changed.fetch_add(1, Ordering::AcqRel);
         }
@@ -69,10 +81,8 @@ impl Log {
         self.sweep_unless_delayed().map(|()| true)
     }
 
-    fn rename_cleaned(&self, segment: &Segment, group: &SegmentGroup) -> Result<(), StorageError> {
-        let has_file = |extension: &&str| *extension != aborted::EXTENSION || segment.aborted.has_file();
-        let paths: Vec<_> =
-            EXTENSIONS.into_iter().filter(has_file).map(|it| segment.path.with_extension(it)).collect();
+    fn rename_cleaned(&self, new: &[Segment], group: &SegmentGroup) -> Result<(), StorageError> {
+        let paths: Vec<_> = new.iter().flat_map(Segment::paths).collect();
         for path in paths.iter().rev() {
             rename(&*self.disk, &path.with_added_extension(CLEANED), &path.with_added_extension(SWAP))?;
         }

@@ -187,7 +187,9 @@ impl Partitions {
             _ => Path::new(""),
         };
         let dir = self.dirs().iter().find(|dir| path.starts_with(&dir.path));
-        if let Some(dir) = dir {
+        if partition.log().report(error) {
+            partition.damage().forward_report();
+        } else if let Some(dir) = dir {
             dir.health.report(error);
         }
         if is_moving && (!error.is_transient() || partition.future().is_some_and(|it| it.is_closed())) {

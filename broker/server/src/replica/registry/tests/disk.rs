@@ -60,14 +60,32 @@ pub(super) fn with_hook(hook: impl FnMut(Call) -> Result<(), Errno> + 'static, w
     work();
 }
 
+pub(super) fn without_hook<T>(work: impl FnOnce() -> T) -> T {
+    let hook = HOOK.take();
+    let result = work();
+    HOOK.set(hook);
+    result
+}
+
 pub(super) fn hooked(memory: &MemDisk) -> Arc<dyn Disk> {
-    let lower = Hooked { inner: Arc::new(memory.clone()) as Arc<dyn Disk>, layer: Layer::Lower };
+    let lower = Hooked {
+        counts: (false, false),
+        inner: Arc::new(memory.clone()) as Arc<dyn Disk>,
+        layer: Layer::Lower,
+    };
     let lazy = LazyDisk::new(Arc::new(lower), OPEN_FILES_MAX);
-    Arc::new(Hooked { inner: Arc::new(lazy) as Arc<dyn Disk>, layer: Layer::Upper })
+    Arc::new(Hooked { counts: (false, false), inner: Arc::new(lazy) as Arc<dyn Disk>, layer: Layer::Upper })
+}
+
+thread_local! {
+    /// The bytes that were read from `.log` files, and written to any file of a segment.
+    pub(super) static SEGMENT_BYTES: std::cell::Cell<(usize, usize)> = const { std::cell::Cell::new((0, 0)) };
 }
 
 #[derive(Debug)]
 struct Hooked<T> {
+    /// Whether its reads and its writes count in [`SEGMENT_BYTES`].
+    counts: (bool, bool),
     inner: T,
     layer: Layer,
 }
@@ -75,7 +93,9 @@ struct Hooked<T> {
 impl<T> Hooked<T> {
     fn call(&self, needs_space: bool, needs_descriptor: bool) -> io::Result<&T> {
         if let Some(mut hook) = HOOK.take() {
-            let result = hook(Call { layer: self.layer, needs_space, needs_descriptor });
+            let result = milena_storage::disk::allow_blocking(|| {
+                hook(Call { layer: self.layer, needs_space, needs_descriptor })
+            });
             HOOK.set(Some(hook));
             result?;
         }
@@ -86,7 +106,12 @@ impl<T> Hooked<T> {
 impl Disk for Hooked<Arc<dyn Disk>> {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
         let inner = self.call(open == Open::Create, true)?.open(path, open)?;
-        Ok(Arc::new(Hooked { inner, layer: self.layer }))
+        let name = path
+            .file_name()
+            .and_then(|it| it.to_str())
+            .filter(|it| self.layer == Layer::Upper && it.starts_with('0'));
+        let counts = (name.is_some_and(|it| it.ends_with(".log")), name.is_some());
+        Ok(Arc::new(Hooked { counts, inner, layer: self.layer }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -117,6 +142,10 @@ impl Disk for Hooked<Arc<dyn Disk>> {
         self.call(false, true)?.sync_all(path)
     }
 
+    fn check_exists(&self, path: &Path) -> io::Result<()> {
+        self.call(false, true)?.check_exists(path)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.inner.boot_id()
     }
@@ -136,7 +165,10 @@ impl DiskFile for Hooked<Arc<dyn DiskFile>> {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.call(false, false)?.read_at(buffer, position)
+        let count = self.call(false, false)?.read_at(buffer, position)?;
+        SEGMENT_BYTES
+            .with(|it| it.update(|(read, written)| (read + count * usize::from(self.counts.0), written)));
+        Ok(count)
     }
 
     /// A failed write still writes the first two thirds of its bytes.
@@ -146,6 +178,8 @@ impl DiskFile for Hooked<Arc<dyn DiskFile>> {
             self.inner.write_all_at(&[&bytes[..bytes.len() * 2 / 3]], position)?;
             return Err(error);
         }
+        let count = parts.iter().map(|it| it.len()).sum::<usize>() * usize::from(self.counts.1);
+        SEGMENT_BYTES.with(|it| it.update(|(read, written)| (read, written + count)));
         self.inner.write_all_at(parts, position)
     }
 
@@ -163,6 +197,14 @@ impl DiskFile for Hooked<Arc<dyn DiskFile>> {
 
     fn set_modified(&self, at: Timestamp) -> io::Result<()> {
         self.inner.set_modified(at)
+    }
+
+    fn attribute(&self) -> io::Result<Vec<u8>> {
+        self.call(false, false)?.attribute()
+    }
+
+    fn set_attribute(&self, value: &[u8]) -> io::Result<()> {
+        self.call(false, false)?.set_attribute(value)
     }
 
     fn slice(&self, position: u64, length: u64) -> io::Result<Records> {

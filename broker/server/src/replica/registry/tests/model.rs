@@ -103,6 +103,13 @@ fn tiered_replica_agrees_with_the_model() {
 }
 
 #[test]
+fn damaged_replica_agrees_with_the_model() {
+    check(1, steps::damaged_case(1..25), |case| {
+        Run::new(case.topic).all(&case.steps);
+    });
+}
+
+#[test]
 fn backup_agrees_with_the_model() {
     check(10, steps::backed_up_case(1..40), |case| {
         Run::new(case.topic).all(&case.steps);

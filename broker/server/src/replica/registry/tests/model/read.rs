@@ -124,7 +124,8 @@ impl Consumed {
         }
         assert_eq!(unexplained, BTreeMap::new(), "{isolation:?} returns records that are not in the log");
         // After a restart, the high watermark can be below the records that replaced compacted ones.
-        let sees_replacements = high_watermark >= expected.cleaned_end && !expected.has_lost_cleaned_marker;
+        let sees_replacements =
+            (1..=high_watermark).contains(&expected.cleaned_end) && !expected.has_lost_cleaned_marker;
         if isolation == Isolation::Committed && sees_replacements {
             table.retain(|_, value| value.is_some());
             expected_table.retain(|_, value| value.is_some());

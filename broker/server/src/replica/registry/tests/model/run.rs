@@ -10,7 +10,7 @@ use milena_protocol::NodeId;
 use milena_storage::{Disk as _, Open, Survival, dir};
 use rustix::io::Errno;
 
-use super::disk::{Call, Layer, with_hook};
+use super::disk::{Call, Layer, SEGMENT_BYTES, with_hook};
 use super::expected::Expected;
 use super::node::{Node, OTHER, THIS};
 use super::read::consume;
@@ -18,12 +18,18 @@ use super::steps::{Disturbance, Operation, Recreate, Step, Stop, Topic};
 use crate::replica::partition::{Isolation, Partition, TierState};
 
 mod backup;
+mod damage;
 mod mirror;
 mod operations;
 mod tier;
 
 /// Maximum number of rounds of the periodic tasks before a replica on a healthy disk must serve again.
 const ROUNDS_MAX: usize = 40;
+
+/// Recovery makes several lookups in a segment, and each reads all of such a small one.
+const PASSES_MAX: usize = 8;
+/// The empty batches that a mirror can add before a batch.
+const PADDING_BYTES_MAX: usize = 250;
 
 /// Clones share the state, so that a hook can run an operation inside another one.
 #[derive(Clone)]
@@ -35,6 +41,8 @@ pub(super) struct State {
     expected: RefCell<Expected>,
     /// Exists from the first operation of the backup until the topic is deleted.
     backup: RefCell<Option<backup::Backup>>,
+    /// The other replica, while this one is damaged.
+    peer: RefCell<Option<damage::Peer>>,
     /// The log directory of the replica before the current step.
     log_dir: RefCell<PathBuf>,
     /// After the step, the log may end anywhere between this offset and the end of the model.
@@ -45,6 +53,10 @@ pub(super) struct State {
     stored_high_watermark: Cell<i64>,
     /// True if a disk call of the current step has failed.
     has_failed: Cell<bool>,
+    /// Recovery cannot know that damaged bytes after the last batch had no records.
+    may_report_loss: Cell<bool>,
+    /// True once a producer snapshot or the leader epochs may be damaged.
+    lacks_stored_state: Cell<bool>,
     /// True if it failed with ENOSPC.
     was_full: Cell<bool>,
     /// True while an operation runs inside another one, which may hold the locks that a sync needs.
@@ -68,11 +80,14 @@ impl Run {
             node: RefCell::new(Node::new(topic)),
             expected: RefCell::new(Expected::new(topic)),
             backup: RefCell::default(),
+            peer: RefCell::default(),
             log_dir: RefCell::default(),
             end_min: Cell::default(),
             retained_start: Cell::default(),
             stored_high_watermark: Cell::default(),
             has_failed: Cell::default(),
+            may_report_loss: Cell::default(),
+            lacks_stored_state: Cell::default(),
             was_full: Cell::default(),
             is_nested: Cell::default(),
             disturbances: Cell::default(),
@@ -126,6 +141,9 @@ impl Run {
             }
         }
         self.log_dir.replace(self.partition().dir().path.clone());
+        if let Operation::Damage(damage) = operation {
+            self.damage(*damage);
+        }
         match disturbance.clone() {
             None => self.operate(operation),
             Some(Disturbance::Fail { call, errno }) => self.failing(operation, call..call + 1, errno),
@@ -141,7 +159,7 @@ impl Run {
         let has_restarted = matches!(operation, Operation::Restart { .. } | Operation::LoseCheckpoint { .. })
             || matches!(disturbance, Some(Disturbance::Crash { .. }));
         assert!(
-            has_restarted || self.has_failed.get() || self.is_open(),
+            has_restarted || self.has_failed.get() || self.peer.borrow().is_some() || self.is_open(),
             "the log is closed on a healthy disk"
         );
         if matches!(operation, Operation::Truncate(_)) && self.has_failed.get() {
@@ -149,6 +167,7 @@ impl Run {
             self.node.borrow().memory.sync_all(&self.log_dir.borrow()).unwrap();
         }
         self.await_replica();
+        self.finish_repair();
         self.compare();
         self.end_shortened_epoch();
         self.end_backed_up_epoch();
@@ -206,6 +225,7 @@ impl Run {
 
     fn restart(&self, stop: Stop, recreate: Option<Recreate>) {
         self.end_backup_process();
+        let budget = self.open_budget(stop);
         if stop == Stop::Clean && self.node.borrow_mut().stop() {
             let mut expected = self.expected.borrow_mut();
             expected.durable_end = expected.end();
@@ -214,13 +234,32 @@ impl Run {
         if recreate == Some(Recreate::WhileDown) {
             self.node.borrow_mut().recreate_topic();
         }
+        SEGMENT_BYTES.take();
         self.node.borrow_mut().start(recreate == Some(Recreate::DuringRecovery));
+        let used = SEGMENT_BYTES.take();
+        assert!(
+            self.has_failed.get() || used.0 <= budget.0 && used.1 <= budget.1,
+            "opening reads and writes {used:?} bytes, not {budget:?}"
+        );
         // On a full disk, recovery cannot replace the snapshots that a power loss destroyed.
         self.expected.borrow_mut().has_rebuilt_producers |=
             self.was_full.get() && matches!(stop, Stop::PowerLoss(_));
         if recreate.is_some() {
             self.reset_model();
         }
+    }
+
+    /// Returns the bytes of batches that the next start may read, and the bytes of segments and indexes that it may write.
+    fn open_budget(&self, stop: Stop) -> (usize, usize) {
+        let (partition, expected) = (self.partition(), self.expected.borrow());
+        let size: usize = expected.batches.iter().map(|it| it.bytes.size_bytes() + PADDING_BYTES_MAX).sum();
+        // Other logs must find their uncommitted markers, their first epoch or the end of their copy.
+        let is_simple = partition.high_watermark() == partition.log_end_offset()
+            && partition.log().epoch_of(partition.local_start_offset()).is_some()
+            && partition.future_dir().is_none()
+            && self.topic.mirror_gap.is_none()
+            && !self.lacks_stored_state.get();
+        if stop == Stop::Clean && is_simple { (0, 0) } else { (PASSES_MAX * size, size) }
     }
 
     fn reset_model(&self) {
@@ -254,6 +293,7 @@ impl Run {
                     node.memory.crash(if seed % 4 == 0 { Survival::None } else { Survival::Some(seed) });
                 self.allow_end(self.expected.borrow().durable_end);
                 self.retained_start.set(0);
+                self.lacks_stored_state.set(true);
             }
             Stop::Damage(from_end) => {
                 let recovery_point = node.checkpoint(&log_dir, dir::read_recovery_points);
@@ -322,7 +362,10 @@ impl Run {
             is_reported || end >= self.stored_high_watermark.take(),
             "the loss of committed records is not reported"
         );
-        assert!(!is_reported || end < expected_end, "a loss is reported, but the log is complete");
+        assert!(
+            self.may_report_loss.take() || !is_reported || end < expected_end,
+            "a loss is reported, but the log is complete"
+        );
         self.stored_high_watermark.set(0);
         let starts = expected.start_min.max(self.retained_start.get())..=expected.start_max;
         assert!(starts.contains(&start), "the log starts at {start}, not in {starts:?}");
@@ -351,6 +394,7 @@ fn leader_for(operation: &Operation) -> Option<NodeId> {
         Operation::Produce(_)
         | Operation::Retry(_)
         | Operation::Upload
+        | Operation::Damage(_)
         | Operation::Journal(_)
         | Operation::DeleteRecords(_)
         | Operation::Promote { .. } => Some(THIS),

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
+use milena_storage::disk::FileDamage;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustix::io::Errno;
@@ -104,6 +105,8 @@ pub(super) enum Operation {
     Move,
     /// Deletes the topic and creates it again.
     Recreate,
+    /// Damages a file of the log, and repairs it from another replica. A disturbance applies to the repair.
+    Damage(Damage),
     /// Reads the log at both isolation levels.
     Read,
     Restart {
@@ -120,6 +123,18 @@ pub(super) enum Stop {
     PowerLoss(u64),
     /// A kill that also corrupts one byte in the n-th batch from the end, if that batch is above the recovery point.
     Damage(usize),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Damage {
+    /// Selects one of the files, of which the `.log` files count twice.
+    pub(super) file: usize,
+    pub(super) kind: FileDamage,
+    pub(super) position: usize,
+    /// The broker is down meanwhile.
+    pub(super) stop: Option<Stop>,
+    /// The other replica has never been compacted. Otherwise it has the same batches.
+    pub(super) has_all_records: bool,
 }
 
 /// The moment of a restart at which the topic is deleted and created again.
@@ -173,6 +188,33 @@ pub(super) fn case(length: Range<usize>, is_disturbed: bool) -> impl Strategy<Va
         disturbance: disturbance.filter(|_| is_disturbed),
     });
     (topic(), vec(step, length)).prop_map(|(topic, steps)| Case { topic, steps })
+}
+
+pub(super) fn damaged_case(length: Range<usize>) -> impl Strategy<Value = Case> {
+    let stop = proptest::option::of(prop_oneof![Just(Stop::Clean), Just(Stop::Kill)]);
+    let damage =
+        (0..100_usize, proptest::sample::select(&FileDamage::ALL[..]), 0..2_000_usize, stop, any::<bool>())
+            .prop_map(|(file, kind, position, stop, has_all_records)| Damage {
+                file,
+                kind,
+                position,
+                stop,
+                has_all_records,
+            });
+    let steps = vec(
+        (any::<proptest::sample::Index>(), damage, proptest::option::weighted(0.25, disturbance())),
+        1..4,
+    );
+    let cases = prop_oneof![6 => case(length.clone(), true), 1 => mirrored_case(length.clone(), true), 1 => tiered_case(length)];
+    (cases, steps).prop_map(|(mut case, steps)| {
+        for (position, damage, disturbance) in steps {
+            case.steps.insert(
+                position.index(case.steps.len()) + 1,
+                Step { operation: Operation::Damage(damage), disturbance },
+            );
+        }
+        case
+    })
 }
 
 pub(super) fn mirrored_case(length: Range<usize>, is_disturbed: bool) -> impl Strategy<Value = Case> {

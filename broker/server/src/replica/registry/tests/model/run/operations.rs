@@ -78,6 +78,7 @@ impl Run {
                 self.node.borrow_mut().recreate_topic();
                 self.reset_model();
             }
+            Operation::Damage(_) => _ = self.repair(),
             Operation::Read => self.read(),
             Operation::Restart { stop, recreate } => self.restart(*stop, *recreate),
         }
@@ -247,7 +248,7 @@ impl Run {
         start
     }
 
-    fn allow_cleaning(&self) {
+    pub(super) fn allow_cleaning(&self) {
         let partition = self.partition();
         let (start, high_watermark) = (partition.log_start_offset().0, partition.high_watermark().0);
         if self.topic.compact {

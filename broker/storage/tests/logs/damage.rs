@@ -1,0 +1,139 @@
+//! Damage in inactive segments: reads fail instead of skipping records, and nothing is deleted because of it.
+
+use std::ops::Range;
+
+use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
+use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use milena_storage::disk::FileDamage;
+use milena_storage::{Disk as _, Log, LogOpenOptions, MemDisk, Open, ReadLimits, Retention};
+
+use crate::support::{append, batches_of, clean, mk_rules, open, overwrite, records_of, segment_file, stop};
+
+/// Has 100 bytes, so a segment has six.
+fn mk_batch(timestamp: i64, key: u8) -> RecordBatch {
+    let mut batch = BatchBuilder::default();
+    batch.push(NewRecord {
+        timestamp: Timestamp(timestamp),
+        key: Some(&[key]),
+        value: Some(&[0; 31]),
+        ..NewRecord::default()
+    });
+    batch.build()
+}
+
+fn mk_stopped() -> (MemDisk, LogOpenOptions) {
+    let disk = MemDisk::new();
+    let log = open(&disk, LogOpenOptions::default());
+    for offset in 0..20 {
+        log.write_snapshot(&Vec::new()).unwrap();
+        append(&log, &mk_batch(offset, offset as u8 % 10), i32::from(offset == 19)).unwrap();
+    }
+    assert_eq!(log.size_bytes(), 2_000);
+    (disk, stop(&log))
+}
+
+fn holes(log: &Log) -> Vec<(i64, i64)> {
+    for segment in log.segments() {
+        let mut inspection = log.inspect(segment.base_offset, true).unwrap();
+        while !inspection.step(log).unwrap().1 {}
+    }
+    log.damage()
+        .into_iter()
+        .flat_map(|it| it.holes)
+        .map(|it| (it.offsets.start.0, it.offsets.end.0))
+        .collect()
+}
+
+fn unreadable(log: &Log) -> Vec<i64> {
+    let limits = ReadLimits { end_offset: log.end_offset(), bytes_max: 100, at_least_one: true };
+    (0..20).filter(|it| log.read(Offset(*it), limits).is_err()).collect()
+}
+
+fn offsets(range: Range<i64>) -> Range<Offset> {
+    Offset(range.start)..Offset(range.end)
+}
+
+#[test]
+fn any_flipped_byte_costs_only_its_batch_with_or_without_the_index() {
+    for (position, has_index) in (200..300).flat_map(|it| [(it, true), (it, false)]) {
+        let (disk, options) = mk_stopped();
+        disk.damage(&segment_file(6, "log"), FileDamage::Flipped, position);
+        if !has_index {
+            disk.remove_file(&segment_file(6, "index")).unwrap();
+        }
+        let log = open(&disk, LogOpenOptions { leader_epoch_max: Some(LeaderEpoch(1)), ..options });
+        assert!(unreadable(&log).contains(&8), "{position}");
+        assert_eq!((holes(&log), unreadable(&log)), (vec![(8, 9)], vec![8]), "{position}");
+    }
+}
+
+#[test]
+fn inspection_of_a_deleted_segment_ends_without_a_read() {
+    let (disk, options) = mk_stopped();
+    let log = open(&disk, options);
+    let mut inspection = log.inspect(Offset(0), true).unwrap();
+    log.advance_start(Offset(6)).unwrap();
+    assert_eq!(inspection.step(&log).unwrap(), (0, true));
+}
+
+#[test]
+fn misplaced_batches_are_no_gap() {
+    let (disk, options) = mk_stopped();
+    let path = segment_file(0, "log");
+    overwrite(&disk, &path, 100, &disk.read(&path).unwrap()[400..]);
+    let log = open(&disk, options);
+    assert!(unreadable(&log).contains(&1));
+    assert_eq!(holes(&log), [(1, 4)], "the batch that does not follow them is copied too");
+}
+
+#[test]
+fn outdated_seal_and_wrong_epoch_checkpoint_are_no_damage() {
+    let (disk, options) = mk_stopped();
+    let file = |base| disk.open(&segment_file(base, "log"), Open::Existing).unwrap();
+    file(12).set_attribute(&file(0).attribute().unwrap()).unwrap();
+    disk.replace(
+        &segment_file(0, "log").with_file_name("leader-epoch-checkpoint"),
+        b"0\n2\n0 0\n1 99\n",
+        true,
+    )
+    .unwrap();
+    for options in [options, LogOpenOptions::default()] {
+        let log = open(&disk, LogOpenOptions { leader_epoch_max: Some(LeaderEpoch(1)), ..options });
+        assert_eq!(batches_of(&log).len(), 20);
+    }
+}
+
+#[test]
+fn retention_deletes_nothing_because_of_damage() {
+    let by_age = |age_ms| Retention { age_ms_max: Some(age_ms), bytes_max: None };
+    for (path, damage, retention) in [
+        (segment_file(0, "timeindex"), FileDamage::Cut, by_age(96)),
+        (segment_file(0, "timeindex"), FileDamage::Zeroed, by_age(96)),
+        (segment_file(6, "log"), FileDamage::Deleted, by_age(94)),
+        (segment_file(6, "log"), FileDamage::Padded, Retention { age_ms_max: None, bytes_max: Some(1_401) }),
+    ] {
+        let (disk, options) = mk_stopped();
+        disk.damage(&path, damage, 12);
+        assert_eq!(
+            open(&disk, options).delete_old(Timestamp(100), retention, Offset(20)).unwrap(),
+            0,
+            "{damage:?}"
+        );
+    }
+}
+
+#[test]
+fn copy_of_a_compacted_log_adds_no_value_that_was_removed() {
+    let (disk, options) = mk_stopped();
+    let log = open(&disk, options);
+    let all: Vec<_> = batches_of(&log).into_iter().take(18).map(RecordBatch::into_bytes).collect();
+    clean(&log, offsets(0..18), mk_rules(0)).unwrap();
+    let compacted = records_of(&batches_of(&log));
+    disk.damage(&segment_file(12, "log"), FileDamage::Flipped, 199);
+    assert_eq!(holes(&log), [(13, 14)]);
+    let mut rewrite = log.rewrite(offsets(0..18)).unwrap();
+    rewrite.append_compacted(&log, all.concat().into(), Timestamp(0)).unwrap();
+    rewrite.finish(&log).unwrap();
+    assert!(rewrite.swap(&log, true).unwrap());
+    assert_eq!(records_of(&batches_of(&log)), compacted);
+}
