@@ -12,6 +12,7 @@ use crate::ready;
 
 mod acl;
 mod backup;
+mod check;
 mod cluster;
 mod confirm;
 mod consume;
@@ -73,6 +74,8 @@ enum Command {
     Cluster,
     /// Show the replicas of the metadata quorum
     Quorum,
+    /// Read logs to find damage, and wait for its repair
+    Check(check::Arguments),
     /// Check a move between Apache Kafka and Milena, node by node
     #[command(subcommand)]
     Migrate(migrate::Command),
@@ -122,6 +125,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Command::Acl(command) => acl::run(&cluster()?, command, output, out).await,
         Command::Cluster => cluster::brokers(&cluster()?, output, out).await,
         Command::Quorum => cluster::quorum(&cluster()?, output, out).await,
+        Command::Check(arguments) => check::run(&cluster()?, arguments, output, out).await,
         Command::Migrate(command) => {
             let target = target()?;
             migrate::run(&target.brokers, target.properties(client_config)?, command, output, out).await
