@@ -117,6 +117,30 @@ tests:
           - exp_labels: {severity: warning, cluster: c, instance: a, topic: orders, partition: "3", reason: cannot_open}
             exp_annotations: {summary: "The replica of orders-3 on a is unavailable: cannot_open"}
       - {eval_time: 12m, alertname: MilenaReplicaUnavailable}
+  - name: MilenaReplicaDamaged
+    interval: 1m
+    input_series:
+      - {series: 'milena_replica_damaged{cluster="c", instance="a", topic="orders", partition="3"}', values: '1x8 stale'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MilenaReplicaDamaged}
+      - eval_time: 6m
+        alertname: MilenaReplicaDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, instance: a, topic: orders, partition: "3"}
+            exp_annotations: {summary: "The replica of orders-3 on a is damaged and not repaired"}
+      - {eval_time: 10m, alertname: MilenaReplicaDamaged}
+  - name: MilenaReplicaRepaired
+    interval: 1m
+    input_series:
+      - {series: 'milena_replica_repair_timestamp_seconds{cluster="c", instance="a", topic="orders", partition="3"}', values: '_x2 120x70'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MilenaReplicaRepaired}
+      - eval_time: 3m
+        alertname: MilenaReplicaRepaired
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, instance: a, topic: orders, partition: "3"}
+            exp_annotations: {summary: "The replica of orders-3 on a was repaired; check its disk"}
+      - {eval_time: 63m, alertname: MilenaReplicaRepaired}
   - name: MilenaDiskFullWithinADay
     interval: 1m
     input_series:

@@ -21,6 +21,7 @@ use crate::text::size;
 use crate::unavailable;
 use crate::user::ConsoleUser;
 
+mod damage;
 mod problems;
 
 use problems::Problem;
@@ -34,6 +35,7 @@ pub(crate) struct Overview {
     topics: usize,
     partitions: usize,
     problems: Vec<Problem>,
+    repairs: Vec<damage::Repair>,
     brokers: Vec<Broker>,
     /// Empty, like `charts`, if the user lacks the Describe permission on the cluster.
     quorum: Vec<Replica>,
@@ -108,6 +110,8 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Overview, Failure> {
     let mut problems =
         problems::for_partitions(&unhealthy, |topic| user.console.view.min_in_sync(&user.image, topic));
     problems.extend(unavailable_replicas.into_problems());
+    let (damaged, repairs) = damage::collect(&user, &stats);
+    problems.extend(damaged);
     problems.extend(problems::for_brokers(&user.image, &stats));
     let (mut quorum, mut charts) = (Vec::new(), Vec::new());
     if user.can_describe_cluster() {
@@ -122,6 +126,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Overview, Failure> {
         topics,
         partitions,
         problems,
+        repairs,
         brokers,
         quorum,
         charts,
@@ -215,6 +220,7 @@ impl Page for Overview {
             }
             div class="charts" { @for chart in &self.charts { (chart) } }
             (table("Brokers", &["Id", "State", "Clients connect to", "Rack", "#Leaders", "#Replicas", "#Free disk"], &brokers))
+            (damage::render(&self.repairs))
             @if !self.quorum.is_empty() { (table("Metadata quorum", &["Node", "Role", "#Lag"], &quorum)) }
         }
     }

@@ -39,6 +39,8 @@ pub(crate) struct ClusterStats {
     pub(crate) groups: BTreeMap<ByteString, GroupStats>,
     /// The fullest disk of each broker.
     pub(crate) disks: BTreeMap<NodeId, Disk>,
+    /// The damaged and the repaired replicas of each broker.
+    pub(crate) damage: BTreeMap<NodeId, milena_core::check_logs::CheckLogsResponse>,
     /// Brokers whose statistics are missing, with the error message.
     pub(crate) failures: BTreeMap<NodeId, String>,
     /// A series for each of [`TOTALS`].

@@ -56,6 +56,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The replica of {{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} is unavailable: {{ $labels.reason }}"
+      - alert: MilenaReplicaDamaged
+        expr: milena_replica_damaged > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The replica of {{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} is damaged and not repaired"
+      - alert: MilenaReplicaRepaired
+        expr: time() - milena_replica_repair_timestamp_seconds < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The replica of {{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} was repaired; check its disk"
       - alert: MilenaDiskFullWithinADay
         expr: |-
           predict_linear(milena_log_directory_free_bytes[6h], 86400) < 0

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use milena_client::admin::{CommittedOffset, GroupListing, OffsetSpec, TopicPartition};
 use milena_client::{Admin, ClientError};
+use milena_core::check_logs::CheckLogsRequest;
 use milena_core::metadata::{MetadataImage, TopicImage};
 use milena_protocol::messages::describe_groups::DescribeGroupsRequest;
 use milena_protocol::{ByteString, ErrorCode, NodeId};
@@ -98,6 +99,11 @@ impl Collector<'_> {
             }
         }
         self.find_logs_missing_on(broker).await;
+        match self.admin.broker(broker).await?.send(&CheckLogsRequest::default()).await {
+            // The broker runs Kafka or an earlier version.
+            Err(ClientError::Version { .. }) => {}
+            damage => _ = self.next.damage.insert(broker, damage?),
+        }
         Ok(())
     }
 
