@@ -141,7 +141,7 @@ test-broker: kafka binaries ## crashes and hostile bytes against a broker proces
 .PHONY: test-cluster
 test-cluster: kafka binaries ## clusters of several processes
 	@tests/clients/install.sh
-	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS) | $(UPGRADE))'
+	$(NEXTEST) --test cluster --test-threads=2 -E 'not ($(WITH_KAFKA) | $(WITH_S3) | $(TIERED_CLIENTS) | $(UPGRADE) | $(SLOW))'
 	$(NEXTEST) --test disks --test-threads=1 -E 'not ($(SLOW))'
 	$(NEXTEST) --test checker -E 'not test(/^mirror::/)'
 
@@ -216,9 +216,9 @@ test-clients: kafka binaries ## real clients of six families against a broker pr
 	$(NEXTEST) --test clients --test tools --test-threads=2 -E 'not ($(SLOW))'
 
 .PHONY: test-slow
-test-slow: kafka binaries ## every way to lose a disk, every form of security file, and slow tests of the tools
+test-slow: kafka binaries ## every way to lose or damage a disk, every form of security file, and slow tests of the tools
 	@tests/clients/install.sh
-	$(NEXTEST) --test tools --test broker --test disks --test-threads=1 -E '$(SLOW)'
+	$(NEXTEST) --test tools --test broker --test cluster --test disks --test-threads=1 -E '$(SLOW)'
 
 .PHONY: test-console
 test-console: kafka binaries ## the console over HTTP and in Chromium; SCREENSHOTS=dir saves every page, PICTURE=file the manual's picture

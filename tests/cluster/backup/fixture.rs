@@ -53,7 +53,7 @@ pub(super) fn assert_tool_fails(storage: &ObjectStorage, arguments: &[&str], cau
 }
 
 /// Inverts the byte at the position that `position` returns for the file's size. Returns the file's name.
-pub(super) fn damage(path: &Path, position: fn(usize) -> usize) -> &str {
+pub(crate) fn damage(path: &Path, position: fn(usize) -> usize) -> &str {
     let mut bytes = fs::read(path).unwrap();
     let position = position(bytes.len());
     bytes[position] ^= 0xff;
@@ -62,7 +62,7 @@ pub(super) fn damage(path: &Path, position: fn(usize) -> usize) -> &str {
 }
 
 /// Builds a request with one record, whose timestamp is the current time.
-pub(super) fn produce_request(
+pub(crate) fn produce_request(
     partition: (&str, i32),
     mut batch: BatchBuilder,
     key: &str,

@@ -57,12 +57,12 @@ pub(super) fn topic_config(cluster: &TestCluster, key: &str) -> Option<String> {
 }
 
 /// Commits a group offset for partition 0 of [`TOPIC`].
-pub(super) fn commit(cluster: &TestCluster, offset: i64) {
+pub(crate) fn commit(cluster: &TestCluster, offset: i64) {
     let offsets = BTreeMap::from([((TOPIC.to_owned(), PartitionIndex(0)), offset)]);
     retry("commit an offset", async || only(cluster.admin().alter_group_offsets(GROUP, &offsets).await?));
 }
 
-pub(super) fn await_committed(cluster: &TestCluster, offset: i64) {
+pub(crate) fn await_committed(cluster: &TestCluster, offset: i64) {
     retry(&format!("find the group offset {offset}"), async || {
         let offsets = cluster.admin().group_offsets(GROUP).await?;
         ensure!(offsets.values().map(|it| it.offset.0).eq([offset]), "{offsets:?}");
