@@ -248,6 +248,8 @@ impl Cleaning<'_> {
             }
             self.end = next.min(dirty.end);
         }
+        // Retention may have deleted all dirty segments since the plan.
+        self.end = dirty.end;
         Ok(())
     }
 

@@ -324,3 +324,13 @@ fn damage_ends_a_cleaning() {
     assert!(clean(&log, Offset(0)..log.active_base_offset(), mk_rules(1)).is_err());
     assert_eq!(log.segment_count(), 4);
 }
+
+/// A cleaning without progress would mean that the key table is too small, which disables compaction.
+#[test]
+fn dirty_range_that_retention_has_deleted_is_clean() {
+    let log = mk_log(&MemDisk::new());
+    (0..4).for_each(|_| assert!(append(&log, &mk_batch(1, "a"), 0).is_ok()));
+    let end = log.active_base_offset();
+    log.advance_start(end).unwrap();
+    assert_eq!(clean(&log, Offset(0)..end, mk_rules(1)).unwrap(), end);
+}
