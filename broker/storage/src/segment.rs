@@ -425,7 +425,9 @@ impl Segment {
         self.offsets.truncate(|entry| entry.position < end.position)?;
         self.times.truncate(|entry| i64::from(entry.relative_offset) < end.offset - self.base_offset)?;
         self.aborted.truncate(self.aborted.count_below(end.offset)?)?;
-        self.aborted.sync()
+        self.aborted.sync()?;
+        // The remaining records are durable, so no checkpoint would seal them.
+        self.renew_seal(None)
     }
 
     /// Returns the paths of the files, in the order of [`EXTENSIONS`].

@@ -420,3 +420,18 @@ fn read_after_a_start_looks_for_aborts_only_if_there_are_any() {
         assert_eq!(disk.bytes_read() - between > between - start, aborts > 0);
     }
 }
+
+#[test]
+fn damage_to_the_index_after_a_truncation_is_detected() {
+    let disk = MemDisk::new();
+    let log = open(&disk, LogOpenOptions::default());
+    let aborted = transact(&log, 30);
+    log.flush().unwrap();
+    log.truncate_to(Offset(4)).unwrap();
+    let options = LogOpenOptions { recovery_point: Some(log.recovery_point()), ..LogOpenOptions::default() };
+    let disk = disk.crash(Survival::All);
+    // The second byte of the producer id.
+    overwrite(&disk, &segment_file(0, "txnindex"), 3, &[1]);
+    let found = try_all_aborted(&open(&disk, options));
+    assert!(found.as_ref().map_or_else(StorageError::is_damage, |it| *it == aborted[..2]), "{found:?}");
+}
