@@ -143,7 +143,16 @@ impl Log {
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         let first = &segments[0];
         match (first.base_offset < from).then(|| first.check_seal(end_of(segments, first).offset)) {
-            Some(Err(StorageError::Corrupt { .. })) => self.repair_aborted_index(first.base_offset),
+            Some(Err(StorageError::Corrupt { .. })) => {
+                self.repair_aborted_index(first.base_offset)?;
+                // The next recovery trusts the entries below `from`.
+                first.aborted.sync()?;
+                self.sync_names()?;
+                if first.end().offset <= self.recovery_point() {
+                    first.renew_seal(next_base(segments, first))?;
+                }
+                Ok(())
+            }
             checked => checked.unwrap_or(Ok(())),
         }
     }

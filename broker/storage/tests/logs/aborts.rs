@@ -435,3 +435,15 @@ fn damage_to_the_index_after_a_truncation_is_detected() {
     let found = try_all_aborted(&open(&disk, options));
     assert!(found.as_ref().map_or_else(StorageError::is_damage, |it| *it == aborted[..2]), "{found:?}");
 }
+
+#[test]
+fn index_that_is_rebuilt_below_the_recovery_point_is_durable() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, LogOpenOptions::default());
+    let aborted = transact(&log, 3);
+    let options = LogOpenOptions { recovery_point: stop(&log).recovery_point, ..LogOpenOptions::default() };
+    disk.remove_file(&segment_file(0, "txnindex")).unwrap();
+    disk.sync_dir(LOG_DIR.as_ref()).unwrap();
+    assert_eq!(all_aborted(&mk_large_log(&disk, options)), aborted);
+    assert_eq!(all_aborted(&mk_large_log(&disk.crash(Survival::None), options)), aborted);
+}
