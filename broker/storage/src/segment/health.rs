@@ -1,4 +1,4 @@
-//! What this process knows about the files of a segment: which bytes it wrote recently, and which ones are damaged.
+//! The known state of the files of a segment: the bytes that this process wrote recently, and the damaged ones.
 //!
 //! Only recent bytes are read without a check. A cache miss ends that for the whole segment, because read-ahead then fills the page
 //! cache with bytes from the disk.

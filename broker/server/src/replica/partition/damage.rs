@@ -15,7 +15,7 @@ use crate::runtime::clock::now;
 /// The size of one read of a repair.
 const COPY_BYTES: usize = 4 << 20;
 
-/// What one copy of a log has at the start of a range.
+/// The contents of one copy of a log at the start of a range.
 #[derive(Debug, Clone)]
 pub(crate) struct Copied {
     /// All its batches below `end`, or `None` if it lacks those offsets.
