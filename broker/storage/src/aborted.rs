@@ -59,6 +59,15 @@ pub(crate) struct AbortedIndex {
 struct Checks {
     first: u64,
     crcs: Vec<[u8; 2]>,
+    /// The last entries, if recovery could not write them to a full disk.
+    buffered: Vec<AbortedTransaction>,
+}
+
+impl Checks {
+    /// Returns the number of entries in the file.
+    fn written(&self) -> u64 {
+        self.first + (self.crcs.len() - self.buffered.len()) as u64
+    }
 }
 
 impl AbortedIndex {
@@ -70,7 +79,7 @@ impl AbortedIndex {
     /// Opens an existing index file of `size` bytes. A partial entry at the end is ignored.
     pub(crate) fn listed(disk: &dyn Disk, path: PathBuf, size: u64) -> Result<Self, StorageError> {
         let file = disk.open(&path, Open::Listed).context("open", &path)?;
-        let checks = Checks { first: size / ENTRY_BYTES, crcs: Vec::new() };
+        let checks = Checks { first: size / ENTRY_BYTES, ..Checks::default() };
         Ok(Self {
             path: path.into(),
             file: file.into(),
@@ -98,6 +107,7 @@ impl AbortedIndex {
 
     /// Writes entries after the last one. Readers do not see them before [`AbortedIndex::publish`].
     pub(crate) fn write(&self, disk: &dyn Disk, entries: &[AbortedTransaction]) -> Result<(), StorageError> {
+        self.write_buffered()?;
         let bytes: Vec<u8> = entries.iter().flat_map(encode).collect();
         self.create(disk)?
             .write_all_at(&[&bytes], self.len() * ENTRY_BYTES)
@@ -115,20 +125,51 @@ impl AbortedIndex {
         self.write(disk, &[entry]).map(|()| self.publish(&[entry]))
     }
 
+    /// Like [`AbortedIndex::append`]. On a full disk, the entry stays in memory until the next write or sync.
+    pub(crate) fn append_or_buffer(
+        &self,
+        disk: &dyn Disk,
+        entry: AbortedTransaction,
+    ) -> Result<(), StorageError> {
+        match self.append(disk, entry) {
+            Err(error) if error.is_full() && self.has_file() => {
+                self.publish(&[entry]);
+                self.checks.lock().buffered.push(entry);
+                Ok(())
+            }
+            appended => appended,
+        }
+    }
+
+    pub(crate) fn write_buffered(&self) -> Result<(), StorageError> {
+        let (first, bytes): (_, Vec<u8>) = {
+            let checks = self.checks.lock();
+            (checks.written(), checks.buffered.iter().flat_map(encode).collect())
+        };
+        if let Some(file) = self.file.get().filter(|_| !bytes.is_empty()) {
+            file.write_all_at(&[&bytes], first * ENTRY_BYTES).index_context("append to", &self.path)?;
+            self.checks.lock().buffered = Vec::new();
+        }
+        Ok(())
+    }
+
     /// Keeps `len` entries, and removes any bytes after them.
     pub(crate) fn truncate(&self, len: u64) -> Result<(), StorageError> {
         debug_assert!(len <= self.len(), "a truncation adds no entries");
         self.len.store(len, Ordering::Release);
+        let written = self.checks.lock().written().min(len);
         {
-            let Checks { first, crcs } = &mut *self.checks.lock();
+            let Checks { first, crcs, buffered } = &mut *self.checks.lock();
+            buffered.truncate((len - written) as usize);
             *first = len.min(*first);
             crcs.truncate((len - *first) as usize);
         }
         let Some(file) = self.file.get() else { return Ok(()) };
-        file.set_len(len * ENTRY_BYTES).index_context("truncate", &self.path)
+        file.set_len(written * ENTRY_BYTES).index_context("truncate", &self.path)
     }
 
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
+        self.write_buffered()?;
         self.file.get().map_or(Ok(()), |file| file.sync().index_context("sync", &self.path))
     }
 
@@ -138,7 +179,7 @@ impl AbortedIndex {
         for first in (0..unread).step_by(BLOCK_ENTRIES as usize) {
             read.extend(self.read_valid(first, unread)?.iter().map(short_crc));
         }
-        let Checks { first, crcs } = &mut *self.checks.lock();
+        let Checks { first, crcs, .. } = &mut *self.checks.lock();
         crcs.splice(..0, read.into_iter().take(std::mem::take(first) as usize));
         let count = crcs.len().min(count_max as usize);
         Ok((count as u32, crc32_iscsi(crcs[..count].as_flattened())))
@@ -220,12 +261,18 @@ impl AbortedIndex {
 
     /// Reads at most one block of the entries in `first..end`. An invalid entry is `None`.
     fn read(&self, first: u64, end: u64) -> Result<Vec<Option<AbortedTransaction>>, StorageError> {
-        let mut bytes = vec![0; ((end - first).min(BLOCK_ENTRIES) * ENTRY_BYTES) as usize];
+        let count = (end - first).min(BLOCK_ENTRIES) as usize;
+        let buffered: Vec<_> = {
+            let checks = self.checks.lock();
+            let at = |index: u64| checks.buffered.get(index.checked_sub(checks.written())? as usize);
+            (first..).take(count).filter_map(at).copied().map(Some).collect()
+        };
+        let mut bytes = vec![0; (count - buffered.len()) * ENTRY_BYTES as usize];
         let read = self.file.get().map_or(Ok(0), |file| file.read_at(&mut bytes, first * ENTRY_BYTES));
         if read.index_context("read", &self.path)? < bytes.len() {
             return Err(StorageError::corrupt(&self.path.full(), first * ENTRY_BYTES, "entries are missing"));
         }
-        Ok(bytes.chunks_exact(ENTRY_BYTES as usize).map(decode).collect())
+        Ok(bytes.chunks_exact(ENTRY_BYTES as usize).map(decode).chain(buffered).collect())
     }
 }
 

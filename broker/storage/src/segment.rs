@@ -418,6 +418,12 @@ impl Segment {
     pub(crate) fn truncate(&self, end: SegmentEnd) -> Result<(), StorageError> {
         self.set_end(end);
         self.health.lock().on_truncate();
+        // A damaged aborted index keeps its checksum, so that a reader still finds the damage.
+        self.check_aborted()
+            .and_then(|()| self.reseal_aborted(self.aborted.count_below(end.offset)?))
+            .or_else(
+                |error| if matches!(error, StorageError::Corrupt { .. }) { Ok(()) } else { Err(error) },
+            )?;
         self.unseal_if_shorter()?;
         self.checkpointed.fetch_min(end.position, Ordering::Relaxed);
         self.truncate_to_end()?;

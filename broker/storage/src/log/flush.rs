@@ -170,6 +170,7 @@ impl Log {
             for segment in segments.iter().filter(|segment| is_unsynced(segment.end().offset)) {
                 segment.offsets.write().and_then(|()| segment.offsets.truncate_excess())?;
                 segment.times.write().and_then(|()| segment.times.truncate_excess())?;
+                segment.aborted.write_buffered()?;
             }
             Ok(())
         })

@@ -264,7 +264,11 @@ fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
         error
     })?)?;
     for segment in segments.iter() {
-        segment.aborted.sync()?;
+        match segment.aborted.sync() {
+            // The marker stays, so the next start repeats the rebuild.
+            Err(error) if error.is_full() => return Ok(()),
+            synced => synced?,
+        }
         if segment.end().offset <= log.recovery_point() {
             segment.renew_seal(next_base(&segments, segment))?;
         }

@@ -120,7 +120,6 @@ impl Log {
     pub(super) fn repair_aborted_index(&self, from: Offset) -> Result<(), StorageError> {
         let segments = self.segments.load_full();
         let segments = &segments[index_of(&segments, from)..];
-        segments.iter().filter(|it| it.base_offset >= from).try_for_each(|it| it.unseal_aborted())?;
         let mut verified = BTreeMap::new();
         if let Some(first) = segments.first() {
             verified.insert(first.base_offset, first.aborted.count_below_after_crash(from)?);
@@ -130,7 +129,7 @@ impl Log {
                 let count = verified.entry(segment.base_offset).or_default();
                 if !segment.aborted.has_at(*count, aborted)? {
                     segment.aborted.truncate(*count)?;
-                    segment.aborted.append(&*self.disk, aborted)?;
+                    segment.aborted.append_or_buffer(&*self.disk, aborted)?;
                     self.has_aborted.store(true, Ordering::Release);
                 }
                 *count += 1;
@@ -139,14 +138,17 @@ impl Log {
         })?;
         for segment in segments {
             segment.aborted.truncate(verified.get(&segment.base_offset).copied().unwrap_or(0))?;
+            if segment.base_offset >= from {
+                segment.reseal_aborted(segment.aborted.len())?;
+            }
         }
         self.names_changed.fetch_add(1, Ordering::AcqRel);
         let first = &segments[0];
         match (first.base_offset < from).then(|| first.check_seal(end_of(segments, first).offset)) {
             Some(Err(StorageError::Corrupt { .. })) => {
                 self.repair_aborted_index(first.base_offset)?;
-                // The next recovery trusts the entries below `from`.
-                first.aborted.sync()?;
+                // The next recovery trusts the entries below `from`. On a full disk, the seal makes it repeat the rebuild.
+                first.aborted.sync().or_else(|error| if error.is_full() { Ok(()) } else { Err(error) })?;
                 self.sync_names()?;
                 if first.end().offset <= self.recovery_point() {
                     first.renew_seal(next_base(segments, first))?;

@@ -48,17 +48,25 @@ impl Segment {
         }
     }
 
-    /// Removes the seal of a segment that a truncation has made the active one.
+    /// Removes the end from the seal of a segment that a truncation has made the active one.
     pub(crate) fn unseal_if_shorter(&self) -> Result<(), StorageError> {
-        if self.read_seal()?.is_some_and(|it| it.size > self.end().position || it.next.0 < i64::MAX) {
-            self.file.set_attribute(&[]).context("unseal", &self.path)?;
+        let size = self.end().position;
+        match self.read_seal()?.filter(|it| it.size > size || it.next.0 < i64::MAX) {
+            Some(seal) if seal.aborted.0 > 0 && size > 0 => {
+                self.write_seal(&Seal { next: Offset(i64::MAX), size, ..seal })
+            }
+            Some(_) => self.file.set_attribute(&[]).context("unseal", &self.path),
+            None => Ok(()),
         }
-        Ok(())
     }
 
-    /// Removes the checksum of an aborted index that is about to be rebuilt.
-    pub(crate) fn unseal_aborted(&self) -> Result<(), StorageError> {
-        self.read_seal()?.map_or(Ok(()), |seal| self.write_seal(&Seal { aborted: (0, 0), ..seal }))
+    /// Replaces the checksum of the aborted index, whose first `count` entries must be correct.
+    pub(crate) fn reseal_aborted(&self, count: u64) -> Result<(), StorageError> {
+        let Some(seal) = self.read_seal()? else { return Ok(()) };
+        self.write_seal(&Seal {
+            aborted: self.aborted.checksum(count.min(seal.aborted.0.into()) as u32)?,
+            ..seal
+        })
     }
 
     pub(crate) fn is_sealed(&self) -> Result<bool, StorageError> {
@@ -112,6 +120,12 @@ impl Segment {
             return Ok(());
         }
         self.check_end(next)?;
+        self.check_aborted()?;
+        self.health.lock().needs_seal_check = false;
+        Ok(())
+    }
+
+    pub(super) fn check_aborted(&self) -> Result<(), StorageError> {
         let sealed = self.read_seal()?.map_or((0, 0), |it| it.aborted);
         if self.aborted.checksum(sealed.0)? != sealed {
             return Err(StorageError::corrupt(
@@ -120,7 +134,6 @@ impl Segment {
                 "the index differs from its checksum",
             ));
         }
-        self.health.lock().needs_seal_check = false;
         Ok(())
     }
 

@@ -447,3 +447,50 @@ fn index_that_is_rebuilt_below_the_recovery_point_is_durable() {
     assert_eq!(all_aborted(&mk_large_log(&disk, options)), aborted);
     assert_eq!(all_aborted(&mk_large_log(&disk.crash(Survival::None), options)), aborted);
 }
+
+/// Returns a stopped log of one segment, whose first entry has a wrong producer id.
+fn with_wrong_entry() -> (MemDisk, LogOpenOptions, Vec<AbortedTransaction>) {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, LogOpenOptions::default());
+    let (aborted, options) = (transact(&log, 6), stop(&log));
+    overwrite(&disk, &segment_file(0, "txnindex"), 3, &[1]);
+    (disk, options, aborted)
+}
+
+#[test]
+fn truncation_does_not_accept_earlier_damage_to_the_index() {
+    let (disk, options, aborted) = with_wrong_entry();
+    let log = mk_large_log(&disk, options);
+    log.truncate_to(Offset(4)).unwrap();
+    let found = try_all_aborted(&log);
+    assert!(found.as_ref().map_or_else(StorageError::is_damage, |it| *it == aborted[..2]), "{found:?}");
+}
+
+#[test]
+fn rebuild_of_a_damaged_index_survives_a_crash_at_each_call() {
+    for calls in 0.. {
+        let (disk, options, aborted) = with_wrong_entry();
+        let options = LogOpenOptions { clean: false, ..options };
+        disk.fail_after(calls);
+        let opened = Log::open(Arc::new(disk.clone()), LOG_DIR.as_ref(), LogConfig::default(), options);
+        assert_eq!(all_aborted(&mk_large_log(&disk.crash(Survival::All), options)), aborted, "{calls}");
+        if opened.is_ok() {
+            return;
+        }
+    }
+}
+
+#[test]
+fn full_disk_postpones_the_entries_that_a_power_loss_has_removed() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, LogOpenOptions::default());
+    let mut aborted = transact(&log, 6);
+    log.flush().unwrap();
+    let disk = disk.crash(Survival::None);
+    disk.inject_error(Call::Write, Some(rustix::io::Errno::NOSPC.raw_os_error()));
+    let log = mk_large_log(&disk, LogOpenOptions::default());
+    assert_eq!(all_aborted(&log), aborted);
+    disk.inject_error(Call::Write, None);
+    aborted.extend(transact(&log, 1));
+    assert_eq!(all_aborted(&mk_large_log(&disk, stop(&log))), aborted);
+}
