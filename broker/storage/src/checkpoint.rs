@@ -1,18 +1,36 @@
 //! Kafka's checkpoint files: a line with the version (0), a line with the entry count, and one line per entry.
+//!
+//! A wrong digit could delete records, so [`Disk::replace`] stores the modification time and a CRC in an extended attribute. A file
+//! with another time was edited or copied, and is not checked.
 
 use std::io;
 use std::path::Path;
 
-use crate::disk::Disk;
+use crc_fast::crc32_iscsi;
+
+use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
 
-/// Reads the entries. Returns `None` if the file is missing or incomplete.
+/// Reads the entries. Returns `None` if the file is missing or damaged.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<String>>, StorageError> {
-    let contents = match disk.read(path) {
+    let file = match disk.open(path, Open::Existing) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        contents => contents.context("read", path)?,
+        file => file.context("open", path)?,
     };
-    Ok(parse(&contents))
+    let mut contents = vec![0; file.len().context("get the size of", path)? as usize];
+    // One failed read can be temporary.
+    match file.read_at(&mut contents, 0).or_else(|_| file.read_at(&mut contents, 0)).context("read", path) {
+        Err(error) if error.is_unreadable() => contents.clear(),
+        read => contents.truncate(read?),
+    }
+    let stored = file.attribute().context("get the attribute of", path)?;
+    let [time, crc] = checksum(&*file, &contents).context("get the time of", path)?;
+    Ok(parse(&contents).filter(|_| stored.strip_prefix(&time).is_none_or(|it| it == crc)))
+}
+
+/// Returns the fields of the attribute.
+pub(crate) fn checksum(file: &dyn DiskFile, contents: &[u8]) -> io::Result<[[u8; 8]; 2]> {
+    Ok([file.modified()?.unwrap_or_default().0, crc32_iscsi(contents).into()].map(i64::to_be_bytes))
 }
 
 fn parse(contents: &[u8]) -> Option<Vec<String>> {

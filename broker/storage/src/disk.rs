@@ -134,6 +134,9 @@ pub trait Disk: Send + Sync + Debug {
             let file = self.open(&temporary, Open::Create)?;
             file.set_len(0)?;
             file.write_all_at(&[contents], 0)?;
+            if path.as_os_str().as_encoded_bytes().ends_with(b"-checkpoint") {
+                file.set_attribute(crate::checkpoint::checksum(&*file, contents)?.as_flattened())?;
+            }
             if durable {
                 file.sync()?;
             }

@@ -8,7 +8,6 @@ use super::listing::Listing;
 use super::loss::{LOSS_MARKER, create_marker};
 use super::open::REBUILD_MARKER;
 use super::side_files::SideFiles;
-use crate::dir::EPOCHS_FILE;
 use crate::disk::{Disk, Open, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 use crate::segment::parse_base_offset;
@@ -43,7 +42,7 @@ pub fn set_aside_unreadable(
             .take_while(|it| it.base_offset >= base_offset)
             .try_for_each(|it| side_files.take_segment(it))?;
         side_files.finish()?;
-    } else if name.ends_with("index") || name == EPOCHS_FILE {
+    } else if name.ends_with("index") {
         if name.ends_with(".txnindex") {
             create_marker(disk, dir, REBUILD_MARKER)?;
         }
