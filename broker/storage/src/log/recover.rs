@@ -389,7 +389,10 @@ impl<'a> Recovery<'a> {
         }
         let mut side_files = SideFiles::new(self.disk, self.dir, self.options.now);
         later.iter().rev().try_for_each(|listed| side_files.take_segment(listed))?;
-        side_files.copy_tail(segment)?;
+        // A power loss can remove any unsynced batch, so the other replicas do not depend on those after a gap.
+        let LogOpenOptions { has_other_replicas, has_kept_writes, clean, recovery_point, .. } = self.options;
+        let is_unsynced = !has_kept_writes && !clean && Some(segment.end().offset) >= recovery_point;
+        side_files.copy_tail(segment, !(has_other_replicas && is_unsynced))?;
         let side_files = side_files.finish()?;
         segment.truncate_to_end()?;
         // Sync the truncation. Otherwise another crash could undo it, and removed batches could reappear after new ones.

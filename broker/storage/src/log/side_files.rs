@@ -47,16 +47,16 @@ impl<'a> SideFiles<'a> {
         segment::remove_files(self.disk, &path)
     }
 
-    /// Copies the bytes after the end of `segment` to a side file. A full disk is an error only if those bytes contain a valid
-    /// batch. Otherwise the copy is skipped on a full disk.
-    pub(super) fn copy_tail(&mut self, segment: &Segment) -> Result<(), StorageError> {
+    /// Copies the bytes after the end of `segment` to a side file. On a full disk the copy is skipped, unless it `is_needed`
+    /// and has a valid batch.
+    pub(super) fn copy_tail(&mut self, segment: &Segment, is_needed: bool) -> Result<(), StorageError> {
         let position = segment.end().position;
         let path = self.path(segment.base_offset, position);
         match self.copy(segment, &path) {
             Ok(has_file) => self.created.extend(has_file.then_some(path)),
             Err(error) => {
                 remove_if_exists(self.disk, &path)?;
-                if !error.is_full() || find_whole_batch(segment, position.into())?.is_some() {
+                if !error.is_full() || is_needed && find_whole_batch(segment, position.into())?.is_some() {
                     return Err(error);
                 }
             }

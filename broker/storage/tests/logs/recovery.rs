@@ -92,6 +92,15 @@ fn full_disk_discards_a_partial_write_but_no_valid_batch() {
 }
 
 #[test]
+fn replica_opens_on_a_full_disk_after_a_power_loss_has_left_a_gap() {
+    let disk = mk_disk(3);
+    overwrite(&disk, &segment_file(0, "log"), BATCH_BYTES, &[0; 90]);
+    disk.inject_error(Call::Write, Some(NO_SPACE));
+    let options = LogOpenOptions { has_other_replicas: true, ..LogOpenOptions::default() };
+    assert_eq!(open(&disk, options).end_offset(), Offset(1));
+}
+
+#[test]
 fn log_is_truncated_at_the_batch_with_the_damaged_base_offset() {
     for base_offset in [0_i64, 3, 1_000, 1 << 40, -1] {
         let disk = mk_disk(5);
