@@ -250,3 +250,41 @@ fn partial_restore_skips_a_damaged_chunk() {
     assert_reads(&tiered.cluster, [0, 2, 3, 4].into_iter());
     assert!(tiered.cluster.node(1).lines().iter().any(|it| it.contains("skips damaged records")));
 }
+
+#[test]
+fn replica_that_was_down_for_the_delete_retention_gets_the_tombstone() {
+    let settings = [("default.replication.factor", "3"), ("log.cleaner.backoff.ms", "50")];
+    let mut cluster = TestCluster::start(3, &settings).unwrap();
+    let configs = [
+        ROLLS,
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "0"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    create_topic(&cluster, PARTITION.0, &configs);
+    let produce = |cluster: &TestCluster, key: &str, value| {
+        retry("produce", async || {
+            let request = produce_request(PARTITION, BatchBuilder::default(), key, value);
+            let response = cluster.leader(PARTITION).context("no leader")?.send(9, &request)?;
+            ensure!(response.responses[0].partition_responses[0].error_code == 0, "{response:?}");
+            Ok(())
+        });
+    };
+    let has_key = |node: &Node| String::from_utf8_lossy(&log_bytes(node)).contains("deleted key");
+    let clean_until = |cluster: &TestCluster, is_done: &dyn Fn(&Node) -> bool| {
+        eventually("cleanings", TIMEOUT, || {
+            produce(cluster, "other", Some("value"));
+            cluster.nodes().iter().all(is_done).then_some(())
+        });
+    };
+    produce(&cluster, "deleted key", Some("value"));
+    clean_until(&cluster, &has_key);
+    cluster.stop(3);
+    produce(&cluster, "deleted key", None);
+    let cleanings = |node: &Node| node.lines().iter().filter(|it| it.contains("log compacted")).count();
+    let before = cleanings(cluster.node(1)).max(cleanings(cluster.node(2)));
+    clean_until(&cluster, &|node| node.id() == 3 || cleanings(node) > before + 4);
+    assert!(has_key(cluster.node(1)) && has_key(cluster.node(2)), "the tombstone is gone");
+    cluster.launch(3).unwrap();
+    clean_until(&cluster, &|node| !has_key(node));
+}

@@ -57,7 +57,7 @@ mod watchers;
 
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
 pub(crate) use append_at::padding::is_padding;
-pub(crate) use compact::{CleanerGuard, CompactionStats, TableLimits};
+pub(crate) use compact::{CleanerGuard, CleaningLimits, CompactionStats};
 pub(crate) use damage::{Copied, LogRewrite};
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]

@@ -69,7 +69,7 @@ pub struct CleanRules {
     pub now: Timestamp,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
-    /// Retains tombstones and markers after their delete horizon, because their earlier records can be in the remote part.
+    /// Retains tombstones and markers after their delete horizon, because their earlier records can exist elsewhere.
     pub keeps_tombstones: bool,
     /// The last batch of every producer in the producer state.
     pub producers: HashMap<ProducerId, LastBatch>,

@@ -13,7 +13,7 @@ use crate::metrics::BucketOperation;
 use crate::object_storage::backup::coverage::COMPACTED_COPY_DELAY_MS;
 use crate::object_storage::chunk::{ChunkKind, build_chunk};
 use crate::replica::partition::tests::host::fill_to;
-use crate::replica::partition::{CleanerGuard, TableLimits};
+use crate::replica::partition::{CleanerGuard, CleaningLimits};
 use crate::runtime::clock::CLOCK_OFFSET_MS;
 
 const STEPS: [Step; 5] = [Step::List, Step::Cover, Step::Upload, Step::CopyCompacted, Step::RaiseLimit];
@@ -57,7 +57,7 @@ fn compact(partition: &Partition) -> Option<i64> {
     let plan = partition.cleaner().plan(now()).unwrap()?;
     let _guard = CleanerGuard::try_new(partition)?;
     partition.flush().unwrap();
-    let limits = TableLimits { bytes_max: 1 << 16, load_factor: 0.9 };
+    let limits = CleaningLimits { bytes_max: 1 << 16, load_factor: 0.9, keeps_tombstones: false };
     partition.cleaner().compact(&plan, limits, &mut |_| true).unwrap().map(|done| done.end.0)
 }
 

@@ -43,11 +43,13 @@ impl Default for Compaction {
     }
 }
 
-/// Limits for the offset map of a cleaning.
+/// Limits for the offset map of a cleaning, and for the records that it removes.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct TableLimits {
+pub(crate) struct CleaningLimits {
     pub(crate) bytes_max: u64,
     pub(crate) load_factor: f64,
+    /// True if another replica may lack tombstones and markers. It would keep their records, and a repair could copy those.
+    pub(crate) keeps_tombstones: bool,
 }
 
 /// Statistics of a completed cleaning.
@@ -207,7 +209,7 @@ impl Cleaner<'_> {
     pub(crate) fn compact(
         &self,
         plan: &CleaningPlan,
-        limits: TableLimits,
+        limits: CleaningLimits,
         pace: &mut CleanerThrottle<'_>,
     ) -> Result<Option<CompactionStats>, Failure> {
         // Do not compact during a move. The future log (the copy in the target directory) may already have a record. If
@@ -250,7 +252,7 @@ impl Cleaner<'_> {
         &self,
         log: &Log,
         plan: &CleaningPlan,
-        limits: TableLimits,
+        limits: CleaningLimits,
         pace: &mut CleanerThrottle<'_>,
     ) -> Result<Option<CompactionStats>, StorageError> {
         let mut cleaning = log.cleaning(plan.dirty.clone(), self.clean_rules(limits), pace)?;
@@ -291,7 +293,7 @@ impl Cleaner<'_> {
         Ok(Some(done))
     }
 
-    fn clean_rules(&self, limits: TableLimits) -> CleanRules {
+    fn clean_rules(&self, limits: CleaningLimits) -> CleanRules {
         let state = self.0.lock();
         let producers = state.producers().iter().map(|producer| {
             let last = producer.last_batch.map(|batch| LastBatch::Data(batch.last_offset));
@@ -300,7 +302,7 @@ impl Cleaner<'_> {
         CleanRules {
             now: now(),
             delete_retention_ms: self.0.config.load().delete_retention_ms,
-            keeps_tombstones: !remote_part(&self.0.log()).is_empty(),
+            keeps_tombstones: limits.keeps_tombstones || !remote_part(&self.0.log()).is_empty(),
             producers: producers.collect(),
             table_bytes_max: limits.bytes_max,
             table_load_factor: limits.load_factor,

@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 use super::stalls::run_unless_stalled;
 use super::{LogDir, Partitions, maintain::millis};
 use crate::replica::log_dir::{Failure, File, Work};
-use crate::replica::partition::{CleanerGuard, CompactionStats, Partition, TableLimits};
+use crate::replica::partition::{CleanerGuard, CleaningLimits, CompactionStats, Partition};
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
@@ -78,10 +78,11 @@ impl Partitions {
         // Another cleaner thread may have locked this partition first.
         let Some(_cleaner_guard) = CleanerGuard::try_new(partition) else { return true };
         let properties = self.0.live.current();
-        let limits = TableLimits {
+        let limits = CleaningLimits {
             bytes_max: properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0).unsigned_abs()
                 / u64::from(threads.max(1)),
             load_factor: properties.real(&log::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
+            keeps_tombstones: self.assignment(partition).is_none_or(|it| it.isr.len() < it.replicas.len()),
         };
         let bytes_per_second =
             properties.real(&log::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND) / f64::from(threads.max(1));

@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use super::*;
 use crate::replica::log_dir::File;
 use crate::replica::partition::tests::UNCHECKED;
-use crate::replica::partition::{ProduceOptions, ReadRequest, TableLimits};
+use crate::replica::partition::{CleaningLimits, ProduceOptions, ReadRequest};
 
 mod activity;
 mod crashes;
@@ -148,7 +148,7 @@ async fn swap_that_fails_on_a_full_disk_closes_the_log_and_loses_nothing() {
         let plan = partition.cleaner().plan(crate::runtime::clock::now()).unwrap().unwrap();
         partition.flush().unwrap();
         partitions.write_recovery_points().unwrap();
-        let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
+        let limits = CleaningLimits { bytes_max: 1 << 20, load_factor: 0.9, keeps_tombstones: false };
         let compact = || {
             disk.inject_error(call, Some(Errno::NOSPC.raw_os_error()));
             let compacted = partition.cleaner().compact(&plan, limits, &mut |_| true);

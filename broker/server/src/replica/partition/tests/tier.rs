@@ -199,7 +199,11 @@ fn restored_log_keeps_its_remote_part_and_its_tombstones() {
         let plan = partition.cleaner().plan(now()).unwrap().unwrap();
         partition
             .cleaner()
-            .compact(&plan, TableLimits { bytes_max: 1 << 16, load_factor: 0.9 }, &mut |_| true)
+            .compact(
+                &plan,
+                CleaningLimits { bytes_max: 1 << 16, load_factor: 0.9, keeps_tombstones: false },
+                &mut |_| true,
+            )
             .unwrap();
     }
     assert_eq!((partition.clean(), offsets(&partition)), (Ok(0), [0, 3, 9]));

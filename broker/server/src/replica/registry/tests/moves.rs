@@ -120,7 +120,7 @@ async fn a_log_is_not_cleaned_while_it_moves_nor_copied_while_it_is_cleaned() {
     copy(&partitions);
     assert_eq!(partition.future().unwrap().lag(&partition), 20, "a cleaning is in progress");
     drop(cleaner_guard);
-    let limits = TableLimits { bytes_max: 1 << 20, load_factor: 0.9 };
+    let limits = CleaningLimits { bytes_max: 1 << 20, load_factor: 0.9, keeps_tombstones: false };
     assert_eq!(
         partition.cleaner().compact(&plan, limits, &mut |_| true).unwrap(),
         None,

@@ -146,7 +146,7 @@ async fn cleaner_continues_when_the_space_returns_after_a_dip() {
         disk.set_usable_bytes(MIB / 2);
         true
     };
-    let limits = TableLimits { bytes_max: MIB, load_factor: 0.9 };
+    let limits = CleaningLimits { bytes_max: MIB, load_factor: 0.9, keeps_tombstones: false };
     partition.cleaner().compact(&plan, limits, &mut fill_disk).unwrap_err();
     disk.set_usable_bytes(2 * MIB);
     assert!(partitions.compact_dirtiest(1, &CancellationToken::new()));

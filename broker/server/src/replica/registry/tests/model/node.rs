@@ -165,6 +165,26 @@ impl Node {
         });
     }
 
+    /// Runs `work` while the other replica is in sync, so that the cleaner can remove tombstones. The leader does not learn of that.
+    pub(super) fn in_sync<T>(partitions: &Partitions, work: impl FnOnce() -> T) -> T {
+        let before = partitions.0.hosted.load().image.clone();
+        let (mut image, topic_id) = (before.clone(), before.topic(TOPIC).unwrap().id.0);
+        let change = PartitionChangeRecord {
+            topic_id,
+            partition_id: 0,
+            isr: Some(vec![THIS.0, OTHER.0]),
+            ..Default::default()
+        };
+        image.replay(image.next_offset(), &change.into()).unwrap();
+        let set = |image| {
+            let mut hosted = (**partitions.0.hosted.load()).clone();
+            hosted.image = image;
+            partitions.0.hosted.store(Arc::new(hosted));
+        };
+        set(image);
+        (work(), set(before)).0
+    }
+
     /// Handles the pending AssignReplicasToDirs reports. A replica that is in no online directory loses its leadership.
     pub(super) fn run_controller(&mut self) {
         let topic_id = self.image.topic(TOPIC).unwrap().id;

@@ -37,7 +37,9 @@ impl Run {
             Operation::Retention => self.with_limit_check(|| self.apply_retention()),
             Operation::Compact => {
                 self.allow_cleaning();
-                self.with_limit_check(|| partitions.compact_dirtiest(1, &Default::default()));
+                self.with_limit_check(|| {
+                    super::Node::in_sync(&partitions, || partitions.compact_dirtiest(1, &Default::default()))
+                });
             }
             Operation::Upload => self.upload(),
             Operation::Offload => self.offload(),
