@@ -16,6 +16,7 @@ use crate::recovery::{await_output, run};
 use crate::retried::retry;
 use crate::tiered::fixture::{Tiered, recent};
 
+mod metadata;
 mod slow;
 
 const PAGE: &str = "operations/damage.md";

@@ -48,6 +48,7 @@ pub(crate) use voters::is_alone;
 
 mod clock;
 mod committed;
+mod damage;
 mod download;
 mod election_file;
 mod format;
@@ -84,6 +85,8 @@ enum Command {
     Bootstrap { epoch: LeaderEpoch, restored: Option<Vec<MetadataRecord>> },
     Survey { survey: Survey, blocked: Option<String> },
     View { view: oneshot::Sender<Option<(QuorumView, VoterSet)>> },
+    Files { files: oneshot::Sender<damage::Files> },
+    Repair,
     Stop { stopped: oneshot::Sender<()> },
 }
 
@@ -118,6 +121,8 @@ pub(crate) struct Identity {
     pub(crate) node_id: NodeId,
     /// The log directories for partitions.
     pub(crate) directories: Vec<Directory>,
+    /// The damage for which this start has replaced the metadata log.
+    pub(crate) replaced_for: Option<String>,
 }
 
 /// This node's view of the metadata quorum leader.
@@ -149,7 +154,7 @@ pub(crate) async fn start(
     let channels = worker::Channels { publisher: publisher.clone(), state, mailbox: commands.downgrade() };
     let (node_config, dir_status) = (config.clone(), dir.watch());
     let run = async move {
-        let worker = match open(node_config, disk, channels) {
+        let worker = match open(node_config, disk, channels).await {
             Ok((worker, identity)) => {
                 ready.send(Ok(identity)).ok();
                 worker

@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `scrub` | reads logs to find damage, slowly or on request |
+//! | `metadata` | does so for the metadata log |
 //! | `sources` | reads the other replicas and the bucket |
 //! | `plan` | chooses the source of each offset |
 //! | `rewrite` | inspects and rewrites the segments of one replica |
@@ -18,7 +19,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use milena_core::check_logs::{LostOffsets, ReplicaDamage};
-use milena_protocol::{NodeId, Offset};
+use milena_protocol::Offset;
 use milena_sync::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -27,6 +28,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::config::LiveProperties;
 use crate::object_storage::RemoteStorage;
+use crate::quorum::QuorumHandle;
 use crate::replica::log_dir::LogDir;
 use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
@@ -35,6 +37,7 @@ use crate::rpc::update_queue::Key;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
+mod metadata;
 pub(crate) mod plan;
 pub(crate) mod rewrite;
 mod scrub;
@@ -59,12 +62,13 @@ const HISTORY_MAX: usize = 100;
 
 /// The repairs and checks of a broker.
 pub(crate) struct Repairs {
-    node_id: NodeId,
+    quorum: QuorumHandle,
     partitions: Partitions,
     remote: Option<Arc<RemoteStorage>>,
     channel: BrokerChannel,
     failed: Mutex<BTreeMap<Key, Failed>>,
     history: Mutex<VecDeque<ReplicaDamage>>,
+    metadata_damage: Mutex<Option<ReplicaDamage>>,
     checks: scrub::Checks,
     pub(crate) repair_count: AtomicU64,
     pub(crate) scrubbed_bytes: AtomicU64,
@@ -81,14 +85,15 @@ struct Failed {
 
 impl Repairs {
     pub(crate) fn new(
-        node_id: NodeId,
+        quorum: QuorumHandle,
         partitions: Partitions,
         remote: Option<Arc<RemoteStorage>>,
         channel: BrokerChannel,
     ) -> Arc<Self> {
         let (failed, history, checks, repair_count, scrubbed_bytes) = Default::default();
         Arc::new(Self {
-            node_id,
+            quorum,
+            metadata_damage: Mutex::default(),
             partitions,
             remote,
             channel,
@@ -128,7 +133,9 @@ impl Repairs {
             );
         }
         let (this, live, tracker, stop) = (self.clone(), live.clone(), tasks.clone(), stop.clone());
-        let run = async move { futures::join!(this.run_checks(&tracker), this.sample_bucket(&live)) };
+        let run = async move {
+            futures::join!(this.run_checks(&tracker), this.sample_bucket(&live), this.scrub_metadata(&live))
+        };
         task::spawn_essential(
             "log checks",
             tasks.track_future(async move { _ = stop.run_until_cancelled(run).await }),
@@ -153,7 +160,7 @@ impl Repairs {
                     ..describe_chunk(&partition, &object)
                 }
             });
-        described.chain(chunks).collect()
+        described.chain(chunks).chain(self.metadata_damage.lock().clone()).collect()
     }
 
     pub(crate) fn history(&self) -> Vec<ReplicaDamage> {

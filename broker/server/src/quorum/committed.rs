@@ -24,7 +24,8 @@ impl CommittedFile {
     pub(super) fn open(disk: &dyn Disk, dir: &Path) -> anyhow::Result<(Self, Option<LogEnd>)> {
         let open = || -> std::io::Result<_> {
             let (file, mut line) = (disk.open(&dir.join(NAME), Open::Create)?, [0; checked_line::BYTES]);
-            if file.read_at(&mut line, 0)? == 0 {
+            // One failed read can be temporary. After two, the file counts as damaged, and a write can replace its sector.
+            if file.read_at(&mut line, 0).or_else(|_| file.read_at(&mut line, 0)).unwrap_or(0) == 0 {
                 // Allocate the block now, so that no commit needs free space.
                 file.write_all_at(&[&line], 0)?;
                 disk.sync_dir(dir)?;

@@ -15,6 +15,8 @@ use milena_protocol::{LeaderEpoch, NodeId, Uuid};
 use milena_storage::Disk;
 use serde::{Deserialize, Serialize};
 
+use super::damage::{corrupt, read_error};
+
 const NAME: &str = "quorum-state";
 const NO_NODE: i32 = -1;
 
@@ -59,22 +61,27 @@ impl ElectionFile {
     pub(super) fn read(&self) -> anyhow::Result<ElectionState> {
         let text = match self.disk.read(&self.path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(ElectionState::default()),
-            contents => contents.with_context(|| format!("read {}", self.path.display()))?,
+            contents => contents.map_err(|error| read_error(&self.path, error))?,
         };
         let contents: Contents =
-            serde_json::from_slice(&text).with_context(|| format!("{} is damaged", self.path.display()))?;
+            serde_json::from_slice(&text).map_err(|error| corrupt(&self.path, 0, error))?;
         let version = contents.data_version;
         ensure!((0..=1).contains(&version), "{}: unsupported data_version {version}", self.path.display());
         // Version 0 has no directory id.
         let directory_id = contents.voted_directory_id.as_deref().map_or(Some(Uuid::nil()), from_base64);
-        let directory_id = directory_id
-            .with_context(|| format!("{} has an invalid votedDirectoryId", self.path.display()))?;
+        let directory_id = directory_id.ok_or_else(|| corrupt(&self.path, 0, "invalid votedDirectoryId"))?;
         let known = |id: i32| Some(NodeId(id)).filter(|id| id.0 != NO_NODE);
         Ok(ElectionState {
             epoch: LeaderEpoch(contents.leader_epoch),
             leader: known(contents.leader_id),
             voted: known(contents.voted_id).map(|id| ReplicaKey { id, directory_id }),
         })
+    }
+
+    /// Fails if the file is missing or damaged.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        self.disk.check_exists(&self.path).map_err(|error| read_error(&self.path, error))?;
+        self.read().map(drop)
     }
 
     /// Replaces the file and syncs it to disk. With static voters, the file also lists `voters`.

@@ -54,7 +54,7 @@ pub(crate) struct Directory {
 }
 
 /// The formatted log directories.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct LogDir {
     /// The `meta.properties` of the directory that holds the metadata log.
     pub(super) meta: MetaProperties,

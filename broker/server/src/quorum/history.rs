@@ -54,7 +54,6 @@ impl DescribeHistoryResponse {
 pub(crate) struct LocalHistory(pub(super) watch::Receiver<ReplicaState>);
 
 impl LocalHistory {
-    #[cfg(test)]
     pub(crate) fn empty() -> Self {
         Self(watch::Sender::default().subscribe())
     }

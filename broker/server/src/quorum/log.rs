@@ -26,6 +26,7 @@ use milena_protocol::records::{BatchBuilder, ControlRecordType, RecordBatch, bat
 use milena_protocol::{LeaderEpoch, Message, NodeId, Offset, Timestamp};
 use milena_storage::{AssignedBatch, Disk, Log, LogConfig, LogOpenOptions, ReadLimits};
 
+use super::damage::{Files, corrupt};
 use super::election_file::ElectionFile;
 use super::snapshot::{Contents, Snapshot, control_records, metadata_records, push_record, push_voters};
 use super::snapshots::{Limits, Snapshots, WrittenSnapshot};
@@ -46,7 +47,7 @@ type VoterSets = Vec<(Offset, VoterSet)>;
 /// The metadata log.
 #[derive(Debug)]
 pub(super) struct MetadataLog {
-    log: Log,
+    log: Arc<Log>,
     unsynced: Unsynced,
     pub(super) snapshots: Snapshots,
     /// Records to be written as one batch with the next flush.
@@ -94,7 +95,7 @@ impl MetadataLog {
         }
         snapshots.reconcile(&log)?;
         Ok(Self {
-            log,
+            log: Arc::new(log),
             unsynced,
             snapshots,
             pending: BatchBuilder::default(),
@@ -177,7 +178,7 @@ impl MetadataLog {
         }
         let limits = ReadLimits { end_offset: end, bytes_max: REPLAY_READ_BYTES, at_least_one: true };
         let bytes = self.log.read(next, limits)?.into_bytes().context("read the metadata log")?;
-        ensure!(!bytes.is_empty(), "the metadata log has no batch at offset {next}");
+        ensure!(!bytes.is_empty(), corrupt(self.log.dir(), 0, format!("no batch has offset {next}")));
         Ok(Some(bytes))
     }
 
@@ -401,6 +402,14 @@ impl MetadataLog {
     /// Deletes the oldest snapshots and the log segments that they cover, as required by the retention limits.
     pub(super) fn clean(&mut self, now: Timestamp) -> anyhow::Result<()> {
         self.snapshots.clean(&self.log, now)
+    }
+
+    pub(super) fn files(&self, disk: Arc<dyn Disk>) -> Files {
+        Files {
+            disk,
+            log: self.log.clone(),
+            snapshot: self.snapshots.latest().map(|id| self.snapshots.path(id)),
+        }
     }
 
     /// Flushes the log and its indexes to disk.

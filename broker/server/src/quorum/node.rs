@@ -98,6 +98,8 @@ pub(super) struct Node {
     /// `None` without backups, and until this node has caught up once: the batches before that can have any age.
     leader_clock: Option<LeaderClock>,
     election_file: ElectionFile,
+    /// The contents of that file.
+    election: ElectionState,
     committed_file: CommittedFile,
     pending_replies: VecDeque<PendingReply>,
     download: Option<Download>,
@@ -125,13 +127,22 @@ impl Node {
         let (mut loader, history) = log.open_state()?;
         let (committed_file, committed) = CommittedFile::open(&*disk, &dir.metadata)?;
         committed.map_or(Ok(()), |committed| log.replay_stored(&mut loader, committed))?;
-        let committed = loader.current().next_offset();
+        let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
+        let election = election_file.read()?;
+        // Damage to the last batch looks like a partial write, and a missing file like one that was never written.
+        let is_incomplete =
+            committed.is_some_and(|it| it.offset > log.end().offset || it.epoch > election.epoch);
+        if is_incomplete && !has_new_log {
+            tracing::warn!(
+                "the metadata log or quorum-state is incomplete; this node restricts its votes until it has caught up"
+            );
+            new_log::mark(&*disk, &dir.metadata)?;
+        }
+        let (has_new_log, committed) = (has_new_log || is_incomplete, loader.current().next_offset());
         let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
         let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
-        let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
         let history = VoterHistory::new(base, history.recorded);
         let settings = Settings { has_new_log, committed, ..settings(&config, dir.meta.directory_id) };
-        let election = election_file.read()?;
         let half = u64::try_from(seed >> 64).expect("the upper half has 64 bits");
         let raft = Raft::new(settings, election, log.end(), history, half);
         Ok(Self {
@@ -147,6 +158,7 @@ impl Node {
             first_fetch_epoch: None,
             leader_clock: None,
             election_file,
+            election,
             committed_file,
             pending_replies: VecDeque::new(),
             download: None,
@@ -301,7 +313,7 @@ impl Node {
             Output::Persist(state) => self.persist(state)?,
             Output::Send { id, to, request } => self.actions.push(Action::Send { id, to, request }),
             Output::Respond { call_id, response } => {
-                let response = serve::fill(response, &self.log, &*self.disk, &self.config)?;
+                let response = serve::fill(response, self)?;
                 self.actions.push(Action::Respond { call_id, response });
             }
             Output::Lead { epoch, voters, granting } => {
@@ -349,7 +361,16 @@ impl Node {
         Ok(())
     }
 
-    fn persist(&self, state: ElectionState) -> anyhow::Result<()> {
+    /// Replaces the damaged files with the state in memory.
+    pub(super) fn repair(&mut self) -> anyhow::Result<()> {
+        if self.has_metadata() {
+            self.log.snapshots.replace_all();
+        }
+        self.persist(self.election)
+    }
+
+    fn persist(&mut self, state: ElectionState) -> anyhow::Result<()> {
+        self.election = state;
         self.election_file.write(&state, self.raft.voters())
     }
 

@@ -8,11 +8,11 @@ use milena_storage::Disk;
 
 use super::format::LogDir;
 use super::node::Node;
-use super::{Identity, history, survey, worker};
+use super::{Identity, damage, history, survey, worker};
 use crate::config::Config;
 
 /// Opens the replica and runs its first step. In a single-node quorum, the node is the leader when this returns.
-pub(super) fn open(
+pub(super) async fn open(
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
     channels: worker::Channels,
@@ -20,12 +20,13 @@ pub(super) fn open(
     let mut dir = LogDir::open(&config, &disk, worker::now())?;
     dir.renew_stamps(&*disk, &config.metadata_dir)?;
     let seed = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
+    let (mut node, replaced_for) = open_node(&config, &disk, &dir, seed).await?;
     let identity = Identity {
         cluster_id: dir.meta.cluster_id.as_str().into(),
         node_id: config.node_id,
-        directories: dir.directories.clone(),
+        directories: dir.directories,
+        replaced_for,
     };
-    let mut node = Node::open(config, disk, dir, seed, worker::now())?;
     if node.log.end().offset > Offset::ZERO && !node.config.restore_settings()?.is_automatic() {
         tracing::warn!(
             "restore.from, restore.timeline and restore.time apply only to a cluster without metadata; remove them after a restore"
@@ -50,4 +51,26 @@ pub(super) fn open(
     }
     worker.execute_actions();
     Ok((worker, identity))
+}
+
+/// Also returns [`Identity::replaced_for`].
+async fn open_node(
+    config: &Arc<Config>,
+    disk: &Arc<dyn Disk>,
+    dir: &LogDir,
+    seed: u128,
+) -> anyhow::Result<(Node, Option<String>)> {
+    let open = || Node::open(config.clone(), disk.clone(), dir.clone(), seed, worker::now());
+    let is_damage = |error: &anyhow::Error| damage::is_damage(error, &dir.metadata);
+    // One failed read can be temporary.
+    let error = match open().or_else(|error| if is_damage(&error) { open() } else { Err(error) }) {
+        Err(error) if is_damage(&error) => error,
+        opened => return Ok((opened?, None)),
+    };
+    if !damage::has_other_copy(config, &**disk, dir).await? {
+        return Err(error.context("the metadata log is damaged, and no running controller has its records; see docs/operations/damage.md"));
+    }
+    let reason = format!("{error:#}");
+    damage::set_aside(config, &**disk, dir, &reason)?;
+    Ok((open()?, Some(reason)))
 }

@@ -7,31 +7,55 @@ use milena_protocol::{ErrorCode, Offset};
 use milena_storage::Disk;
 use milena_storage::disk::Open;
 
+use super::damage::is_damage;
 use super::log::MetadataLog;
-use crate::config::Config;
+use super::node::Node;
+use super::snapshot;
 
-/// Reads the records or the snapshot chunk that a response refers to, and adds them to the response.
-pub(super) fn fill(
-    response: PeerResponse,
-    log: &MetadataLog,
-    disk: &dyn Disk,
-    config: &Config,
-) -> anyhow::Result<PeerResponse> {
-    let bytes_max = |key| usize::try_from(config.properties.int(key)).unwrap_or(1);
+/// Reads the records or the snapshot chunk that a response refers to, and adds them to the response. If they are damaged, the
+/// follower retries until it gets the snapshot that replaces them.
+pub(super) fn fill(response: PeerResponse, node: &mut Node) -> anyhow::Result<PeerResponse> {
+    let (log, disk, dir) = (&mut node.log, &*node.disk, &node.dir.metadata);
+    let bytes_max = |key| usize::try_from(node.config.properties.int(key)).unwrap_or(1);
     Ok(match response {
-        PeerResponse::Fetch { status: response, high_watermark, content: FetchContent::ReadFrom(from) } => {
-            let bytes = log.read_flushed(from, bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES))?;
-            PeerResponse::Fetch { status: response, high_watermark, content: FetchContent::Records(bytes) }
+        PeerResponse::Fetch { mut status, high_watermark, content: FetchContent::ReadFrom(from) } => {
+            let bytes = match log.read_flushed(from, bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES)) {
+                Err(error) if is_damage(&error, dir) && from < node.raft.committed() => {
+                    report(log, &error);
+                    status.error = ErrorCode::KafkaStorageError;
+                    Bytes::new()
+                }
+                read => read?,
+            };
+            PeerResponse::Fetch { status, high_watermark, content: FetchContent::Records(bytes) }
         }
         PeerResponse::Snapshot(response, Some(chunk)) => {
-            let bytes_max = bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES);
-            match read_chunk(disk, log, &chunk, bytes_max) {
+            let begins_latest = chunk.position == 0 && log.snapshots.latest() == Some(chunk.id);
+            let read = match begins_latest.then(|| snapshot::check(disk, &log.snapshots.path(chunk.id))) {
+                Some(Err(error)) if is_damage(&error, dir) => {
+                    report(log, &error);
+                    Err(ErrorCode::SnapshotNotFound)
+                }
+                _ => read_chunk(
+                    disk,
+                    log,
+                    &chunk,
+                    bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES),
+                ),
+            };
+            match read {
                 Ok(chunk) => PeerResponse::Snapshot(response, Some(chunk)),
                 Err(error) => PeerResponse::Snapshot(ResponseStatus { error, ..response }, None),
             }
         }
         response => response,
     })
+}
+
+fn report(log: &mut MetadataLog, error: &anyhow::Error) {
+    if log.snapshots.replace_all() {
+        tracing::warn!(%error, "the metadata log is damaged; replacing it with a snapshot");
+    }
 }
 
 /// Reads a chunk of a snapshot. The initial snapshot, which contains only the first voters, cannot be fetched.

@@ -30,6 +30,7 @@ use milena_protocol::{LeaderEpoch, Message, Offset, Timestamp};
 use milena_storage::Disk;
 use milena_storage::disk::Open;
 
+use super::damage::{corrupt, read_error};
 use super::voters;
 
 /// File name suffix of a snapshot.
@@ -144,12 +145,34 @@ pub(super) fn push_record(builder: &mut BatchBuilder, record: &MetadataRecord, l
 pub(super) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Snapshot>> {
     let contents = match disk.read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        contents => contents.with_context(|| format!("read {}", path.display()))?,
+        contents => contents.map_err(|error| read_error(path, error))?,
     };
+    let contents = Bytes::from(contents);
+    check_batches(path, contents.clone())?;
     let mut position = 0;
-    parse(contents.into(), &mut position)
+    parse(contents, &mut position)
         .map(Some)
         .with_context(|| format!("{} is damaged at byte {position}", path.display()))
+}
+
+/// Fails if the file on the disk is damaged. Decodes no metadata records.
+pub(super) fn check(disk: &dyn Disk, path: &Path) -> anyhow::Result<()> {
+    let read = disk.open(path, Open::Existing).and_then(|file| {
+        let mut contents = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
+        file.read_uncached(&mut contents, 0).map(|_| contents)
+    });
+    check_batches(path, read.map_err(|error| read_error(path, error))?.into())
+}
+
+fn check_batches(path: &Path, contents: Bytes) -> anyhow::Result<()> {
+    let (mut position, mut has_footer) = (0, false);
+    for batch in batches(contents) {
+        let batch =
+            batch.and_then(|it| it.check_crc().map(|()| it)).map_err(|it| corrupt(path, position, it))?;
+        has_footer = control_records(&batch)?.iter().any(|it| it.1 == ControlRecordType::SnapshotFooter);
+        position += batch.size_bytes();
+    }
+    if has_footer { Ok(()) } else { Err(corrupt(path, position, "the snapshot has no footer").into()) }
 }
 
 /// Decodes a snapshot. After an error, `position` is the start of the damaged batch.

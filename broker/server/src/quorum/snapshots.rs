@@ -22,10 +22,13 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::disk::Open;
 use milena_storage::{Disk, Log};
 
+use super::damage::corrupt;
 use super::snapshot::{self, Snapshot};
 
 /// Number of bytes to read to get the first batch of a snapshot.
 const FIRST_BATCH_BYTES: usize = 4096;
+/// The shortest time between a snapshot and one for a repair, which can keep failing on a full disk.
+const REPAIR_INTERVAL_MS: i64 = 1_000;
 
 /// Snapshot frequency and retention settings.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +82,11 @@ pub(super) struct Snapshots {
     uncovered_bytes: u64,
     /// The time when the last snapshot was started. Before the first snapshot of this process, the time of startup.
     last_begun: Timestamp,
+    /// True from the report of damage until the next snapshot begins, and from then until that snapshot is written.
+    is_damaged: bool,
+    is_replacing: bool,
+    /// The files below this offset may be damaged, and are deleted regardless of the retention.
+    start_min: Offset,
 }
 
 impl Snapshots {
@@ -100,7 +108,17 @@ impl Snapshots {
             }
         }
         let dir = dir.to_owned();
-        Ok(Self { disk, dir, limits, files, uncovered_bytes: 0, last_begun: now })
+        Ok(Self {
+            disk,
+            dir,
+            limits,
+            files,
+            uncovered_bytes: 0,
+            last_begun: now,
+            is_damaged: false,
+            is_replacing: false,
+            start_min: Offset::ZERO,
+        })
     }
 
     /// Returns the id of the latest snapshot.
@@ -127,8 +145,11 @@ impl Snapshots {
         let start = log.start_offset();
         ensure!(
             start <= latest,
-            "{} starts at offset {start}, but no snapshot covers the earlier records",
-            self.dir.display()
+            corrupt(
+                &self.dir,
+                0,
+                format!("it starts at offset {start}, but no snapshot covers the earlier records")
+            )
         );
         if latest > log.end_offset() {
             log.truncate_fully(latest)?;
@@ -146,10 +167,18 @@ impl Snapshots {
         self.uncovered_bytes = self.limits.bytes_between;
     }
 
+    /// Makes a snapshot due that replaces all older files. Returns false if it was due already.
+    pub(super) fn replace_all(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_damaged, true)
+    }
+
     /// Returns when the next snapshot is due, or `None` if there are no new records.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         if self.uncovered_bytes >= self.limits.bytes_between {
             return Some(self.last_begun);
+        }
+        if self.is_damaged {
+            return Some(self.last_begun.plus_ms(REPAIR_INTERVAL_MS));
         }
         let interval = self.limits.interval_ms.filter(|_| self.uncovered_bytes > 0)?;
         Some(Timestamp(self.last_begun.0.saturating_add(interval)))
@@ -159,15 +188,22 @@ impl Snapshots {
     pub(super) fn on_started(&mut self, now: Timestamp) {
         self.uncovered_bytes = 0;
         self.last_begun = now;
+        self.is_replacing |= std::mem::take(&mut self.is_damaged);
     }
 
     /// Records that a snapshot was written to disk.
     pub(super) fn on_written(&mut self, WrittenSnapshot { id, size_bytes, last_contained }: WrittenSnapshot) {
         self.files.insert((id.offset, id.epoch), File { size_bytes, last_contained });
+        if std::mem::take(&mut self.is_replacing) {
+            self.start_min = id.offset;
+        }
     }
 
     /// Deletes the snapshots that exceed the retention limits and advances the log start to the oldest remaining snapshot.
     pub(super) fn clean(&mut self, log: &Log, now: Timestamp) -> anyhow::Result<()> {
+        if self.start_min > log.start_offset() {
+            log.advance_start(self.start_min)?;
+        }
         // A local snapshot can complete after a fetched one has replaced the log.
         self.delete_before(log.start_offset())?;
         while let Some((oldest, next)) = self.oldest_two() {
@@ -215,7 +251,8 @@ fn measure(disk: &dyn Disk, path: &Path) -> anyhow::Result<File> {
     let measured = || -> std::io::Result<File> {
         let file = disk.open(path, Open::Existing)?;
         let mut first = vec![0; FIRST_BATCH_BYTES];
-        let read = file.read_at(&mut first, 0)?;
+        // Only the latest snapshot must be readable. Any other one then counts as expired.
+        let read = file.read_at(&mut first, 0).unwrap_or(0);
         first.truncate(read);
         Ok(File { size_bytes: file.len()?, last_contained: snapshot::last_contained(first.into()) })
     };

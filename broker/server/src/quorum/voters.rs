@@ -90,6 +90,13 @@ pub(super) fn bootstrap(config: &Config) -> Vec<Address> {
     bootstrap.iter().map(|(host, port)| Address { host: host.clone(), port: *port }).collect()
 }
 
+/// Returns the configured addresses of the other controllers.
+pub(super) fn other_controllers(config: &Config) -> Vec<Address> {
+    let voters = configured(config).voters.into_iter().filter(|it| it.key.id != config.node_id);
+    let all = voters.flat_map(|it| it.endpoints).map(|it| it.address).chain(bootstrap(config));
+    all.filter(|it| config.controller_listener().is_none_or(|own| !is_own(own, it))).collect()
+}
+
 /// Returns the voters of a new quorum: the configured initial controllers, with directory ids derived from the cluster id. If no
 /// other node is configured, this node is the only voter. The set is empty if this node joins an existing quorum.
 pub(super) fn initial(config: &Config, cluster_id: &str, directory_id: Uuid) -> VoterSet {

@@ -189,6 +189,8 @@ impl Worker {
                 self.node.step(now(), Input::Deadline)?;
             }
             Command::View { view } => drop(view.send(self.node.view(now()))),
+            Command::Files { files } => drop(files.send(self.node.log.files(self.node.disk.clone()))),
+            Command::Repair => _ = unless_full(self.node.repair())?,
             Command::Stop { stopped } => {
                 self.stopping = Some((stopped, Instant::now() + HANDOVER_TIMEOUT));
                 self.node.step(now(), Input::Resign)?;

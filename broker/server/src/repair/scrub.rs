@@ -14,8 +14,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::TaskTracker;
 
 use super::rewrite::Worker;
-use super::{Repairs, describe};
+use super::{Repairs, describe, metadata};
 use crate::config::LiveProperties;
+use crate::quorum::wire::METADATA_TOPIC;
 use crate::replica::log_dir::LogDir;
 use crate::replica::partition::Partition;
 use crate::rpc::update_queue::Key;
@@ -53,6 +54,10 @@ impl Repairs {
                 self.checks.pending.lock().insert(it.id(), (it.size_bytes(), true));
             }
         });
+        self.checks
+            .pending
+            .lock()
+            .extend(topic.is_none_or(|it| it == METADATA_TOPIC).then_some((metadata::ID, (0, true))));
         self.checks.requested.notify_one();
     }
 
@@ -63,7 +68,10 @@ impl Repairs {
             |all: Vec<ReplicaDamage>| all.into_iter().filter(|it| is_selected(&it.topic)).collect();
         // A log is pending until its damage is known, and damaged until its repair has ended. So read them in this order.
         let mut pending = self.checks.pending.lock().clone();
-        pending.retain(|id, _| self.find(*id).is_some_and(|it| is_selected(it.topic())));
+        pending.retain(|id, _| {
+            *id == metadata::ID && is_selected(METADATA_TOPIC)
+                || self.find(*id).is_some_and(|it| is_selected(it.topic()))
+        });
         let mut unavailable: Vec<_> = self.checks.errors.lock().values().cloned().collect();
         unavailable.extend(self.partitions.unavailable().into_iter().map(|it| ReplicaDamage {
             topic: it.key.topic.into(),
@@ -91,6 +99,9 @@ impl Repairs {
                 self.checks.requested.notified().await;
                 continue;
             };
+            if id == metadata::ID {
+                self.check_metadata().await;
+            }
             for _ in 0..CHECK_ATTEMPTS_MAX {
                 let Some(partition) = self.find(id) else { break };
                 let worker = Worker { partition, tasks: tasks.clone() };
@@ -196,7 +207,7 @@ impl Repairs {
 }
 
 /// Waits for the time that `bytes` take. A new rate applies at once.
-async fn throttle(live: &LiveProperties, bytes: u64) {
+pub(super) async fn throttle(live: &LiveProperties, bytes: u64) {
     let (begun, mut properties) = (Instant::now(), live.subscribe());
     loop {
         let rate = properties.borrow_and_update().long(&LOG_SCRUB_BYTES_PER_SECOND);

@@ -101,8 +101,12 @@ impl<'a> Copies<'a> {
 
     fn replicas(&self) -> Vec<NodeId> {
         let Some(assigned) = &self.assigned else { return Vec::new() };
-        let mut nodes: Vec<_> =
-            assigned.replicas.iter().copied().filter(|it| *it != self.repairs.node_id).collect();
+        let mut nodes: Vec<_> = assigned
+            .replicas
+            .iter()
+            .copied()
+            .filter(|it| *it != self.repairs.quorum.identity().node_id)
+            .collect();
         nodes.sort_by_key(|it| (*it != assigned.leader, !assigned.isr.contains(it)));
         nodes
     }
@@ -156,7 +160,7 @@ impl Sources for Copies<'_> {
     }
 
     fn is_in_sync(&self) -> bool {
-        self.assigned.as_ref().is_some_and(|it| it.isr.contains(&self.repairs.node_id))
+        self.assigned.as_ref().is_some_and(|it| it.isr.contains(&self.repairs.quorum.identity().node_id))
     }
 }
 

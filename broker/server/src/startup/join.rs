@@ -84,12 +84,12 @@ impl Broker {
             self.partitions.await_loss_reports(&self.quorum).await;
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
-            self.repairs.start(&self.live, tasks, stop);
             if let Some(remote) = &self.remote {
                 remote.maintain(self.partitions.clone(), stop.clone());
             }
             self.maintain_coordinators(stop);
         }
+        self.repairs.start(&self.live, tasks, stop);
         Ok(())
     }
 

@@ -92,7 +92,7 @@ impl Broker {
                 leader_liveness: Arc::default(),
                 throttles: Throttles::new(&live),
                 quotas: Quotas::new(&config.properties),
-                repairs: Repairs::new(config.node_id, partitions.clone(), remote.clone(), channel()),
+                repairs: Repairs::new(quorum.clone(), partitions.clone(), remote.clone(), channel()),
                 mirrors: Mirrors::new(partitions.clone()),
                 live,
                 disk_io,

@@ -100,6 +100,11 @@ impl Checkpoints {
         self.versions[file as usize] != self.written[file as usize]
     }
 
+    /// Makes the next write replace each file, even if no line has changed.
+    pub(crate) fn mark_stale(&mut self) {
+        self.versions = self.versions.map(|it| it + 1);
+    }
+
     pub(crate) fn set(&mut self, file: File, key: &PartitionKey, offset: Offset) {
         let before = self.offset(file, key).unwrap_or(Offset::NONE);
         if offset == before {

@@ -1,0 +1,67 @@
+//! Damage to the metadata log.
+
+use super::*;
+
+/// Damages the first batch, which is a leader change.
+fn damage_log(node: &Node) -> PathBuf {
+    let path = node.dir().join(format!("data/__cluster_metadata-0/{:020}.log", 0));
+    damage(&path, |_| 70);
+    path
+}
+
+fn stray_count(node: &Node) -> usize {
+    fs::read_dir(node.dir().join("data"))
+        .unwrap()
+        .filter(|it| it.as_ref().unwrap().file_name().to_string_lossy().ends_with("-stray"))
+        .count()
+}
+
+#[test]
+fn node_with_a_damaged_log_copies_it_from_the_others() {
+    let mut cluster = stopped(3);
+    damage_log(cluster.node(1));
+    cluster.start_all().unwrap();
+    assert_reads(&cluster, 0..END);
+    assert_eq!(cluster.nodes().iter().map(stray_count).collect::<Vec<_>>(), [1, 0, 0]);
+}
+
+#[test]
+fn nodes_keep_their_logs_if_all_are_damaged() {
+    let mut cluster = stopped(2);
+    let paths: Vec<_> = cluster.nodes().iter().map(damage_log).collect();
+    let contents = || paths.iter().map(|it| fs::read(it).unwrap()).collect::<Vec<_>>();
+    let before = contents();
+    cluster.launch_all().unwrap();
+    eventually("the errors", TIMEOUT, || {
+        cluster
+            .nodes()
+            .iter()
+            .all(|node| node.lines().iter().any(|it| it.contains("no running controller has its records")))
+            .then_some(())
+    });
+    assert!(contents() == before);
+}
+
+#[test]
+fn check_repairs_the_log_of_the_only_node_from_its_memory() {
+    let mut cluster = stopped(1);
+    cluster.start_all().unwrap();
+    damage_log(cluster.node(1));
+    let output = run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap();
+    assert!(output.contains("__cluster_metadata-0"), "{output}");
+    cluster.kill_all();
+    cluster.start_all().unwrap();
+    assert_reads(&cluster, 0..END);
+}
+
+#[test]
+fn empty_node_gets_a_snapshot_instead_of_the_damaged_records_of_the_leader() {
+    let mut cluster = stopped(3);
+    fs::remove_dir_all(cluster.node(3).dir().join("data/__cluster_metadata-0")).unwrap();
+    [1, 2].into_iter().for_each(|id| cluster.launch(id).unwrap());
+    [1, 2].into_iter().for_each(|id| cluster.await_brokers(id, &[1, 2]));
+    [1, 2].into_iter().for_each(|id| _ = damage_log(cluster.node(id)));
+    cluster.launch(3).unwrap();
+    cluster.await_all();
+    assert_reads(&cluster, 0..END);
+}
