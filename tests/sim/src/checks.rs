@@ -94,9 +94,7 @@ impl Checks {
                 self.fencing.image(nodes, &newest);
             }
             let replicas = inspector.replicas();
-            if !replicas.is_empty() {
-                node.follow_damage(&inspector);
-            }
+            node.follow_damage(&inspector);
             self.transactions.stable(node, &replicas, history, written);
             // Few steps change a replica.
             if self.replicas.get(&(node.id, node.process)) != Some(&replicas) {

@@ -10,7 +10,7 @@ mod damage;
 mod faulty;
 mod injector;
 
-pub(crate) use damage::{damage_file, damage_record};
+pub(crate) use damage::{damage_file, damage_in, damage_recent_file, damage_record};
 pub(crate) use faulty::FaultyDisk;
 pub(crate) use injector::{Blocked, Call, Full, Hang, Injector};
 

@@ -193,8 +193,9 @@ impl Faults {
         for at in 0..self.count() {
             let ended = self.node(at, |node| node.ended().filter(|_| node.is_up));
             let Some(end) = ended else { continue };
-            let (is_leaving, had_errors) =
-                self.node(at, |node| (node.is_stopping, node.injector.had_errors()));
+            let (is_leaving, had_errors) = self.node(at, |node| {
+                (node.is_stopping, node.injector.had_errors() || node.has_damaged_metadata())
+            });
             match end {
                 Ok(()) => occur(Feature::CleanStops, "clean exits"),
                 Err(_) if had_errors => count("ends for a failed disk", 1),

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use milena_broker::{Config, inspect};
+use milena_core::metadata::topic_name::CLUSTER_METADATA;
 use milena_sim_runtime::{HostId, Random, State, task};
 use milena_storage::disk::Volume;
 use milena_storage::{Disk, MemDisk, Survival};
@@ -141,6 +142,10 @@ impl Node {
     /// Returns true if the node may lack records although the metadata lists its replicas as in sync.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.injector.is_in_doubt() || !matches!(*self.damage.borrow(), LogDamage::None)
+    }
+
+    pub(crate) fn has_damaged_metadata(&self) -> bool {
+        matches!(&*self.damage.borrow(), LogDamage::Inflicted { topic, .. } if topic == CLUSTER_METADATA)
     }
 
     /// Requests a clean shutdown.

@@ -40,6 +40,7 @@ use crate::writes::Writes;
 use crate::{Flaw, consumers, share_consumers, streams_members};
 
 mod backup;
+mod damage;
 mod mirror;
 mod mistakes;
 mod stalled_leader;
@@ -124,7 +125,7 @@ async fn run_faults(seed: u64, flaw: Option<Flaw>, switches: &Switches) -> Histo
         if let Some(backup) = &backup {
             backup.catch_up(&mut faults).await;
         }
-        damage_healed_logs(&nodes, &workload, &mut faults).await;
+        damage::after_faults(&nodes, &workload, seed, &mut faults).await;
         end(&nodes, &client, running, &mut faults).await.then(|| {
             checks::at_end(&nodes.borrow(), &history, &partitions);
             transactions::at_end(&nodes.borrow(), &history, &txn_partitions, &ledger);
@@ -211,20 +212,6 @@ fn plan_workload(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &H
     };
     tracing::info!(features = features.names(), ?topics, "simulation: storage workload");
     Workload { features, topics, model: Model::new(history.clone()), background: BackgroundWork::default() }
-}
-
-/// Damage needs a healthy cluster, which is rare between the other faults.
-async fn damage_healed_logs(nodes: &Nodes, workload: &Workload, faults: &mut Faults) {
-    if workload.features.has(Feature::Damage)
-        && eventually(RECOVERY_TIMEOUT, faults, || Faults::tolerates_data_loss(&nodes.borrow())).await
-    {
-        if workload.features.has(Feature::SyncedWrites) {
-            faults.damage(0).await
-        } else {
-            faults.damage_replicas()
-        }
-        faults.heal().await;
-    }
 }
 
 async fn verify_storage(

@@ -57,6 +57,35 @@ pub(crate) fn damage_file(
     damage(disk, &path, *random.pick(&FileDamage::ALL)?, random.below(1 << 20))
 }
 
+/// Damages a file of partition 0 of `topic` that is not part of a sealed segment.
+pub(crate) fn damage_recent_file(disk: &MemDisk, topic: &str, random: &mut Random) -> Option<()> {
+    let dir = partition_dir(disk, topic, 0);
+    let active = segments_of(disk, &dir).pop()?;
+    let paths = ["log", "index", "timeindex", "snapshot"].map(|it| active.with_extension(it));
+    let paths = [&paths[..], &[dir.join("leader-epoch-checkpoint")]].concat();
+    let (path, kind) = (random.pick(&paths)?, *random.pick(&FileDamage::ALL)?);
+    // After a kill, nothing on the disk shows that the newest records ever existed.
+    let removes_end = *path == active && matches!(kind, FileDamage::Cut | FileDamage::Deleted);
+    damage(disk, path, if removes_end { FileDamage::Flipped } else { kind }, random.below(1 << 20))
+}
+
+/// Damages a file in `dir` whose name `is_selected`.
+pub(crate) fn damage_in(
+    disk: &MemDisk,
+    dir: &Path,
+    is_selected: impl Fn(&str) -> bool,
+    random: &mut Random,
+) -> Option<()> {
+    let mut files = disk.list(dir).ok()?;
+    files.retain(|it| it.size_bytes > 0 && is_selected(&it.name));
+    damage(
+        disk,
+        &dir.join(&random.pick(&files)?.name),
+        *random.pick(&FileDamage::ALL)?,
+        random.below(1 << 20),
+    )
+}
+
 fn damage(disk: &MemDisk, path: &Path, kind: FileDamage, position: u64) -> Option<()> {
     disk.damage(path, kind, position as usize).then(|| {
         tracing::info!(path = %path.display(), ?kind, position, "simulation: file damaged");

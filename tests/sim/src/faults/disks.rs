@@ -8,12 +8,16 @@
 //! | one call, or every call of one kind, fails with EIO | while all replicas are in sync | with a restart |
 //! | a byte of a log changes while its broker is down | while all replicas are in sync | with log recovery or a repair |
 //! | a file of a log is damaged on two of three replicas | while all replicas are in sync | with a repair |
+//! | a checkpoint file or a file of the metadata log is damaged | while all replicas are in sync | with a repair or a restart |
+
+use std::path::Path;
 
 use libc::{EIO, EMFILE, ENOSPC};
+use milena_core::metadata::topic_name::CLUSTER_METADATA;
 
 use super::{Faults, Undo};
 use crate::counters::count;
-use crate::disk::{Call, Full, damage_file, damage_record};
+use crate::disk::{Call, DATA, Full, damage_file, damage_in, damage_recent_file, damage_record};
 use crate::features::Feature;
 use crate::node::LogDamage;
 
@@ -33,6 +37,7 @@ impl Faults {
         match self.random.below(9) {
             0 if self.features.has(Feature::Stalls) => self.stall(at),
             1 if self.features.has(Feature::SyncedWrites) => self.lose_power_everywhere().await,
+            2 if self.features.has(Feature::Damage) => self.damage_metadata().await,
             _ => {}
         }
     }
@@ -95,6 +100,9 @@ impl Faults {
             let inflicted = match is_coordinator {
                 _ if damaged == wanted => break,
                 true => damage_record(&node.disk, topic, &mut self.random),
+                false if damaged == 0 && self.random.one_in(4) => {
+                    damage_recent_file(&node.disk, topic, &mut self.random)
+                }
                 false => damage_file(&node.disk, topic, damaged > 0, &mut self.random),
             };
             if inflicted.is_some() {
@@ -104,6 +112,33 @@ impl Faults {
             }
         }
         count("logs damaged on two replicas", u64::from(damaged == 2));
+    }
+
+    /// Damages a checkpoint file or the metadata log of one node. Half of the nodes are killed before they can find that.
+    pub(crate) async fn damage_metadata(&mut self) {
+        if !self.permit_data_loss() {
+            return;
+        }
+        let at = self.random.below(self.count() as u64) as usize;
+        let (disk, shape) = self.node(at, |node| (node.disk.clone(), node.shape.clone()));
+        // As for a lost disk, the voters must not change.
+        if shape.voters < 3 || shape.is_changing || self.random.one_in(4) {
+            count("damaged checkpoint files", 1);
+            damage_in(&disk, Path::new(DATA), |name| name.ends_with("-checkpoint"), &mut self.random);
+        } else {
+            count("damaged metadata logs", 1);
+            let end = *self.random.pick(&["", ".log", ".checkpoint"]).unwrap_or(&"");
+            damage_in(
+                &disk,
+                &Path::new(DATA).join(format!("{CLUSTER_METADATA}-0")),
+                |name| name.ends_with(end),
+                &mut self.random,
+            );
+        }
+        self.node(at, |node| node.damage.replace(LogDamage::inflicted(CLUSTER_METADATA)));
+        if self.random.one_in(2) {
+            self.crash_briefly(at).await;
+        }
     }
 
     /// Stops or kills a broker and damages one of its logs before it restarts. Often the other brokers are stopped too, so that
