@@ -349,7 +349,8 @@ mod tests {
         let (mailbox, mut inbox) = mpsc::channel(1);
         let config = crate::quorum::tests::config(&["broker.session.timeout.ms=300"]);
         let channels = Channels { publisher, state: watch::Sender::default(), mailbox: mailbox.downgrade() };
-        let (mut worker, identity) = crate::quorum::open(config, Arc::new(MemDisk::new()), channels).unwrap();
+        let (mut worker, identity) =
+            crate::quorum::open(config, Arc::new(MemDisk::new()), channels).await.unwrap();
         let mut submit = |request| {
             let (reply, mut response) = oneshot::channel();
             worker.serve(Command::Submit { request, reply }, &mut inbox).unwrap();

@@ -111,6 +111,16 @@ impl Log {
         Ok(())
     }
 
+    /// Writes the checkpoint file again if it is damaged, unless the disk is full. The caller holds the writer lock.
+    pub(super) fn repair_epochs_file(&self) -> Result<(), StorageError> {
+        if self.last_epoch().is_none() || load(&*self.disk, &self.dir)?.is_some() {
+            return Ok(());
+        }
+        self.epochs_changed.fetch_add(1, Ordering::AcqRel);
+        save(&*self.disk, &self.dir, &self.epochs.load(), true)
+            .or_else(|error| if error.is_full() || error.is_missing() { Ok(()) } else { Err(error) })
+    }
+
     pub(super) fn set_epochs(&self, writer: &mut Writer, epochs: Vec<EpochStart>) {
         if **self.epochs.load() != epochs {
             self.publish_epochs(epochs);

@@ -60,6 +60,8 @@ impl Log {
         let mut findings = Findings { reason: reason.unwrap_or_default(), ..Findings::default() };
         let count_max = || segment.end().position as usize / BATCH_BYTES_MIN + 1;
         let offsets = findings.note(segment.offsets.entries(count_max()))?.unwrap_or_default().into();
+        // An append adds its entry to the time index after that to the offset index.
+        drop(self.lock());
         let times = findings.note(segment.times.entries(count_max()))?.unwrap_or_default().into();
         // The lock waits for an append whose index entries were just read.
         let end = self.lock_to_change().map(|_writer| end_of(&segments, segment))?;
@@ -133,12 +135,13 @@ impl Inspection {
         if self.connected == (SegmentEnd { position, offset: header.base_offset }) {
             self.connected = end;
         }
+        let mut is_indexed = false;
         while let Some(entry) = self.offsets.pop_front_if(|it| it.position < end.position) {
             let possible = relative..self.end_offset() - self.batches.segment.base_offset;
             if entry.position != position || !possible.contains(&entry.relative_offset.into()) {
                 self.note_index("index");
             } else if i64::from(entry.relative_offset) == relative {
-                self.connected = end;
+                (self.connected, is_indexed) = (end, true);
             }
         }
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp.0);
@@ -147,6 +150,10 @@ impl Inspection {
             if entry.timestamp != self.max_timestamp {
                 self.note_index("timeindex");
             }
+        }
+        // Appends continue from the last entries of both indexes.
+        if is_indexed && self.is_active && self.indexed_timestamp != self.max_timestamp {
+            self.note_index("timeindex");
         }
     }
 
@@ -161,11 +168,10 @@ impl Inspection {
 
     fn skip_hole(&mut self) -> Result<(), StorageError> {
         let (failed, mut end) = (self.batches.at.position, self.batches.end);
-        if self.batches.at.offset == end.offset
-            && self.findings.note(self.batches.segment.sealed_size())? == Some(failed)
-        {
+        let sealed_end = SegmentEnd { position: failed, offset: end.offset };
+        if self.findings.note(self.batches.segment.is_sealed_at(sealed_end))? == Some(true) {
             // The file is padded.
-            self.connected = self.batches.at;
+            self.connected = sealed_end;
         } else if self.findings.holes.len() < HOLES_MAX {
             end = self.next_indexed(failed)?;
             while let Some(start) = Some(self.extend_back(failed, end)?).filter(|it| *it != end) {
@@ -248,6 +254,9 @@ impl Inspection {
         if self.findings.note(segment.file_size())? > Some(segment.end().position.into()) {
             self.findings
                 .note::<()>(Err(segment.corrupt(end.position, "other bytes follow the last batch")))?;
+        }
+        if end.offset >= log.active_base_offset() {
+            log.repair_epochs_file()?;
         }
         let findings = Some(std::mem::take(&mut self.findings)).filter(|it| !it.reason.is_empty());
         if findings.is_none() && !self.is_active && end.offset <= log.recovery_point() {

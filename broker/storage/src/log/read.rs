@@ -207,6 +207,10 @@ impl Log {
         let stop = hole.unwrap_or(batches.end).position;
         while span.is_none() || batches.at.position < stop && batches.at.offset < limits.end_offset {
             let SegmentEnd { position, offset } = batches.at;
+            if hole == Some(SegmentEnd { position, ..batches.end }) {
+                // Only padding follows.
+                break;
+            }
             let empty = Span {
                 segment,
                 segment_end: batches.end,

@@ -76,6 +76,10 @@ impl Segment {
             .is_some_and(|it| it.next.0 < i64::MAX && (it.size > 0 || self.end().position == 0)))
     }
 
+    pub(crate) fn is_sealed_at(&self, end: SegmentEnd) -> Result<bool, StorageError> {
+        Ok(self.read_seal()?.is_some_and(|it| (it.size, it.next) == (end.position, end.offset)))
+    }
+
     /// Fails if batches are missing between the end of the file and `next`.
     pub(crate) fn check_end(&self, next: Offset) -> Result<(), StorageError> {
         let size = self.end().position;

@@ -126,7 +126,12 @@ impl Run {
             Some(Disturbance::Concurrent { operation: other, .. }) => Some(&**other),
             _ => None,
         };
-        if let Some(leader) = leader_for(operation).or(concurrent.and_then(leader_for)) {
+        // Nothing confirms the base offset of the last batch until it is committed, so the replica leads before such a damage.
+        let commits = matches!(operation, Operation::Damage(_))
+            && self.partition().high_watermark() < self.partition().log_end_offset();
+        if let Some(leader) =
+            leader_for(operation).or(commits.then_some(THIS)).or(concurrent.and_then(leader_for))
+        {
             // No leader has local batches below the mirror end, so a short log is completed before a fetch too.
             let is_short = self.expected.borrow().end() < self.expected.borrow().mirror_end;
             if self.is_promoted()
@@ -394,7 +399,6 @@ fn leader_for(operation: &Operation) -> Option<NodeId> {
         Operation::Produce(_)
         | Operation::Retry(_)
         | Operation::Upload
-        | Operation::Damage(_)
         | Operation::Journal(_)
         | Operation::DeleteRecords(_)
         | Operation::Promote { .. } => Some(THIS),

@@ -6,7 +6,7 @@ use std::path::Path;
 use futures::FutureExt as _;
 use milena_protocol::Offset;
 use milena_protocol::records::RecordBatch;
-use milena_storage::Disk as _;
+use milena_storage::{Disk as _, dir};
 
 use super::Run;
 use crate::repair::plan::{Source, Sources};
@@ -18,6 +18,9 @@ use crate::replica::registry::tests::model::read::consume;
 use crate::replica::registry::tests::model::steps::{Damage, Operation, Stop};
 
 const ATTEMPTS_MAX: usize = 5;
+/// The files of the log directory, and the first value of [`Damage::file`] for them. `LoseCheckpoint` removes the start offsets.
+const CHECKPOINTS: [&str; 3] = [dir::RECOVERY_POINTS, dir::HIGH_WATERMARKS, dir::CLEANER_OFFSETS];
+const CHECKPOINTS_FROM: usize = 97;
 
 /// The batches of an intact replica.
 #[derive(Clone)]
@@ -79,6 +82,11 @@ impl Run {
 
     fn damage_file(&self, damage: Damage, dir: &Path, [first, start, active]: [i64; 3]) {
         let memory = self.node.borrow().memory.clone();
+        if let Some(name) = CHECKPOINTS.get(damage.file.wrapping_sub(CHECKPOINTS_FROM)) {
+            self.lacks_stored_state.set(true);
+            memory.damage(&dir.with_file_name(name), damage.kind, damage.position);
+            return;
+        }
         let mut names: Vec<_> =
             memory.list(dir).unwrap().into_iter().filter(|it| it.size_bytes > 0).map(|it| it.name).collect();
         names
@@ -99,6 +107,7 @@ impl Run {
             self.may_report_loss.set(true);
         }
         self.lacks_stored_state.update(|it| it || !name.ends_with("index") && !name.ends_with(".log"));
+        println!("damage to {name}");
         memory.damage(&dir.join(name), damage.kind, damage.position);
     }
 
@@ -148,6 +157,13 @@ impl Run {
         let mut results = Vec::new();
         while self.peer.borrow().is_some() && !matches!(results.last(), Some(Ok(0))) {
             assert!(results.len() < ATTEMPTS_MAX, "the damage remains: {results:?}");
+            if self.partition().future_dir().is_some() {
+                // A restart has resumed a move, and the repair waits for its end.
+                (0..ATTEMPTS_MAX).for_each(|_| _ = self.node.borrow().partitions().advance_moves());
+                self.await_replica();
+            }
+            self.partition().dir().checkpoints().mark_stale();
+            self.operate(&Operation::Maintain);
             results.push(self.repair());
             self.await_replica();
         }
