@@ -15,6 +15,7 @@ mod partitions;
 mod process;
 mod produce;
 mod scale;
+mod scrubber;
 mod security;
 mod streams;
 mod synced;
@@ -76,6 +77,8 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
 /// Rows that run only when they are named, after [`ROWS`]. They start their own brokers. Those with loop devices require root.
 pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
     ("partitions", partitions::partitions),
+    ("scrubber", scrubber::produce),
+    ("scrubber-idle", scrubber::idle),
     ("tools", calls::calls),
     ("synced", synced::synced),
     ("streams", streams::streams),

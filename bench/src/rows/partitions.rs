@@ -18,7 +18,7 @@ const PARTITIONS: usize = 1000;
 const SETTLE: Duration = Duration::from_secs(8);
 const IDLE: Duration = Duration::from_secs(30);
 /// One request with one small batch for each partition of a topic.
-const WRITE: Produce = Produce {
+pub(super) const WRITE: Produce = Produce {
     shape: Shape { record_bytes: 24, batches: PARTITIONS, acks: -1, ..Shape::ONE_KILOBYTE },
     partitions: PARTITIONS,
     connections: 1,

@@ -13,7 +13,7 @@ use crate::tools;
 /// The warm-up sends the number of requests divided by this value, so that the logs and buffers exist.
 const WARM_UP_PART: u64 = 3;
 /// Base settings for most rows. Each row sets its shape and number of requests.
-const LOAD: Produce = Produce {
+pub(super) const LOAD: Produce = Produce {
     shape: Shape::ONE_KILOBYTE,
     partitions: 4,
     connections: 8,
