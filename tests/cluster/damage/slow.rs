@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,6 +13,8 @@ use milena_tests::{TestCluster, eventually, java};
 use crate::TIMEOUT;
 use crate::mirror::data::create_topic;
 use crate::recovery::await_output;
+
+mod full_disk;
 
 const TOPICS: [&str; 5] = ["t0", "t1", "t2", "t3", "t4"];
 const ROUNDS: u64 = 20;
@@ -56,6 +58,37 @@ fn consumers_get_all_records_and_no_error_after_each_of_100_damages() {
         }
     }
     eprintln!("the longest read of all topics took {longest:?}");
+}
+
+#[test]
+fn bad_block_in_a_log_of_2_gb_is_repaired_by_rewriting_one_segment() {
+    let mut cluster =
+        TestCluster::start(2, &[("default.replication.factor", "2"), ("log.retention.ms", "-1")]).unwrap();
+    create_topic(&cluster, TOPICS[0], &[("segment.bytes", "268435456")]);
+    let values = ["x".repeat(1_000_000)];
+    (0..2_000).for_each(|_| _ = cluster.append((TOPICS[0], 0), &values));
+    cluster.stop_all();
+    let dir = cluster.node(1).dir().join("data/t0-0");
+    let inodes = || -> BTreeSet<_> {
+        let paths = fs::read_dir(&dir).unwrap().map(|it| it.unwrap().path());
+        paths
+            .filter(|it| it.extension().is_some_and(|it| it == "log"))
+            .map(|it| (it.clone(), it.metadata().unwrap().ino()))
+            .collect()
+    };
+    let before = inodes();
+    let damaged = before.iter().nth(3).unwrap();
+    let intact = fs::read(&damaged.0).unwrap();
+    File::options()
+        .write(true)
+        .open(&damaged.0)
+        .unwrap()
+        .write_all_at(&[0; BLOCK as usize], 1_000 * BLOCK)
+        .unwrap();
+    cluster.start_all().unwrap();
+    await_output(cluster.node(1), r#"milena check -b "$server" --broker 1"#, |_| Some(()));
+    assert_eq!(Vec::from_iter(before.difference(&inodes())), [damaged]);
+    assert!(fs::read(&damaged.0).unwrap() == intact);
 }
 
 /// Both programs end at the first error that their library returns.
