@@ -114,7 +114,7 @@ pub struct LogOpenOptions {
     pub clean: bool,
     /// The last [`Log::recovery_point`] before the crash. `None` means that nothing is known to be durable.
     pub recovery_point: Option<Offset>,
-    /// The stored high watermark, unless the log is compacted or mirrored.
+    /// The stored high watermark.
     pub high_watermark: Option<Offset>,
     /// The log start offset: records below it were deleted. If the log has no segment yet, its first segment starts here.
     /// The start in the `.milena_remote` file of a tiered log takes precedence.

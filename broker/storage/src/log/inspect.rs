@@ -141,7 +141,7 @@ impl Inspection {
             if entry.position != position || !possible.contains(&entry.relative_offset.into()) {
                 self.note_index("index");
             } else if i64::from(entry.relative_offset) == relative {
-                (self.connected, is_indexed) = (end, true);
+                (self.connected, is_indexed) = (end, position > 0);
             }
         }
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp.0);

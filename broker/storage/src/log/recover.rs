@@ -324,10 +324,11 @@ impl<'a> Recovery<'a> {
         if header.base_offset == end || self.options.one_unsynced_batch {
             return Ok(header.base_offset == end);
         }
-        // A stored offset is the end of a batch, so it also shows where the last batch began.
-        let unshifted_end = Some(end + (header.next_offset() - header.base_offset));
+        // A stored offset is the end of a batch. If it is in the gap, the last batch ended there.
+        let unshifted_end = end + (header.next_offset() - header.base_offset);
+        let is_in_gap = |it: Offset| it == unshifted_end || (unshifted_end..header.base_offset).contains(&it);
         if next_segment.is_none()
-            && [self.options.recovery_point, self.options.high_watermark].contains(&unshifted_end)
+            && [self.options.recovery_point, self.options.high_watermark].into_iter().flatten().any(is_in_gap)
         {
             return Ok(false);
         }

@@ -116,8 +116,10 @@ impl Checker {
             next.map(|it| it.leader_epoch).or(self.epochs.last().map(|it| it.epoch).max(self.current_epoch));
         let is_in_order =
             epoch_max.is_none_or(|max| epoch == max || (self.previous_epoch..max).contains(&epoch));
+        let overlaps = has_gap && next.is_some_and(|it| it.base_offset < header.next_offset());
+        // Padding can look like a batch.
         Ok((is_expected || is_in_order)
-            && !(has_gap && next.is_some_and(|it| it.base_offset < header.next_offset())))
+            && (!overlaps || self.segment.is_sealed_at(SegmentEnd { position: end, ..self.end })?))
     }
 
     fn check_crc(&mut self, position: u32, header: &BatchHeader) -> Result<(), StorageError> {

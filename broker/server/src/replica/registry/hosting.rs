@@ -79,9 +79,7 @@ impl LogToOpen<'_> {
             clean: recovery.is_clean,
             recovery_point,
             start_offset: checkpoints.offset(File::StartOffsets, key),
-            high_watermark: checkpoints
-                .offset(File::HighWatermarks, key)
-                .filter(|_| !self.config.cleanup_compact && self.config.mirror.is_none()),
+            high_watermark: checkpoints.offset(File::HighWatermarks, key),
             may_have_gaps,
             cleaned_to: checkpoints.offset(File::CleanerOffsets, key),
             size_bytes: recovery.size_bytes,

@@ -57,7 +57,9 @@ pub(super) struct State {
     may_report_loss: Cell<bool>,
     /// True once a producer snapshot or the leader epochs may be damaged.
     lacks_stored_state: Cell<bool>,
-    /// True if it failed with ENOSPC.
+    /// A rewrite may have left out the batches below this offset, with their epochs.
+    rewritten_start: Cell<i64>,
+    /// True if a disk call of the current step has failed with ENOSPC.
     was_full: Cell<bool>,
     /// True while an operation runs inside another one, which may hold the locks that a sync needs.
     is_nested: Cell<bool>,
@@ -88,6 +90,7 @@ impl Run {
             has_failed: Cell::default(),
             may_report_loss: Cell::default(),
             lacks_stored_state: Cell::default(),
+            rewritten_start: Cell::default(),
             was_full: Cell::default(),
             is_nested: Cell::default(),
             disturbances: Cell::default(),
@@ -258,6 +261,8 @@ impl Run {
     fn open_budget(&self, stop: Stop) -> (usize, usize) {
         let (partition, expected) = (self.partition(), self.expected.borrow());
         let size: usize = expected.batches.iter().map(|it| it.bytes.size_bytes() + PADDING_BYTES_MAX).sum();
+        // A power loss can bring back the bytes of a failed append.
+        let size = size + PADDING_BYTES_MAX;
         // Other logs must find their uncommitted markers, their first epoch or the end of their copy.
         let is_simple = partition.high_watermark() == partition.log_end_offset()
             && partition.log().epoch_of(partition.local_start_offset()).is_some()
@@ -271,6 +276,7 @@ impl Run {
         let next_value = self.expected.borrow().next_value;
         self.expected.replace(Expected { next_value, ..Expected::new(self.topic) });
         self.backup.replace(None);
+        self.rewritten_start.set(0);
         self.end_min.set(None);
         self.retained_start.set(0);
         self.stored_high_watermark.set(0);
@@ -387,7 +393,7 @@ impl Run {
         consumed.compare(&expected, high_watermark);
         consumed.compare_search_by_time(&partition);
         let epochs_from = if tier.is_confirmed { start } else { local_start };
-        compare_epochs(&partition, &expected, epochs_from);
+        compare_epochs(&partition, &expected, epochs_from.max(self.rewritten_start.get()));
         if is_tiered {
             tier::compare_remote_part(&expected, local_start);
         }

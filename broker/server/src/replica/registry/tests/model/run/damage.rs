@@ -52,6 +52,8 @@ impl Run {
         self.operate(&Operation::Flush);
         self.operate(&Operation::Maintain);
         self.scrub().unwrap();
+        // Otherwise a power loss could destroy a second file.
+        self.node.borrow().memory.sync_all(&self.log_dir.borrow()).unwrap();
         assert_eq!(self.partition().log().damage(), [], "an intact log has no damage");
         let (dir, active) =
             (self.partition().log().dir().to_owned(), self.partition().log().active_base_offset().0);
@@ -61,6 +63,7 @@ impl Run {
             true => self.expected.borrow().batches.iter().map(|it| it.bytes.clone()).collect(),
             false => segments.into_iter().flat_map(|it| it.batches).collect(),
         };
+        self.rewritten_start.update(|it| it.max(start));
         self.peer.replace(Some(Peer(batches)));
         if let Some(stop) = damage.stop {
             assert!(stop != Stop::Clean || self.node.borrow_mut().stop());
