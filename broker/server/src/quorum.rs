@@ -86,7 +86,7 @@ enum Command {
     Survey { survey: Survey, blocked: Option<String> },
     View { view: oneshot::Sender<Option<(QuorumView, VoterSet)>> },
     Files { files: oneshot::Sender<damage::Files> },
-    Repair,
+    Repair { is_damaged: bool, done: oneshot::Sender<anyhow::Result<()>> },
     Stop { stopped: oneshot::Sender<()> },
 }
 

@@ -383,6 +383,11 @@ pub fn remove_derived_files(disk: &dyn Disk, log_dir: &Path) -> Result<(), Stora
     derived.try_for_each(|entry| remove_if_exists(disk, &log_dir.join(&entry.name)))
 }
 
+/// Returns true if a checkpoint file exists, but counts as missing.
+pub fn is_damaged_checkpoint(disk: &dyn Disk, path: &Path) -> bool {
+    disk.check_exists(path).is_ok() && matches!(checkpoint::read(disk, path), Ok(None))
+}
+
 fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, StorageError> {
     Ok(read_offsets_if_exists(disk, path)?.unwrap_or_default())
 }

@@ -65,3 +65,44 @@ fn empty_node_gets_a_snapshot_instead_of_the_damaged_records_of_the_leader() {
     cluster.await_all();
     assert_reads(&cluster, 0..END);
 }
+
+fn metadata_segments(node: &Node) -> Vec<PathBuf> {
+    let paths =
+        fs::read_dir(node.dir().join("data/__cluster_metadata-0")).unwrap().map(|it| it.unwrap().path());
+    Vec::from_iter(paths.filter(|it| it.extension().is_some_and(|it| it == "log")).collect::<BTreeSet<_>>())
+}
+
+#[test]
+fn only_node_does_not_start_without_its_last_committed_batch() {
+    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    create_topic(&cluster, PARTITION.0, &[]);
+    cluster.kill_all();
+    damage(&metadata_segments(cluster.node(1))[0], |size| size - 2);
+    for _ in 0..2 {
+        cluster.launch(1).unwrap();
+        eventually("the error", TIMEOUT, || {
+            cluster.node(1).lines().into_iter().find(|it| it.contains("lacks the committed offsets"))
+        });
+        eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
+    }
+}
+
+#[test]
+fn only_node_recovers_from_missing_segments_and_an_empty_quorum_state() {
+    let mut cluster =
+        TestCluster::start(1, &[("metadata.log.max.record.bytes.between.snapshots", "1")]).unwrap();
+    ["a", "b", "c"].into_iter().for_each(|topic| create_topic(&cluster, topic, &[]));
+    cluster.stop_all();
+    fs::remove_file(&metadata_segments(cluster.node(1))[1]).unwrap();
+    fs::write(cluster.node(1).dir().join("data/__cluster_metadata-0/quorum-state"), []).unwrap();
+    cluster.start_all().unwrap();
+    let check = || run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap();
+    assert!(check().contains("__cluster_metadata-0"));
+    fs::remove_file(metadata_segments(cluster.node(1)).last().unwrap()).unwrap();
+    check();
+    create_topic(&cluster, PARTITION.0, &[]);
+    append(&cluster, PARTITION, 0..END);
+    cluster.stop_all();
+    cluster.start_all().unwrap();
+    assert_reads(&cluster, 0..END);
+}

@@ -12,6 +12,8 @@ use milena_core::raft::LogEnd;
 use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::{Disk, DiskFile, Open, checked_line};
 
+use super::damage::corrupt;
+
 const NAME: &str = ".milena_committed";
 
 pub(super) struct CommittedFile {
@@ -43,6 +45,14 @@ impl CommittedFile {
         }
         Ok(())
     }
+}
+
+/// Fails if the log lacks committed records. Recovery cannot tell damage to the last batch from a partial write.
+pub(super) fn check_end(dir: &Path, committed: LogEnd, end: LogEnd) -> anyhow::Result<()> {
+    let reason =
+        format!("it lacks the committed offsets from {} on; to accept their loss, delete {NAME}", end.offset);
+    ensure!(committed.offset <= end.offset, corrupt(dir, 0, reason));
+    Ok(())
 }
 
 /// Fails if a snapshot is newer than the stored end. In a restored directory, it is then not part of the copy.

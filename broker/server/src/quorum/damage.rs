@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures::future::join_all;
-use milena_protocol::{Offset, Uuid};
+use milena_protocol::Uuid;
 use milena_storage::{Disk, Log, StorageError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::committed::CommittedFile;
-use super::election_file::ElectionFile;
 use super::format::LogDir;
 use super::history::LocalHistory;
+use super::log::read_batches;
 use super::peers::Peers;
 use super::{Command, QuorumHandle, snapshot, voters};
 use crate::config::Config;
@@ -45,14 +45,14 @@ impl QuorumHandle {
         };
         let checked = files().await?;
         let snapshot = checked.snapshot.clone();
-        let Some(reason) =
-            self.0.dir.unless_stalled(task::spawn_blocking(move || checked.check())).await???
-        else {
-            return Ok(None);
-        };
-        ensure!(files().await?.snapshot == snapshot, "a new snapshot has interrupted the check");
-        self.0.commands.send(Command::Repair).await.ok().context("the quorum has stopped")?;
-        Ok(Some(reason))
+        let reason = self.0.dir.unless_stalled(task::spawn_blocking(move || checked.check())).await???;
+        let is_damaged = reason.is_some();
+        ensure!(
+            !is_damaged || files().await?.snapshot == snapshot,
+            "a new snapshot has interrupted the check"
+        );
+        self.call(|done| Command::Repair { is_damaged, done }).await.transpose()?;
+        Ok(reason)
     }
 }
 
@@ -62,8 +62,13 @@ impl Files {
             let mut inspection = self.log.inspect(segment.base_offset, true)?;
             while !inspection.step(&self.log)?.1 {}
         }
-        let others = ElectionFile::new(self.disk.clone(), self.log.dir()).check();
-        match others.and_then(|()| self.snapshot.iter().try_for_each(|it| snapshot::check(&*self.disk, it))) {
+        // This log has no gaps, so a missing segment shows without a seal.
+        let ends = self.log.segments().into_iter().map(|it| it.base_offset);
+        let has_ends = ends
+            .filter(|end| *end > self.log.start_offset())
+            .try_for_each(|end| read_batches(&self.log, end + -1..end, 1).map(drop));
+        match has_ends.and_then(|()| self.snapshot.iter().try_for_each(|it| snapshot::check(&*self.disk, it)))
+        {
             Err(error) if is_damage(&error, self.log.dir()) => Ok(Some(error.to_string())),
             checked => checked.map(|()| self.log.damage().pop().map(|it| it.reason)),
         }
@@ -88,12 +93,14 @@ pub(super) fn is_damage(error: &anyhow::Error, dir: &Path) -> bool {
 /// Returns true once another controller has the metadata that this node has committed. A node that cannot open its log does not
 /// respond, so the nodes never give up all their logs.
 pub(super) async fn has_other_copy(config: &Config, disk: &dyn Disk, dir: &LogDir) -> anyhow::Result<bool> {
-    let committed = CommittedFile::open(disk, &dir.metadata)?.1.map_or(Offset::ZERO, |it| it.offset);
+    let committed = CommittedFile::open(disk, &dir.metadata)?.1.unwrap_or_default();
     let (cluster_id, others) = (dir.meta.cluster_id.as_str().into(), voters::other_controllers(config));
     let peers = Peers::new(config, cluster_id, LocalHistory::empty(), watch::Sender::default());
     let peers = &peers;
     let has_copy = |to| async move {
-        matches!(peers.describe_history(to).await, Ok(Some(it)) if it.history().last().is_some() && it.committed_end >= committed)
+        let Ok(Some(it)) = peers.describe_history(to).await else { return false };
+        let end = if it.log_end().epoch == committed.epoch { it.log_end_offset } else { it.committed_end };
+        it.history().last().is_some() && end >= committed.offset
     };
     let found = async {
         while !join_all(others.iter().map(has_copy)).await.contains(&true) {

@@ -15,7 +15,7 @@ use milena_protocol::{LeaderEpoch, NodeId, Uuid};
 use milena_storage::Disk;
 use serde::{Deserialize, Serialize};
 
-use super::damage::{corrupt, read_error};
+use super::damage::{corrupt, is_damage, read_error};
 
 const NAME: &str = "quorum-state";
 const NO_NODE: i32 = -1;
@@ -57,12 +57,17 @@ impl ElectionFile {
         Self { disk, path: dir.join(NAME) }
     }
 
-    /// Reads the stored state. Returns the initial state if the file does not exist.
+    /// Reads the stored state. Returns the initial state if the file is missing or damaged.
     pub(super) fn read(&self) -> anyhow::Result<ElectionState> {
-        let text = match self.disk.read(&self.path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(ElectionState::default()),
-            contents => contents.map_err(|error| read_error(&self.path, error))?,
-        };
+        // One failed read can be temporary.
+        match self.parse().or_else(|_| self.parse()) {
+            Err(error) if is_damage(&error, &self.path) => Ok(ElectionState::default()),
+            state => state,
+        }
+    }
+
+    fn parse(&self) -> anyhow::Result<ElectionState> {
+        let text = self.disk.read(&self.path).map_err(|error| read_error(&self.path, error))?;
         let contents: Contents =
             serde_json::from_slice(&text).map_err(|error| corrupt(&self.path, 0, error))?;
         let version = contents.data_version;
@@ -76,12 +81,6 @@ impl ElectionFile {
             leader: known(contents.leader_id),
             voted: known(contents.voted_id).map(|id| ReplicaKey { id, directory_id }),
         })
-    }
-
-    /// Fails if the file is missing or damaged.
-    pub(super) fn check(&self) -> anyhow::Result<()> {
-        self.disk.check_exists(&self.path).map_err(|error| read_error(&self.path, error))?;
-        self.read().map(drop)
     }
 
     /// Replaces the file and syncs it to disk. With static voters, the file also lists `voters`.

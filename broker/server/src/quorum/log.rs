@@ -4,11 +4,12 @@
 //! Data batches contain framed records (KIP-631); control batches mark the start of an epoch (KIP-595). Records count towards the
 //! high watermark only after they are flushed. The records appended between two flushes form one batch, and a batch is written
 //! only after the previous one is flushed. A crash can therefore leave only the last batch partially written. If an earlier batch
-//! is damaged, startup fails and the log is not truncated.
+//! is damaged, the log does not open and is not truncated.
 //!
 //! The exception is a follower that catches up: it writes many batches at once, after storing their start offset in the
 //! `unsynced` file. The log is never read below the latest snapshot, and every snapshot starts a new segment.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -173,13 +174,7 @@ impl MetadataLog {
 
     /// Reads complete batches starting at `next`. Returns `None` once `next` reaches `end`.
     pub(super) fn read_committed(&self, next: Offset, end: Offset) -> anyhow::Result<Option<Bytes>> {
-        if next >= end {
-            return Ok(None);
-        }
-        let limits = ReadLimits { end_offset: end, bytes_max: REPLAY_READ_BYTES, at_least_one: true };
-        let bytes = self.log.read(next, limits)?.into_bytes().context("read the metadata log")?;
-        ensure!(!bytes.is_empty(), corrupt(self.log.dir(), 0, format!("no batch has offset {next}")));
-        Ok(Some(bytes))
+        (next < end).then(|| read_batches(&self.log, next..end, REPLAY_READ_BYTES)).transpose()
     }
 
     /// Reads about `bytes_max` bytes of flushed batches for a follower that fetches at offset `from`.
@@ -188,8 +183,7 @@ impl MetadataLog {
         if from >= end_offset {
             return Ok(Bytes::new());
         }
-        let limits = ReadLimits { end_offset, bytes_max, at_least_one: true };
-        self.log.read(from, limits)?.into_bytes().context("read the metadata log")
+        read_batches(&self.log, from..end_offset, bytes_max)
     }
 
     /// Appends the leader's batches unchanged and flushes them. Returns the voter sets that they contain.
@@ -450,6 +444,16 @@ impl LogView for MetadataLog {
 pub(super) struct VoterHistory {
     pub(super) base: VoterSet,
     pub(super) recorded: Vec<(Offset, VoterSet)>,
+}
+
+/// Reads at least one batch, which has the first of `offsets`.
+pub(super) fn read_batches(log: &Log, offsets: Range<Offset>, bytes_max: usize) -> anyhow::Result<Bytes> {
+    let limits = ReadLimits { end_offset: offsets.end, bytes_max, at_least_one: true };
+    let bytes = log.read(offsets.start, limits)?.into_bytes().context("read the metadata log")?;
+    let has_start =
+        matches!(batches(bytes.clone()).next(), Some(Ok(it)) if it.header().base_offset <= offsets.start);
+    ensure!(has_start, corrupt(log.dir(), 0, format!("no batch has offset {}", offsets.start)));
+    Ok(bytes)
 }
 
 /// Replays the records of `batch` that `loader` does not have yet.

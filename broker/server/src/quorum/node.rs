@@ -39,7 +39,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
 use milena_storage::Disk;
 
 use super::clock::LeaderClock;
-use super::committed::CommittedFile;
+use super::committed::{CommittedFile, check_end};
 use super::download::Download;
 use super::election_file::ElectionFile;
 use super::format::LogDir;
@@ -129,16 +129,16 @@ impl Node {
         committed.map_or(Ok(()), |committed| log.replay_stored(&mut loader, committed))?;
         let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
         let election = election_file.read()?;
-        // Damage to the last batch looks like a partial write, and a missing file like one that was never written.
-        let is_incomplete =
-            committed.is_some_and(|it| it.offset > log.end().offset || it.epoch > election.epoch);
-        if is_incomplete && !has_new_log {
+        // A copy of a running node can end earlier too, but that is marked as a new log.
+        committed.filter(|_| !has_new_log).map_or(Ok(()), |it| check_end(&dir.metadata, it, log.end()))?;
+        let has_lost_vote = election.epoch < log.end().epoch;
+        if has_lost_vote && !has_new_log {
             tracing::warn!(
-                "the metadata log or quorum-state is incomplete; this node restricts its votes until it has caught up"
+                "quorum-state is missing or damaged; this node restricts its votes until it has caught up"
             );
             new_log::mark(&*disk, &dir.metadata)?;
         }
-        let (has_new_log, committed) = (has_new_log || is_incomplete, loader.current().next_offset());
+        let (has_new_log, committed) = (has_new_log || has_lost_vote, loader.current().next_offset());
         let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
         let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
         let history = VoterHistory::new(base, history.recorded);
@@ -361,10 +361,11 @@ impl Node {
         Ok(())
     }
 
-    /// Replaces the damaged files with the state in memory.
-    pub(super) fn repair(&mut self) -> anyhow::Result<()> {
-        if self.has_metadata() {
+    /// Writes `quorum-state` again, which has no checksum. If the log `is_damaged`, a snapshot replaces it.
+    pub(super) fn repair(&mut self, is_damaged: bool) -> anyhow::Result<()> {
+        if is_damaged && self.has_metadata() {
             self.log.snapshots.replace_all();
+            self.disk.create_dir_all(&self.dir.metadata)?;
         }
         self.persist(self.election)
     }

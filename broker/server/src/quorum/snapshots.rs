@@ -204,6 +204,10 @@ impl Snapshots {
         if self.start_min > log.start_offset() {
             log.advance_start(self.start_min)?;
         }
+        if self.start_min == log.end_offset() && !log.damage().is_empty() {
+            // An empty segment is not rolled, so it needs new files.
+            log.truncate_fully(self.start_min)?;
+        }
         // A local snapshot can complete after a fetched one has replaced the log.
         self.delete_before(log.start_offset())?;
         while let Some((oldest, next)) = self.oldest_two() {

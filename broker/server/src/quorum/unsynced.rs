@@ -11,6 +11,8 @@ use anyhow::Context as _;
 use milena_protocol::Offset;
 use milena_storage::Disk;
 
+use super::damage::{corrupt, read_error};
+
 const NAME: &str = "unsynced";
 
 /// Handle to the `unsynced` file.
@@ -30,9 +32,9 @@ impl Unsynced {
         match self.disk.read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             contents => {
-                let context = || format!("read {}", self.path.display());
-                let text = String::from_utf8(contents.with_context(context)?).with_context(context)?;
-                Ok(Some(Offset(text.trim().parse().with_context(context)?)))
+                let contents = contents.map_err(|error| read_error(&self.path, error))?;
+                let offset = String::from_utf8_lossy(&contents).trim().parse();
+                Ok(Some(Offset(offset.map_err(|error| corrupt(&self.path, 0, error))?)))
             }
         }
     }

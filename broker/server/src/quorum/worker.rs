@@ -190,7 +190,9 @@ impl Worker {
             }
             Command::View { view } => drop(view.send(self.node.view(now()))),
             Command::Files { files } => drop(files.send(self.node.log.files(self.node.disk.clone()))),
-            Command::Repair => _ = unless_full(self.node.repair())?,
+            Command::Repair { is_damaged, done } => {
+                done.send(self.node.repair(is_damaged)).unwrap_or_default()
+            }
             Command::Stop { stopped } => {
                 self.stopping = Some((stopped, Instant::now() + HANDOVER_TIMEOUT));
                 self.node.step(now(), Input::Resign)?;

@@ -21,6 +21,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 
 impl Repairs {
     pub(super) async fn scrub_metadata(&self, live: &LiveProperties) {
+        self.quorum.committed_where(|image| !image.features().is_empty()).await;
         self.quorum.identity().replaced_for.iter().for_each(|it| self.record_repair(describe(it, None)));
         loop {
             throttle(live, PASS_BYTES).await;

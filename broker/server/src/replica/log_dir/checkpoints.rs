@@ -69,6 +69,10 @@ impl Checkpoints {
         let mut checkpoints = Self::default();
         for file in File::ALL {
             let offsets = file.read(disk, dir_path)?;
+            let path = dir_path.join(file.name());
+            if offsets.iter().all(Offsets::is_empty) && dir::is_damaged_checkpoint(disk, &path) {
+                tracing::warn!(path = %path.display(), "ignoring an empty or damaged checkpoint file");
+            }
             checkpoints.was_absent[file as usize] = offsets.is_none();
             offsets.iter().flatten().for_each(|(key, offset)| checkpoints.set(file, key, *offset));
         }
