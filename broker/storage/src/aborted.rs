@@ -176,8 +176,17 @@ impl AbortedIndex {
     /// Returns the number and the checksum of the first entries, up to `count_max`. The first call reads the file.
     pub(crate) fn checksum(&self, count_max: u32) -> Result<(u32, u32), StorageError> {
         let (unread, mut read) = (self.checks.lock().first, Vec::new());
+        let mut last = Offset::NONE;
         for first in (0..unread).step_by(BLOCK_ENTRIES as usize) {
-            read.extend(self.read_valid(first, unread)?.iter().map(short_crc));
+            let entries = self.read_valid(first, unread)?;
+            if !entries.iter().all(|it| std::mem::replace(&mut last, it.last_offset) < it.last_offset) {
+                return Err(StorageError::corrupt(
+                    &self.path.full(),
+                    first * ENTRY_BYTES,
+                    "entries are out of order",
+                ));
+            }
+            read.extend(entries.iter().map(short_crc));
         }
         let Checks { first, crcs, .. } = &mut *self.checks.lock();
         crcs.splice(..0, read.into_iter().take(std::mem::take(first) as usize));

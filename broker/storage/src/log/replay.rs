@@ -15,7 +15,7 @@ use super::{Log, Writer};
 use crate::aborted::AbortedTransaction;
 use crate::error::StorageError;
 use crate::producers::{ProducerEntry, ProducerState};
-use crate::segment::{Segment, SegmentEnd};
+use crate::segment::{Checker, Segment, SegmentEnd};
 use crate::transactions::{EndedTransactions, Marker, OpenTransactions, ends_transaction};
 
 type OnAbort<'a> = dyn FnMut(&Segment, AbortedTransaction) -> Result<(), StorageError> + 'a;
@@ -173,20 +173,11 @@ impl Log {
         Ok((from, self.replay_after(entries, from..offsets.end, producers, on_abort)?))
     }
 
-    /// Returns the transactions that are open at `offset`, the base of a segment. Unlike a replay, it checks each batch.
+    /// Returns the transactions that are open at `offset`, the base of a segment.
     pub(super) fn open_transactions_at(&self, offset: Offset) -> Result<OpenTransactions, StorageError> {
         let snapshot = self.lock_to_change().and_then(|_writer| self.read_snapshot(offset))?;
-        let ((from, entries), segments) = (snapshot.unwrap_or_default(), self.segments.load_full());
-        let mut open = OpenTransactions::from_snapshot(&entries);
-        for segment in segments[index_of(&segments, from)..].iter().take_while(|it| it.base_offset < offset) {
-            let mut batches = self.checker(&segments, segment, from)?;
-            while let Some((position, header)) = batches.next(from)? {
-                if header.base_offset >= from {
-                    open.apply(&header, marker_at(segment, position, &header)?);
-                }
-            }
-        }
-        Ok(open)
+        let (from, entries) = snapshot.unwrap_or_default();
+        self.replay_after(entries, from..offset, &mut (), &mut |_, _| Ok(()))
     }
 
     /// Restores `entries`, the state at `offsets.start`, and applies the batches in `offsets`.
@@ -200,15 +191,27 @@ impl Log {
         let mut open = OpenTransactions::from_snapshot(&entries);
         producers.restore(entries);
         let segments = self.segments.load_full();
-        let mut passed = segments[index_of(&segments, offsets.start)..]
-            .windows(2)
-            .take_while(|it| it[1].base_offset <= offsets.end);
-        passed.try_for_each(|it| it[0].check_end(it[1].base_offset))?;
-        self.each_header(offsets, |segment, position, header| {
-            let marker = marker_at(segment, position, header)?;
-            producers.apply(header, marker);
-            open.apply(header, marker).map_or(Ok(()), |aborted| on_abort(segment, aborted))
-        })?;
+        for segment in segments[index_of(&segments, offsets.start)..]
+            .iter()
+            .take_while(|it| it.base_offset.max(offsets.start) < offsets.end)
+        {
+            // The producer state does not depend on leader epochs, so they are not checked.
+            let mut batches =
+                Checker::near(segment, offsets.start, end_of(&segments, segment), Arc::default())?;
+            while batches.at.offset < offsets.end {
+                let is_recent = segment.recent_from().is_some_and(|it| it <= batches.at.position);
+                let Some((position, header)) =
+                    batches.next(if is_recent { offsets.end } else { offsets.start })?
+                else {
+                    break;
+                };
+                if offsets.contains(&header.last_offset()) {
+                    let marker = marker_at(segment, position, &header)?;
+                    producers.apply(&header, marker);
+                    open.apply(&header, marker).map_or(Ok(()), |aborted| on_abort(segment, aborted))?;
+                }
+            }
+        }
         Ok(open)
     }
 
@@ -248,28 +251,12 @@ impl Log {
         from: Offset,
         mut visit: impl FnMut(&BatchHeader),
     ) -> Result<(), StorageError> {
-        self.each_header(from..self.end_offset(), |_, _, header| {
-            visit(header);
-            Ok(())
-        })
-    }
-
-    /// `offsets.end` must be a batch boundary.
-    fn each_header(
-        &self,
-        offsets: Range<Offset>,
-        mut visit: impl FnMut(&Segment, u32, &BatchHeader) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        let (segments, from) = (self.segments.load_full(), offsets.start);
-        for segment in
-            segments[index_of(&segments, from)..].iter().take_while(|it| it.base_offset < offsets.end)
-        {
+        let segments = self.segments.load_full();
+        for segment in &segments[index_of(&segments, from)..] {
             let end = segment.end();
             let Some((position, _)) = segment.find(from.max(segment.base_offset), end)? else { continue };
-            let to = segment.find(offsets.end, end)?.map_or(end.position, |(to, _)| to);
-            for found in segment.walk(position, to).with_large_reads() {
-                let (position, header) = found?;
-                visit(segment, position, &header)?;
+            for found in segment.walk(position, end.position).with_large_reads() {
+                visit(&found?.1);
             }
         }
         Ok(())

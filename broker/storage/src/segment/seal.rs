@@ -28,6 +28,13 @@ struct Seal {
     aborted: (u32, u32),
 }
 
+impl Seal {
+    /// An inactive segment gets no further entries.
+    fn covered_entries(&self, segment: &Segment) -> u32 {
+        if self.next.0 < i64::MAX && self.size == segment.end().position { u32::MAX } else { self.aborted.0 }
+    }
+}
+
 impl Segment {
     /// Seals the current contents. `next` is the base offset of the next segment. The segment must not change during the call.
     pub(crate) fn seal(&self, next: Option<Offset>) -> Result<(), StorageError> {
@@ -64,7 +71,7 @@ impl Segment {
     pub(crate) fn reseal_aborted(&self, count: u64) -> Result<(), StorageError> {
         let Some(seal) = self.read_seal()? else { return Ok(()) };
         self.write_seal(&Seal {
-            aborted: self.aborted.checksum(count.min(seal.aborted.0.into()) as u32)?,
+            aborted: self.aborted.checksum(count.min(seal.covered_entries(self).into()) as u32)?,
             ..seal
         })
     }
@@ -130,8 +137,9 @@ impl Segment {
     }
 
     pub(super) fn check_aborted(&self) -> Result<(), StorageError> {
-        let sealed = self.read_seal()?.map_or((0, 0), |it| it.aborted);
-        if self.aborted.checksum(sealed.0)? != sealed {
+        let (count, sealed) =
+            self.read_seal()?.map_or((0, (0, 0)), |it| (it.covered_entries(self), it.aborted));
+        if self.aborted.checksum(count)? != sealed {
             return Err(StorageError::corrupt(
                 &self.aborted.path.full(),
                 0,

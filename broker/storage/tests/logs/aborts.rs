@@ -494,3 +494,29 @@ fn full_disk_postpones_the_entries_that_a_power_loss_has_removed() {
     aborted.extend(transact(&log, 1));
     assert_eq!(all_aborted(&mk_large_log(&disk, stop(&log))), aborted);
 }
+
+#[test]
+fn replay_does_not_accept_a_damaged_producer_id() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, LogOpenOptions::default());
+    transact(&log, 3);
+    let options = stop(&log);
+    overwrite(&disk, &segment_file(0, "log"), 48, &[1]);
+    assert!(mk_large_log(&disk, options).producers_at(Offset(4), None, &mut ()).unwrap_err().is_damage());
+}
+
+#[test]
+fn index_that_is_padded_with_valid_entries_is_damaged() {
+    for is_active in [false, true] {
+        let (disk, path) = (MemDisk::new(), segment_file(0, "txnindex"));
+        let log = mk_large_log(&disk, LogOpenOptions::default());
+        let aborted = transact(&log, 3);
+        if !is_active {
+            log.begin_segment(Timestamp(1)).unwrap();
+        }
+        let (options, bytes) = (stop(&log), disk.read(&path).unwrap());
+        overwrite(&disk, &path, bytes.len() as u64, &bytes);
+        let found = try_all_aborted(&mk_large_log(&disk, options));
+        assert!(found.as_ref().map_or_else(StorageError::is_damage, |it| *it == aborted), "{found:?}");
+    }
+}
