@@ -168,6 +168,15 @@ impl AbortedIndex {
         file.set_len(written * ENTRY_BYTES).index_context("truncate", &self.path)
     }
 
+    /// Fails if bytes follow the last entry, because the next start would read them. No append may run.
+    pub(crate) fn check_size(&self) -> Result<(), StorageError> {
+        let end = self.len() * ENTRY_BYTES;
+        if self.file.get().map_or(Ok(0), |it| it.len()).index_context("get the size of", &self.path)? > end {
+            return Err(StorageError::corrupt(&self.path.full(), end, "other bytes follow the last entry"));
+        }
+        Ok(())
+    }
+
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.write_buffered()?;
         self.file.get().map_or(Ok(()), |file| file.sync().index_context("sync", &self.path))

@@ -121,12 +121,13 @@ mod tests {
     }
 
     #[test]
-    fn damaged_directory_id_is_an_error() {
+    fn file_with_a_damaged_directory_id_counts_as_missing() {
         let (disk, file) = file();
         let text =
             r#"{"leaderId":-1,"leaderEpoch":1,"votedId":2,"votedDirectoryId":"AA?A","data_version":1}"#;
         disk.replace(Path::new("/m/quorum-state"), text.as_bytes(), true).unwrap();
-        assert!(file.read().unwrap_err().to_string().contains("votedDirectoryId"));
+        assert!(file.parse().unwrap_err().to_string().contains("votedDirectoryId"));
+        assert_eq!(file.read().unwrap(), ElectionState::default());
     }
 
     #[test]

@@ -255,6 +255,7 @@ impl Inspection {
             self.findings
                 .note::<()>(Err(segment.corrupt(end.position, "other bytes follow the last batch")))?;
         }
+        self.findings.note(segment.aborted.check_size())?;
         if end.offset >= log.active_base_offset() {
             log.repair_epochs_file()?;
         }

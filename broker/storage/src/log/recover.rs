@@ -324,12 +324,12 @@ impl<'a> Recovery<'a> {
         if header.base_offset == end || self.options.one_unsynced_batch {
             return Ok(header.base_offset == end);
         }
-        // A stored offset is the end of a batch. If it is in the gap, the last batch ended there.
+        // A stored offset is the log start or the end of a batch. If it is in the gap, the last batch ended there.
         let unshifted_end = end + (header.next_offset() - header.base_offset);
-        let is_in_gap = |it: Offset| it == unshifted_end || (unshifted_end..header.base_offset).contains(&it);
-        if next_segment.is_none()
-            && [self.options.recovery_point, self.options.high_watermark].into_iter().flatten().any(is_in_gap)
-        {
+        let stored = self.options.recovery_point.max(self.options.high_watermark);
+        let is_shifted =
+            |it: Offset| it == unshifted_end || (unshifted_end..header.base_offset).contains(&it);
+        if next_segment.is_none() && stored > self.options.start_offset && stored.is_some_and(is_shifted) {
             return Ok(false);
         }
         let next = header_at(segment, position + crate::segment::batch_size(header), u32::MAX)?

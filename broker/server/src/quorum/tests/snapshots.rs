@@ -230,7 +230,7 @@ async fn a_damaged_or_missing_snapshot_stops_the_start() {
     let damaged = disk.crash(Survival::All);
     damaged.open(&path(&name), Open::Existing).unwrap().write_all_at(&[&[0xff]], 300).unwrap();
     let error = super::open(config.clone(), Arc::new(damaged)).await.err().expect("startup fails");
-    assert!(format!("{error:#}").contains(&format!("{name} is damaged at byte ")), "{error:#}");
+    assert!(format!("{error:#}").contains(&format!("{name} is corrupt at byte ")), "{error:#}");
 
     let cut = disk.crash(Survival::All);
     let file = cut.open(&path(&name), Open::Existing).unwrap();

@@ -45,7 +45,10 @@ impl Sources for Peer {
 
 impl Run {
     pub(super) fn damage(&self, damage: Damage) {
-        if self.partition().future_dir().is_some() {
+        // The other replica is a copy of this one, so it lacks the deleted records that a lost checkpoint has brought back.
+        if self.partition().future_dir().is_some()
+            || self.partition().log_start_offset().0 < self.rewritten_start.get()
+        {
             return;
         }
         // These steps seal the segments, and store the offsets.
