@@ -78,7 +78,10 @@ fn only_node_does_not_start_without_its_last_committed_batch() {
     create_topic(&cluster, PARTITION.0, &[]);
     cluster.kill_all();
     damage(&metadata_segments(cluster.node(1))[0], |size| size - 2);
-    for _ in 0..2 {
+    for removes_segment in [false, false, true] {
+        if removes_segment {
+            fs::remove_file(&metadata_segments(cluster.node(1))[0]).unwrap();
+        }
         cluster.launch(1).unwrap();
         eventually("the error", TIMEOUT, || {
             cluster.node(1).lines().into_iter().find(|it| it.contains("lacks the committed offsets"))

@@ -71,7 +71,11 @@ impl ElectionFile {
         let contents: Contents =
             serde_json::from_slice(&text).map_err(|error| corrupt(&self.path, 0, error))?;
         let version = contents.data_version;
-        ensure!((0..=1).contains(&version), "{}: unsupported data_version {version}", self.path.display());
+        ensure!(
+            (0..=1).contains(&version),
+            "{}: unsupported data_version {version}; if the file is damaged, delete it",
+            self.path.display()
+        );
         // Version 0 has no directory id.
         let directory_id = contents.voted_directory_id.as_deref().map_or(Some(Uuid::nil()), from_base64);
         let directory_id = directory_id.ok_or_else(|| corrupt(&self.path, 0, "invalid votedDirectoryId"))?;

@@ -155,7 +155,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Replays the records that an earlier run has committed. In a copy of a running node, the log can end before `committed`.
+    /// Replays the records that an earlier run has committed. A damaged log can end before `committed`.
     pub(super) fn replay_stored(
         &mut self,
         loader: &mut MetadataLoader,

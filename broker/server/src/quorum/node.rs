@@ -129,8 +129,7 @@ impl Node {
         committed.map_or(Ok(()), |committed| log.replay_stored(&mut loader, committed))?;
         let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
         let election = election_file.read()?;
-        // A copy of a running node can end earlier too, but that is marked as a new log.
-        committed.filter(|_| !has_new_log).map_or(Ok(()), |it| check_end(&dir.metadata, it, log.end()))?;
+        committed.map_or(Ok(()), |it| check_end(&dir.metadata, it, log.end()))?;
         let has_lost_vote = election.epoch < log.end().epoch;
         if has_lost_vote && !has_new_log {
             tracing::warn!(
