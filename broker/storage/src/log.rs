@@ -210,6 +210,7 @@ pub struct Log {
     /// [`LogOpenOptions::leader_epoch_max`].
     opened_in: Option<LeaderEpoch>,
     scanned_bytes: u64,
+    has_other_replicas: bool,
     repair: Option<Repair>,
     has_lost_batches: AtomicBool,
     /// True if a segment became suspect or damaged since [`Log::take_report`].

@@ -15,6 +15,7 @@ use crate::aborted::{self, AbortedIndex};
 use crate::disk::{Disk, DiskFile, Open, nonblocking, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::index::{Entry as _, Index, OffsetEntry, TimeEntry};
+use crate::transactions::{Marker, ends_transaction};
 
 mod checker;
 mod health;
@@ -241,6 +242,17 @@ impl Segment {
         Ok(batch)
     }
 
+    /// Reads the batch only if it is a transaction marker.
+    pub(crate) fn marker_at(
+        &self,
+        position: u32,
+        header: &BatchHeader,
+    ) -> Result<Option<Marker>, StorageError> {
+        let batch =
+            ends_transaction(header).then(|| self.read_checked_batch(position, header)).transpose()?;
+        Ok(batch.as_ref().and_then(Marker::from_batch))
+    }
+
     /// Reads the batch at `position`, which has this header.
     pub(crate) fn read_batch(
         &self,
@@ -420,7 +432,7 @@ impl Segment {
         self.health.lock().on_truncate();
         // A damaged aborted index keeps its checksum, so that a reader still finds the damage.
         self.check_aborted()
-            .and_then(|()| self.reseal_aborted(self.aborted.count_below(end.offset)?))
+            .and_then(|_| self.reseal_aborted(self.aborted.count_below(end.offset)?))
             .or_else(
                 |error| if matches!(error, StorageError::Corrupt { .. }) { Ok(()) } else { Err(error) },
             )?;

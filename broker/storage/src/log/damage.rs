@@ -5,6 +5,7 @@
 //! | suspect | [`Log::report`] of a failed read | an [`Inspection`](super::Inspection) |
 //! | damaged | an inspection | a [`Rewrite`](super::Rewrite), its deletion, or an inspection that finds nothing |
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
@@ -106,18 +107,24 @@ impl Log {
         damaged.collect()
     }
 
-    /// Returns true if each offset from `offset` to the log end has a readable batch header and a record.
+    /// Returns true if each offset from `offset` to the log end has a readable batch header and a record, and no marker
+    /// there can abort earlier records. The aborted index lacks the records that were removed before this replica got the log.
     ///
     /// # Errors
     /// Disk errors other than damage.
     pub fn is_complete_from(&self, offset: Offset) -> Result<bool, StorageError> {
         let (segments, mut next) = (self.segments.load_full(), offset);
+        let mut has_ended = BTreeSet::new();
         let mut scan = || {
             for segment in &segments[index_of(&segments, offset)..] {
                 let mut batches = self.checker(&segments, segment, offset)?;
-                while let Some((_, header)) = batches.next(Offset(i64::MAX))? {
+                while let Some((position, header)) = batches.next(Offset(i64::MAX))? {
                     if header.next_offset() > next
-                        && (header.base_offset != next || !has_all_records(&header))
+                        && (header.base_offset != next
+                            || !has_all_records(&header)
+                            || segment
+                                .marker_at(position, &header)?
+                                .is_some_and(|it| has_ended.insert(header.producer_id) && it.is_abort))
                     {
                         return Ok(false);
                     }

@@ -158,7 +158,7 @@ impl RecoveredEpochs {
             return;
         }
         let stored = epoch_at(&self.stored, base_offset);
-        let is_possible = self.epoch_max.is_none_or(|max| epoch <= max);
+        let is_possible = epoch >= LeaderEpoch::NONE && self.epoch_max.is_none_or(|max| epoch <= max);
         let Some(epoch) = is_possible.then_some(epoch).or(stored) else { return };
         let before_last = self.starts.iter().nth_back(1).map_or(LeaderEpoch(0), |start| start.epoch);
         let damaged =

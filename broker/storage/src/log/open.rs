@@ -78,6 +78,7 @@ pub(super) fn open(
         epochs_synced: AtomicU64::new(u64::from(!has_stale_epochs && (epochs.is_empty() || options.clean))),
         epochs: ArcSwap::from_pointee(epochs),
         snapshots: Mutex::new(listing.snapshots),
+        has_other_replicas: options.has_other_replicas,
         opened_in: options.leader_epoch_max,
         scanned_bytes,
         repair,

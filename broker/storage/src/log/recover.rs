@@ -191,12 +191,13 @@ impl<'a> Recovery<'a> {
     ) -> Result<bool, StorageError> {
         let position = size_of(segment, listed.log_bytes)?;
         segment.set_checkpointed(position);
+        let size_bytes = || listing.segments.iter().map(|it| it.log_bytes).sum();
         let is_confirmed = |end: &Offset| {
             (1..=i64::from(u32::MAX)).contains(&end.0.saturating_sub(segment.base_offset.0))
                 && position > 0
                 && listed.time_index_bytes > Some(0)
                 && listing.snapshots.contains(end)
-                && self.options.size_bytes == Some(listing.segments.iter().map(|it| it.log_bytes).sum())
+                && self.options.size_bytes == Some(size_bytes())
         };
         if let Some(offset) = next.or_else(|| self.options.recovery_point.filter(is_confirmed)) {
             segment.defer_max_timestamp();
@@ -204,7 +205,11 @@ impl<'a> Recovery<'a> {
             self.indexer = None;
             return Ok(true);
         }
-        if position > 0 && listed.time_index_bytes.is_none() || position == 0 && segment.times.len() > 0 {
+        let may_be_padded = position > 0 && self.options.size_bytes.is_some_and(|it| it < size_bytes());
+        if may_be_padded
+            || position > 0 && listed.time_index_bytes.is_none()
+            || position == 0 && segment.times.len() > 0
+        {
             return Ok(false);
         }
         match Indexer::at_end(segment, position) {
@@ -329,13 +334,13 @@ impl<'a> Recovery<'a> {
         let stored = self.options.recovery_point.max(self.options.high_watermark);
         let is_shifted =
             |it: Offset| it == unshifted_end || (unshifted_end..header.base_offset).contains(&it);
-        if next_segment.is_none() && stored > self.options.start_offset && stored.is_some_and(is_shifted) {
-            return Ok(false);
-        }
         let next = header_at(segment, position + crate::segment::batch_size(header), u32::MAX)?
             .map(|it| it.base_offset)
             .or(next_segment);
-        Ok(next.is_none_or(|next| !(end + 1..header.next_offset()).contains(&next)))
+        Ok(match next {
+            Some(next) => !(end + 1..header.next_offset()).contains(&next),
+            None => stored <= self.options.start_offset || !stored.is_some_and(is_shifted),
+        })
     }
 
     /// Compares the end offset `end` of a scanned segment with the base offset `next` of the following segment. Returns a

@@ -16,7 +16,7 @@ use crate::aborted::AbortedTransaction;
 use crate::error::StorageError;
 use crate::producers::{ProducerEntry, ProducerState};
 use crate::segment::{Checker, Segment, SegmentEnd};
-use crate::transactions::{EndedTransactions, Marker, OpenTransactions, ends_transaction};
+use crate::transactions::{EndedTransactions, OpenTransactions, ends_transaction};
 
 type OnAbort<'a> = dyn FnMut(&Segment, AbortedTransaction) -> Result<(), StorageError> + 'a;
 
@@ -78,7 +78,7 @@ impl Log {
         let seed = seed.filter(|seed| (seed_min..=offset).contains(&seed.offset));
         let (from, entries) =
             seed.map(|seed| (seed.offset, seed.entries.clone())).or(snapshot).unwrap_or((first, Vec::new()));
-        let replayed = self.replay_after(entries, from..offset, scratch, &mut |_, _| Ok(()));
+        let replayed = self.replay_after(entries, from..offset, true, scratch, &mut |_, _| Ok(()));
         if self.first_base_offset() > from || self.truncations.load(Ordering::Acquire) != truncations {
             return Err(self.out_of_range(from));
         }
@@ -112,7 +112,8 @@ impl Log {
 
     /// Checks that a rebuild of the aborted index from `from` on can read everything that it needs. Changes nothing.
     pub(super) fn check_markers(&self, from: Offset) -> Result<(), StorageError> {
-        self.replay_range(from..self.end_offset(), &mut (), &mut |_, _| Ok(())).map(drop)
+        let (from, entries) = self.read_snapshot(from)?.unwrap_or_default();
+        self.replay_after(entries, from..self.end_offset(), true, &mut (), &mut |_, _| Ok(())).map(drop)
     }
 
     /// Corrects the aborted index so that it matches the transaction markers at or after offset `from`. Correct entries are not
@@ -170,14 +171,18 @@ impl Log {
     ) -> Result<(Offset, OpenTransactions), StorageError> {
         let (from, entries) =
             self.read_snapshot(offsets.start)?.unwrap_or((self.first_base_offset(), Vec::new()));
-        Ok((from, self.replay_after(entries, from..offsets.end, producers, on_abort)?))
+        // The only replica must open with a damaged batch, because only an open log can be repaired.
+        Ok((
+            from,
+            self.replay_after(entries, from..offsets.end, self.has_other_replicas, producers, on_abort)?,
+        ))
     }
 
     /// Returns the transactions that are open at `offset`, the base of a segment.
     pub(super) fn open_transactions_at(&self, offset: Offset) -> Result<OpenTransactions, StorageError> {
         let snapshot = self.lock_to_change().and_then(|_writer| self.read_snapshot(offset))?;
         let (from, entries) = snapshot.unwrap_or_default();
-        self.replay_after(entries, from..offset, &mut (), &mut |_, _| Ok(()))
+        self.replay_after(entries, from..offset, true, &mut (), &mut |_, _| Ok(()))
     }
 
     /// Restores `entries`, the state at `offsets.start`, and applies the batches in `offsets`.
@@ -185,6 +190,7 @@ impl Log {
         &self,
         entries: Vec<ProducerEntry>,
         offsets: Range<Offset>,
+        checks_crc: bool,
         producers: &mut dyn ProducerState,
         on_abort: &mut OnAbort<'_>,
     ) -> Result<OpenTransactions, StorageError> {
@@ -199,14 +205,11 @@ impl Log {
             let mut batches =
                 Checker::near(segment, offsets.start, end_of(&segments, segment), Arc::default())?;
             while batches.at.offset < offsets.end {
-                let is_recent = segment.recent_from().is_some_and(|it| it <= batches.at.position);
-                let Some((position, header)) =
-                    batches.next(if is_recent { offsets.end } else { offsets.start })?
-                else {
-                    break;
-                };
+                batches.checks_crc =
+                    checks_crc && segment.recent_from().is_none_or(|it| it > batches.at.position);
+                let Some((position, header)) = batches.next(offsets.start)? else { break };
                 if offsets.contains(&header.last_offset()) {
-                    let marker = marker_at(segment, position, &header)?;
+                    let marker = segment.marker_at(position, &header)?;
                     producers.apply(&header, marker);
                     open.apply(&header, marker).map_or(Ok(()), |aborted| on_abort(segment, aborted))?;
                 }
@@ -261,11 +264,6 @@ impl Log {
         }
         Ok(())
     }
-}
-
-fn marker_at(segment: &Segment, position: u32, header: &BatchHeader) -> Result<Option<Marker>, StorageError> {
-    let batch = ends_transaction(header).then(|| segment.read_checked_batch(position, header)).transpose()?;
-    Ok(batch.as_ref().and_then(Marker::from_batch))
 }
 
 /// Returns the index of the segment that contains `offset`, or 0 if `offset` is before the first segment.

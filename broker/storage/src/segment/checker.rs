@@ -27,6 +27,7 @@ pub(crate) struct Checker {
     /// The size of the segment, and the base offset of the next one.
     pub(crate) end: SegmentEnd,
     pub(crate) is_uncached: bool,
+    pub(crate) checks_crc: bool,
     /// A batch can have an epoch up to this one, even if a damaged checkpoint file lacks it.
     pub(crate) current_epoch: Option<LeaderEpoch>,
     epochs: Arc<Vec<EpochStart>>,
@@ -44,6 +45,7 @@ impl Checker {
             at,
             end,
             is_uncached: false,
+            checks_crc: true,
             current_epoch: None,
             epochs,
             previous_epoch,
@@ -90,8 +92,9 @@ impl Checker {
         if !is_in_range {
             return Err(self.segment.corrupt(position, "batch has invalid offsets"));
         }
-        if header.next_offset() > needed_from
-            || self.valid_header_at(end)?.is_none_or(|it| it.base_offset != header.next_offset())
+        if self.checks_crc
+            && (header.next_offset() > needed_from
+                || self.valid_header_at(end)?.is_none_or(|it| it.base_offset != header.next_offset()))
         {
             self.check_crc(position, &header)?;
         }

@@ -16,6 +16,7 @@ use crc_fast::crc32_iscsi;
 use milena_protocol::Offset;
 
 use super::{Segment, SegmentEnd, batch_size};
+use crate::aborted::ENTRY_BYTES;
 use crate::disk::check_may_block;
 use crate::error::{Context as _, StorageError};
 use crate::index::OffsetEntry;
@@ -131,12 +132,31 @@ impl Segment {
             return Ok(());
         }
         self.check_end(next)?;
-        self.check_aborted()?;
+        self.check_marker(self.check_aborted()?)?;
         self.health.lock().needs_seal_check = false;
         Ok(())
     }
 
-    pub(super) fn check_aborted(&self) -> Result<(), StorageError> {
+    /// Fails if the aborted index has an entry at `index`, but the segment lacks its marker. The file may be padded.
+    fn check_marker(&self, index: u64) -> Result<(), StorageError> {
+        let entries =
+            (index < self.aborted.len()).then(|| self.aborted.read_valid(index, index + 1)).transpose()?;
+        let Some(entry) = entries.and_then(|mut it| it.pop()) else { return Ok(()) };
+        if let Some((position, header)) = self.find(entry.last_offset, self.end())?
+            && (header.base_offset, header.producer_id) == (entry.last_offset, entry.producer_id)
+            && self.marker_at(position, &header)?.is_some_and(|it| it.is_abort)
+        {
+            return Ok(());
+        }
+        Err(StorageError::corrupt(
+            &self.aborted.path.full(),
+            index * ENTRY_BYTES,
+            "the entry has no abort marker",
+        ))
+    }
+
+    /// Returns the number of entries that the seal covers.
+    pub(super) fn check_aborted(&self) -> Result<u64, StorageError> {
         let (count, sealed) =
             self.read_seal()?.map_or((0, (0, 0)), |it| (it.covered_entries(self), it.aborted));
         if self.aborted.checksum(count)? != sealed {
@@ -146,7 +166,7 @@ impl Segment {
                 "the index differs from its checksum",
             ));
         }
-        Ok(())
+        Ok(count.into())
     }
 
     fn write_seal(&self, seal: &Seal) -> Result<(), StorageError> {

@@ -520,3 +520,34 @@ fn index_that_is_padded_with_valid_entries_is_damaged() {
         assert!(found.as_ref().map_or_else(StorageError::is_damage, |it| *it == aborted), "{found:?}");
     }
 }
+
+#[test]
+fn entry_without_its_marker_is_damage() {
+    let (other, disk, path) = (MemDisk::new(), MemDisk::new(), segment_file(0, "txnindex"));
+    transact(&mk_large_log(&other, LogOpenOptions::default()), 1);
+    let log = mk_large_log(&disk, LogOpenOptions::default());
+    [data(0), marker(0, ControlRecordType::Commit)].iter().for_each(|it| _ = append(&log, it, 0).unwrap());
+    let options = stop(&log);
+    disk.replace(&path, &other.read(&path).unwrap(), true).unwrap();
+    let found = try_all_aborted(&mk_large_log(&disk, options));
+    assert!(found.as_ref().map_or_else(StorageError::is_damage, Vec::is_empty), "{found:?}");
+}
+
+#[test]
+fn only_replica_replays_a_damaged_batch_so_that_it_opens() {
+    let disk = MemDisk::new();
+    let log = mk_large_log(&disk, LogOpenOptions::default());
+    transact(&log, 3);
+    let options = stop(&log);
+    files(&disk, ".snapshot").iter().for_each(|it| disk.remove_file(it).unwrap());
+    overwrite(&disk, &segment_file(0, "log"), 62, &[1]);
+    for has_other_replicas in [false, true] {
+        let opened = Log::open(
+            Arc::new(disk.clone()),
+            LOG_DIR.as_ref(),
+            LogConfig::default(),
+            LogOpenOptions { has_other_replicas, ..options },
+        );
+        assert_eq!(opened.and_then(|it| it.replay(&mut ())).is_err(), has_other_replicas);
+    }
+}
