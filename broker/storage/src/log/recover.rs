@@ -212,8 +212,12 @@ impl<'a> Recovery<'a> {
         {
             return Ok(false);
         }
+        let stored_end =
+            self.options.recovery_point.filter(|_| position > 0 && self.options.size_bytes.is_some());
         match Indexer::at_end(segment, position) {
-            Ok((indexer, end)) if is_in_range(segment, end.offset) => {
+            Ok((indexer, end))
+                if is_in_range(segment, end.offset) && stored_end.is_none_or(|it| end.offset <= it) =>
+            {
                 segment.set_end(end);
                 if position > 0 || self.options.recovery_point > Some(end.offset) {
                     segment.unseal_if_shorter()?;

@@ -121,7 +121,10 @@ fn compare_aborts(built: &BuiltChunk, expected: &Expected) {
     let info = ChunkFooter::decode(&built.parts.concat(), built.chunk.size_bytes).unwrap().info;
     for (index, batch) in expected.batches.iter().enumerate() {
         let header = batch.bytes.header();
-        if (info.base..info.end).contains(&header.last_offset()) {
+        // A repair leaves out deleted records.
+        let is_gone = batch.records.iter().all(|it| it.may_be_gone)
+            && !batches(built.parts[0].clone()).any(|it| it.unwrap().header().crc == header.crc);
+        if (info.base..info.end).contains(&header.last_offset()) && !is_gone {
             let is_listed = info.aborted.iter().any(|it| {
                 it.producer_id == header.producer_id
                     && (it.first_offset..it.last_offset).contains(&header.base_offset)
