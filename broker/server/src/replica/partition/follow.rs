@@ -288,7 +288,8 @@ impl Partition {
             if let Some(future) = self.future() {
                 future.truncate(self, remote() != remote_before);
             }
-            producers::restore(log, &mut state, now()).inspect_err(|_| log.abandon())
+            producers::restore(log, &mut state, self.config().mirror.is_some(), now())
+                .inspect_err(|_| log.abandon())
         });
         let (epoch, to, high_watermark) =
             (state.leader_epoch().0, state.log_end().0, state.high_watermark().0);

@@ -31,7 +31,7 @@ use milena_sync::{Mutex, MutexGuard};
 
 use super::follow::{groups, placed};
 use super::tier::remote_part;
-use super::{CleanerGuard, DeferredProducers, Partition, ReplicaProducers, log_config, producers};
+use super::{CleanerGuard, DeferredProducers, Partition, ReplicaProducers, log_config};
 use crate::replica::log_dir::LogDir;
 use crate::runtime::clock::now;
 
@@ -342,7 +342,7 @@ impl LogCopy {
     fn restore_producers(&self, state: &mut Replica) -> Result<(), StorageError> {
         state.truncated(self.log.end_offset());
         state.update_high_watermark(self.log.end_offset());
-        producers::restore(&self.log, state, now())
+        self.log.replay(&mut ReplicaProducers::new(state, now())).map(drop)
     }
 
     /// Copies the next batches from `log`: at most [`STEP_BYTES`], but at least one batch. Returns the number of bytes.

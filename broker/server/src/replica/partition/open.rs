@@ -78,7 +78,7 @@ impl Partition {
         let mut replica = new_replica();
         replica
             .restore_high_watermark(params.high_watermark.unwrap_or_default().max(log.local_start_offset()));
-        producers::restore(&log, &mut replica, now)?;
+        producers::restore(&log, &mut replica, params.config.mirror.is_some(), now)?;
         let progress = Progress {
             high_watermark: replica.high_watermark(),
             last_stable_offset: replica.last_stable_offset().max(log.start_offset()),

@@ -114,7 +114,12 @@ pub(super) fn repair_snapshots(
 }
 
 /// Restores the producer state of a replica from its log. The state must be empty.
-pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Result<(), StorageError> {
+pub(super) fn restore(
+    log: &Log,
+    replica: &mut Replica,
+    is_mirrored: bool,
+    now: Timestamp,
+) -> Result<(), StorageError> {
     let snapshot_offset = log.replay(&mut ReplicaProducers::new(replica, now))?;
     if replica.high_watermark() >= snapshot_offset {
         return Ok(());
@@ -124,7 +129,8 @@ pub(super) fn restore(log: &Log, replica: &mut Replica, now: Timestamp) -> Resul
     if replica.is_below_mirror_end() {
         let ended = log.transactions_ended_from(replica.high_watermark())?;
         replica.restore_unreplicated_markers(ended);
-    } else if replica.may_have_markers() {
+    } else if replica.may_have_markers() || is_mirrored {
+        // A snapshot does not show the markers that a follower got before it learned of the promotion.
         replica.reload_unreplicated_markers(&producer_batches_before(log, snapshot_offset)?);
     }
     Ok(())

@@ -384,6 +384,19 @@ fn leader_epochs_survive_compaction_below_a_log_start_that_a_restart_lowers() {
     at_every_call(&case, 3, |call| Disturbance::FailFrom { call, errno: Errno::MFILE });
 }
 
+#[test]
+fn uncommitted_marker_of_a_mirror_that_was_promoted_empty_survives_a_restart() {
+    let operations = [
+        Operation::Promote { is_delayed: true },
+        fetch(&[IN_TRANSACTION, ABORT], 1),
+        restart(Stop::Clean),
+        DeleteRecords(0),
+    ];
+    let mut case = case(Topic { mirror_gap: Some(0), ..ONE_SEGMENT }, operations);
+    case.steps[3].disturbance = Some(Disturbance::Crash { call: 0, stop: Stop::PowerLoss(0) });
+    run(&case);
+}
+
 mod slow {
     use super::*;
 
