@@ -385,7 +385,9 @@ impl Run {
         assert!((start..=end).contains(&high_watermark), "high watermark {high_watermark} of {start}..{end}");
         assert!(!progress.is_leader || high_watermark == end, "the only replica in sync commits everything");
         // The replica may no longer track a transaction whose records are all deleted, compacted or remote.
-        let stable_ends = [0, local_start].map(|from| expected.stable_end(from, high_watermark).max(start));
+        let removed = expected.batches.iter().rfind(|it| it.records.iter().any(|it| it.may_be_gone));
+        let tracked_from = removed.map_or(0, |it| it.end()).max(local_start);
+        let stable_ends = [0, tracked_from].map(|from| expected.stable_end(from, high_watermark).max(start));
         let stable_ends = stable_ends[0]..=stable_ends[1].max(expected.cleaned_end.min(high_watermark));
         assert!(stable_ends.contains(&stable_end), "last stable offset {stable_end}, not in {stable_ends:?}");
         consume(&partition, Isolation::Committed).unwrap().compare(&expected, high_watermark);
