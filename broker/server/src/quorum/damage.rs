@@ -6,21 +6,23 @@
 //! | at startup | the directory is renamed, and the node copies the log as after the loss of its volume |
 //! | in records that are not replayed yet | the process exits, and the next start finds it |
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use bytes::Bytes;
 use futures::future::join_all;
-use milena_protocol::Uuid;
-use milena_storage::{Disk, Log, StorageError};
+use milena_protocol::records::batches;
+use milena_protocol::{Offset, Uuid};
+use milena_storage::{Disk, Log, ReadLimits, StorageError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::committed::CommittedFile;
 use super::format::LogDir;
 use super::history::LocalHistory;
-use super::log::read_batches;
 use super::peers::Peers;
 use super::{Command, QuorumHandle, snapshot, voters};
 use crate::config::Config;
@@ -73,6 +75,16 @@ impl Files {
             checked => checked.map(|()| self.log.damage().pop().map(|it| it.reason)),
         }
     }
+}
+
+/// Reads at least one batch, which has the first of `offsets`. A gap is damage.
+pub(super) fn read_batches(log: &Log, offsets: Range<Offset>, bytes_max: usize) -> anyhow::Result<Bytes> {
+    let limits = ReadLimits { end_offset: offsets.end, bytes_max, at_least_one: true };
+    let bytes = log.read(offsets.start, limits)?.into_bytes().context("read the metadata log")?;
+    let has_start =
+        matches!(batches(bytes.clone()).next(), Some(Ok(it)) if it.header().base_offset <= offsets.start);
+    ensure!(has_start, corrupt(log.dir(), 0, format!("no batch has offset {}", offsets.start)));
+    Ok(bytes)
 }
 
 pub(super) fn corrupt(path: &Path, position: usize, reason: impl ToString) -> StorageError {

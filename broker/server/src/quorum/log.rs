@@ -9,11 +9,10 @@
 //! The exception is a follower that catches up: it writes many batches at once, after storing their start offset in the
 //! `unsynced` file. The log is never read below the latest snapshot, and every snapshot starts a new segment.
 
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use bytes::Bytes;
 use milena_core::config::Properties;
 use milena_core::config::broker::quorum;
@@ -25,9 +24,9 @@ use milena_protocol::messages::control_records::leader_change_message::{LeaderCh
 use milena_protocol::messages::metadata_records::MetadataRecord;
 use milena_protocol::records::{BatchBuilder, ControlRecordType, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Message, NodeId, Offset, Timestamp};
-use milena_storage::{AssignedBatch, Disk, Log, LogConfig, LogOpenOptions, ReadLimits};
+use milena_storage::{AssignedBatch, Disk, Log, LogConfig, LogOpenOptions};
 
-use super::damage::{Files, corrupt};
+use super::damage::{Files, read_batches};
 use super::election_file::ElectionFile;
 use super::snapshot::{Contents, Snapshot, control_records, metadata_records, push_record, push_voters};
 use super::snapshots::{Limits, Snapshots, WrittenSnapshot};
@@ -444,16 +443,6 @@ impl LogView for MetadataLog {
 pub(super) struct VoterHistory {
     pub(super) base: VoterSet,
     pub(super) recorded: Vec<(Offset, VoterSet)>,
-}
-
-/// Reads at least one batch, which has the first of `offsets`.
-pub(super) fn read_batches(log: &Log, offsets: Range<Offset>, bytes_max: usize) -> anyhow::Result<Bytes> {
-    let limits = ReadLimits { end_offset: offsets.end, bytes_max, at_least_one: true };
-    let bytes = log.read(offsets.start, limits)?.into_bytes().context("read the metadata log")?;
-    let has_start =
-        matches!(batches(bytes.clone()).next(), Some(Ok(it)) if it.header().base_offset <= offsets.start);
-    ensure!(has_start, corrupt(log.dir(), 0, format!("no batch has offset {}", offsets.start)));
-    Ok(bytes)
 }
 
 /// Replays the records of `batch` that `loader` does not have yet.

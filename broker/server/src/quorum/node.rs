@@ -18,6 +18,7 @@ mod bootstrap;
 mod fetched;
 mod history;
 mod levels;
+mod open;
 mod stalls;
 mod voting;
 
@@ -25,28 +26,26 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use milena_core::config::broker::quorum;
 use milena_core::controller::{Controller, ControllerReply, ControllerRequest, Rejection};
 use milena_core::machine::{CallId, Machine, Outcome};
 use milena_core::metadata::{MetadataImage, MetadataLoader};
 use milena_core::raft::{
-    Address, ElectionState, Input, Output, PeerRequest, PeerResponse, QuorumView, Raft, ReplicaKey,
-    RequestId, Settings, VoterHistory, VoterSet,
+    Address, ElectionState, Input, Output, PeerRequest, PeerResponse, QuorumView, Raft, RequestId, VoterSet,
 };
 use milena_core::remote::ClockOffset;
 use milena_protocol::messages::metadata_records::{AbortTransactionRecord, MetadataRecord};
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_storage::Disk;
 
 use super::clock::LeaderClock;
-use super::committed::{CommittedFile, check_end};
+use super::committed::CommittedFile;
 use super::download::Download;
 use super::election_file::ElectionFile;
 use super::format::LogDir;
 use super::log::MetadataLog;
 use super::snapshot::Contents;
 use super::snapshots::WrittenSnapshot;
-use super::{QuorumLeader, new_log, registration, serve, voters};
+use super::{QuorumLeader, new_log, registration, serve};
 use crate::config::Config;
 
 /// An action that the caller of the node must execute.
@@ -110,63 +109,6 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Opens the log of a formatted directory. `seed` is the random seed for elections, replica placement and topic ids.
-    pub(super) fn open(
-        config: Arc<Config>,
-        disk: Arc<dyn Disk>,
-        dir: LogDir,
-        seed: u128,
-        now: Timestamp,
-    ) -> anyhow::Result<Self> {
-        new_log::mark_if_new(&*disk, &config, &dir.metadata)?;
-        let has_new_log = new_log::is_marked(&*disk, &dir.metadata)?;
-        let explain =
-            |error: anyhow::Error| if has_new_log { error.context(new_log::MIXED_COPY) } else { error };
-        let mut log =
-            MetadataLog::open(disk.clone(), &dir.metadata, &config.properties, now).map_err(explain)?;
-        let (mut loader, history) = log.open_state()?;
-        let (committed_file, committed) = CommittedFile::open(&*disk, &dir.metadata)?;
-        committed.map_or(Ok(()), |committed| log.replay_stored(&mut loader, committed))?;
-        let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
-        let election = election_file.read()?;
-        committed.map_or(Ok(()), |it| check_end(&dir.metadata, it, log.end()))?;
-        let has_lost_vote = election.epoch < log.end().epoch;
-        if has_lost_vote && !has_new_log {
-            tracing::warn!(
-                "quorum-state is missing or damaged; this node restricts its votes until it has caught up"
-            );
-            new_log::mark(&*disk, &dir.metadata)?;
-        }
-        let (has_new_log, committed) = (has_new_log || has_lost_vote, loader.current().next_offset());
-        let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
-        let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
-        let history = VoterHistory::new(base, history.recorded);
-        let settings = Settings { has_new_log, committed, ..settings(&config, dir.meta.directory_id) };
-        let half = u64::try_from(seed >> 64).expect("the upper half has 64 bits");
-        let raft = Raft::new(settings, election, log.end(), history, half);
-        Ok(Self {
-            config,
-            disk,
-            dir,
-            log,
-            raft,
-            loader,
-            controller: None,
-            activate_at: None,
-            restore_epoch: None,
-            first_fetch_epoch: None,
-            leader_clock: None,
-            election_file,
-            election,
-            committed_file,
-            pending_replies: VecDeque::new(),
-            download: None,
-            actions: Vec::new(),
-            seed,
-            compared_level: None,
-        })
-    }
-
     /// Returns the actions produced since the last call.
     pub(super) fn take_actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
@@ -478,25 +420,5 @@ impl Node {
     /// Returns the directory of the log and its snapshots.
     pub(super) fn metadata_dir(&self) -> PathBuf {
         self.dir.metadata.clone()
-    }
-}
-
-fn settings(config: &Config, directory_id: Uuid) -> Settings {
-    let milliseconds = |key| i64::from(config.properties.int(key));
-    Settings {
-        local: ReplicaKey { id: config.node_id, directory_id },
-        can_vote: config.controller_listener().is_some(),
-        listener: config.controller_listener_name(),
-        endpoints: voters::own_endpoints(config),
-        kraft_versions: 0..=voters::KRAFT_VERSION,
-        bootstrap: voters::bootstrap(config),
-        election_timeout_ms: milliseconds(&quorum::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS),
-        election_backoff_max_ms: milliseconds(&quorum::CONTROLLER_QUORUM_ELECTION_BACKOFF_MAX_MS),
-        fetch_timeout_ms: milliseconds(&quorum::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS),
-        request_timeout_ms: milliseconds(&quorum::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
-        retry_backoff_ms: milliseconds(&quorum::CONTROLLER_QUORUM_RETRY_BACKOFF_MS),
-        auto_join: config.properties.boolean(&quorum::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
-        has_new_log: false,
-        committed: Offset::ZERO,
     }
 }
