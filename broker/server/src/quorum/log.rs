@@ -492,8 +492,8 @@ fn config(properties: &Properties) -> LogConfig {
 mod tests {
     use super::*;
     use milena_protocol::messages::metadata_records::{ConfigRecord, EndTransactionRecord, NoOpRecord};
-    use milena_storage::disk::crash_everywhere;
     use milena_storage::{Call, MemDisk, Survival};
+    use milena_storage::{ReadLimits, disk::crash_everywhere};
 
     use super::super::worker::unless_full;
 
