@@ -198,8 +198,9 @@ impl Checks {
             extent.high_watermark = extent.high_watermark.max(high_watermark);
             extent.log_end = extent.log_end.max(replica.log_end);
             // A follower that is behind the leader's local start discards its log, and a failed call can interrupt that.
+            // A damaged follower can reopen its log, and recovery then truncates it.
             if let Some((before_epoch, before)) = before
-                && (replica.is_leader || before > extent.local_start)
+                && (replica.is_leader || before > extent.local_start && !node.has_damaged(&replica.topic))
                 && before_epoch == epoch
                 && before > high_watermark
             {

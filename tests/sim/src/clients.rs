@@ -118,6 +118,8 @@ pub(crate) struct IdempotentProducer {
     waiting: VecDeque<Batch>,
     next: u32,
     sequence_errors: u32,
+    /// True if the first batch went to a broker that did not lead.
+    has_missed_leader: bool,
 }
 
 impl IdempotentProducer {
@@ -135,6 +137,7 @@ impl IdempotentProducer {
             waiting: VecDeque::new(),
             next: 0,
             sequence_errors: 0,
+            has_missed_leader: false,
         }
     }
 
@@ -244,6 +247,20 @@ impl IdempotentProducer {
                 }
                 true
             }
+            ErrorCode::NotLeaderOrFollower
+            | ErrorCode::UnknownTopicId
+            | ErrorCode::UnknownTopicOrPartition => {
+                self.has_missed_leader |= self.waiting[at].first == 0;
+                false
+            }
+            // The broker began to lead between two requests. As Kafka does, it accepted the second batch of an unknown producer,
+            // so the first one fails for good. It was never acknowledged.
+            ErrorCode::OutOfOrderSequenceNumber
+                if self.has_missed_leader && self.is_before_first_accepted(at) =>
+            {
+                self.waiting[at].is_done = true;
+                false
+            }
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId if at == 0 => {
                 self.sequence_errors += 1;
                 if self.sequence_errors == OUT_OF_ORDER_MAX {
@@ -256,6 +273,10 @@ impl IdempotentProducer {
             }
             _ => false,
         }
+    }
+
+    fn is_before_first_accepted(&self, at: usize) -> bool {
+        self.waiting[0].first == 0 && self.waiting.iter().skip(at).any(|it| it.is_done)
     }
 
     fn request(&self, topic: TopicId, batch: &Batch) -> ProduceRequest {

@@ -17,6 +17,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
+use milena_core::metadata::topic_name::CLUSTER_METADATA;
 use milena_sim_runtime::Random;
 use milena_storage::Survival;
 use tokio::time::{Instant, sleep_until};
@@ -194,7 +195,7 @@ impl Faults {
             let ended = self.node(at, |node| node.ended().filter(|_| node.is_up));
             let Some(end) = ended else { continue };
             let (is_leaving, had_errors) = self.node(at, |node| {
-                (node.is_stopping, node.injector.had_errors() || node.has_damaged_metadata())
+                (node.is_stopping, node.injector.had_errors() || node.has_damaged(CLUSTER_METADATA))
             });
             match end {
                 Ok(()) => occur(Feature::CleanStops, "clean exits"),

@@ -7,7 +7,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use milena_broker::{Config, inspect};
-use milena_core::metadata::topic_name::CLUSTER_METADATA;
 use milena_sim_runtime::{HostId, Random, State, task};
 use milena_storage::disk::Volume;
 use milena_storage::{Disk, MemDisk, Survival};
@@ -144,8 +143,8 @@ impl Node {
         self.injector.is_in_doubt() || !matches!(*self.damage.borrow(), LogDamage::None)
     }
 
-    pub(crate) fn has_damaged_metadata(&self) -> bool {
-        matches!(&*self.damage.borrow(), LogDamage::Inflicted { topic, .. } if topic == CLUSTER_METADATA)
+    pub(crate) fn has_damaged(&self, name: &str) -> bool {
+        matches!(&*self.damage.borrow(), LogDamage::Inflicted { topic, .. } if topic == name)
     }
 
     /// Requests a clean shutdown.
