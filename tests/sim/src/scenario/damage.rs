@@ -36,7 +36,11 @@ pub(super) async fn after_faults(nodes: &Nodes, workload: &Workload, seed: u64, 
 async fn damage_chunk(nodes: &Nodes, random: &mut Random) -> Option<()> {
     let tier = nodes.borrow()[0].shape.tier.clone()?;
     let topic_id = nodes.borrow().iter().find_map(Node::probe)?.image().topic(TOPIC)?.id;
-    let key = tier.find_chunk(|it| it.topic_id == topic_id)?;
+    let first = tier.find_chunk(|it| it.topic_id == topic_id)?;
+    // A check reads only the longest of the chunks with one base offset.
+    let (dir, name) = first.rsplit_once('/')?;
+    let prefix = format!("{dir}/{}", name.split('-').next()?);
+    let key = tier.bucket.keys().into_iter().rfind(|it| it.starts_with(&prefix))?;
     let (disk, path, kind) = (MemDisk::new(), Path::new("/bucket/object"), *random.pick(&FileDamage::ALL)?);
     disk.create_dir_all(path.parent()?).ok()?;
     disk.replace(path, &tier.bucket.get(&key, None).await.ok()?, false).ok()?;
