@@ -30,6 +30,8 @@ fn compacted_topic_has_the_same_keys_after_a_failover_and_a_restore() {
     let first_leader = tiered.leader();
     tiered.cluster.kill(first_leader);
     write(&tiered, "changed", Some("2"));
+    // Tombstones stay while a replica is out of sync.
+    tiered.cluster.launch(first_leader).unwrap();
     delete_and_clean(&tiered, "deleted-after");
     let expected = live_records(&tiered);
     assert_eq!(expected.keys().collect::<Vec<_>>(), ["changed", "filler", "kept"]);
