@@ -44,8 +44,16 @@ fn broker_keeps_its_metadata_while_the_controller_runs_on_an_empty_mount_point()
 #[test]
 fn broker_discards_the_control_records_of_a_controller_that_ran_on_an_empty_mount_point() {
     let mut cluster = TestCluster::prepare_dynamic(&[Role::Controller, Role::Broker], &[]).unwrap();
-    for _ in 0..2 {
+    let await_leader = |cluster: &TestCluster, earlier_runs| {
+        let leads = |line: &String| line.contains("this node leads");
+        eventually("a leader", TIMEOUT, || {
+            cluster.node(1).lines().into_iter().filter(leads).nth(earlier_runs)
+        });
+    };
+    for earlier_runs in 0..2 {
         cluster.launch(1).unwrap();
+        // A kill can lose the last lines of the output.
+        await_leader(&cluster, earlier_runs);
         eventually("a ready controller", TIMEOUT, || {
             cluster.node(1).page("/readyz").ok().filter(|it| it.0 == 200)
         });
@@ -57,10 +65,7 @@ fn broker_discards_the_control_records_of_a_controller_that_ran_on_an_empty_moun
     for earlier_runs in 2..4 {
         cluster.kill(1);
         cluster.launch_with(1, &[("KAFKA_OBJECT_STORAGE_URL", "file:///dev/null/bucket")]).unwrap();
-        let leads = |line: &String| line.contains("this node leads");
-        eventually("a leader", TIMEOUT, || {
-            cluster.node(1).lines().into_iter().filter(leads).nth(earlier_runs)
-        });
+        await_leader(&cluster, earlier_runs);
     }
     cluster.launch(2).unwrap();
     let segment = "data/__cluster_metadata-0/00000000000000000000.log";
