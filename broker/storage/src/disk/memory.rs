@@ -444,7 +444,10 @@ impl DiskFile for MemFile {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && !grows => {}
             changed => changed?,
         }
-        self.contents.lock().apply(Change::Length(length));
+        let mut contents = self.contents.lock();
+        // The file system frees the blocks after the end, and later writes get other ones.
+        contents.unreadable.iter_mut().filter(|it| length <= it.start).for_each(|it| *it = 0..0);
+        contents.apply(Change::Length(length));
         Ok(())
     }
 

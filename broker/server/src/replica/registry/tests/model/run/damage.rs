@@ -165,7 +165,8 @@ impl Run {
             assert!(results.len() < ATTEMPTS_MAX, "the damage remains: {results:?}");
             if self.partition().future_dir().is_some() {
                 // A restart has resumed a move, and the repair waits for its end.
-                (0..ATTEMPTS_MAX).for_each(|_| _ = self.node.borrow().partitions().advance_moves());
+                while self.node.borrow().partitions().advance_moves() {}
+                self.node.borrow().partitions().advance_moves();
                 self.await_replica();
             }
             self.partition().dir().checkpoints().mark_stale();
