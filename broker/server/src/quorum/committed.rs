@@ -12,7 +12,8 @@ use milena_core::raft::LogEnd;
 use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::{Disk, DiskFile, Open, checked_line};
 
-use super::damage::corrupt;
+use super::damage::{corrupt, read_error};
+use super::new_log;
 
 const NAME: &str = ".milena_committed";
 
@@ -24,17 +25,24 @@ pub(super) struct CommittedFile {
 impl CommittedFile {
     /// Opens or creates the file. Also returns the stored end, unless the file is new or damaged.
     pub(super) fn open(disk: &dyn Disk, dir: &Path) -> anyhow::Result<(Self, Option<LogEnd>)> {
-        let open = || -> std::io::Result<_> {
-            let (file, mut line) = (disk.open(&dir.join(NAME), Open::Create)?, [0; checked_line::BYTES]);
-            // One failed read can be temporary. After two, the file counts as damaged, and a write can replace its sector.
-            if file.read_at(&mut line, 0).or_else(|_| file.read_at(&mut line, 0)).unwrap_or(0) == 0 {
-                // Allocate the block now, so that no commit needs free space.
-                file.write_all_at(&[&line], 0)?;
-                disk.sync_dir(dir)?;
+        let (path, mut line) = (dir.join(NAME), [0; checked_line::BYTES]);
+        let file = disk.open(&path, Open::Create).with_context(|| format!("open {}", path.display()))?;
+        // One failed read can be temporary.
+        let read = file.read_at(&mut line, 0).or_else(|_| file.read_at(&mut line, 0));
+        let read = match read.map_err(|error| read_error(&path, error)) {
+            Err(error) if error.is_unreadable() => {
+                tracing::warn!(%error, "the committed end is unknown; this node restricts its votes until it has caught up");
+                new_log::mark(disk, dir)?;
+                0
             }
-            Ok((Self { file, synced: None }, parse(&line)))
+            read => read?,
         };
-        open().with_context(|| format!("open {}", dir.join(NAME).display()))
+        if read == 0 {
+            // Allocate a new block now, so that no commit needs free space.
+            let written = file.set_len(0).and_then(|()| file.write_all_at(&[&[0; checked_line::BYTES]], 0));
+            written.and_then(|()| disk.sync_dir(dir)).with_context(|| format!("write {}", path.display()))?;
+        }
+        Ok((Self { file, synced: None }, parse(&line[..read])))
     }
 
     pub(super) fn write(&mut self, end: LogEnd, activation: Option<Activation>) -> anyhow::Result<()> {
@@ -75,4 +83,28 @@ fn parse(line: &[u8]) -> Option<LogEnd> {
     let (offset, epoch) = checked_line::decode(line)?.split_once(' ')?;
     let offset = offset.parse().ok().filter(|offset| *offset > 0)?;
     Some(LogEnd { offset: Offset(offset), epoch: LeaderEpoch(epoch.parse().ok()?) })
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_storage::MemDisk;
+    use milena_storage::disk::FileDamage;
+
+    use super::*;
+
+    #[test]
+    fn unreadable_end_restricts_votes_and_is_written_again() {
+        let (disk, dir) = (MemDisk::new(), Path::new("/memory/log"));
+        let end = LogEnd { offset: Offset(7), epoch: LeaderEpoch(2) };
+        disk.create_dir_all(dir).unwrap();
+        let open = || CommittedFile::open(&disk, dir);
+        open().unwrap().0.write(end, None).unwrap();
+        assert_eq!((open().unwrap().1, new_log::is_marked(&disk, dir).unwrap()), (Some(end), false));
+
+        disk.damage(&dir.join(NAME), FileDamage::Unreadable, 0);
+        let (mut file, stored) = open().unwrap();
+        assert_eq!((stored, new_log::is_marked(&disk, dir).unwrap()), (None, true));
+        file.write(end, None).unwrap();
+        assert_eq!(open().unwrap().1, Some(end));
+    }
 }

@@ -22,7 +22,7 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::disk::Open;
 use milena_storage::{Disk, Log};
 
-use super::damage::corrupt;
+use super::damage::{corrupt, read_error};
 use super::snapshot::{self, Snapshot};
 
 /// Number of bytes to read to get the first batch of a snapshot.
@@ -252,11 +252,14 @@ impl Snapshots {
 }
 
 fn measure(disk: &dyn Disk, path: &Path) -> anyhow::Result<File> {
-    let measured = || -> std::io::Result<File> {
+    let measured = || -> anyhow::Result<File> {
         let file = disk.open(path, Open::Existing)?;
         let mut first = vec![0; FIRST_BATCH_BYTES];
         // Only the latest snapshot must be readable. Any other one then counts as expired.
-        let read = file.read_at(&mut first, 0).unwrap_or(0);
+        let read = match file.read_at(&mut first, 0).map_err(|error| read_error(path, error)) {
+            Err(error) if error.is_unreadable() => 0,
+            read => read?,
+        };
         first.truncate(read);
         Ok(File { size_bytes: file.len()?, last_contained: snapshot::last_contained(first.into()) })
     };

@@ -44,7 +44,8 @@ impl Node {
             );
             new_log::mark(&*disk, &dir.metadata)?;
         }
-        let (has_new_log, committed) = (has_new_log || has_lost_vote, loader.current().next_offset());
+        let (has_new_log, committed) =
+            (new_log::is_marked(&*disk, &dir.metadata)?, loader.current().next_offset());
         let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
         let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
         let history = VoterHistory::new(base, history.recorded);
