@@ -30,6 +30,8 @@ pub(crate) const ENTRY_BYTES: u64 = 34;
 const VERSION: i16 = 0;
 /// Entries that are read at once.
 const BLOCK_ENTRIES: u64 = 120;
+/// Entries of one segment that can stay in memory on a full disk, which is 32 MiB.
+const BUFFERED_ENTRIES_MAX: usize = 1 << 20;
 
 /// A transaction that was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -131,14 +133,17 @@ impl AbortedIndex {
         disk: &dyn Disk,
         entry: AbortedTransaction,
     ) -> Result<(), StorageError> {
-        match self.append(disk, entry) {
-            Err(error) if error.is_full() && self.has_file() => {
-                self.publish(&[entry]);
-                self.checks.lock().buffered.push(entry);
-                Ok(())
+        // Each attempt encodes all buffered entries, so only the first entry and the limit cause one.
+        let buffered = self.checks.lock().buffered.len();
+        if buffered == 0 || buffered == BUFFERED_ENTRIES_MAX {
+            match self.append(disk, entry) {
+                Err(error) if error.is_full() && self.has_file() && buffered == 0 => {}
+                appended => return appended,
             }
-            appended => appended,
         }
+        self.publish(&[entry]);
+        self.checks.lock().buffered.push(entry);
+        Ok(())
     }
 
     pub(crate) fn write_buffered(&self) -> Result<(), StorageError> {

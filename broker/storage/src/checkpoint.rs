@@ -11,13 +11,17 @@ use crc_fast::crc32_iscsi;
 use crate::disk::{Disk, DiskFile, Open};
 use crate::error::{Context, StorageError};
 
+/// A larger file counts as damaged. A million partitions with the longest names need about half of this.
+const FILE_BYTES_MAX: u64 = 512 << 20;
+
 /// Reads the entries. Returns `None` if the file is missing or damaged.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<String>>, StorageError> {
     let file = match disk.open(path, Open::Existing) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file.context("open", path)?,
     };
-    let mut contents = vec![0; file.len().context("get the size of", path)? as usize];
+    let size = file.len().context("get the size of", path)?;
+    let mut contents = vec![0; if size <= FILE_BYTES_MAX { size as usize } else { 0 }];
     // One failed read can be temporary.
     match file.read_at(&mut contents, 0).or_else(|_| file.read_at(&mut contents, 0)).context("read", path) {
         Err(error) if error.is_unreadable() => contents.clear(),
