@@ -330,12 +330,15 @@ impl<'a> Recovery<'a> {
         {
             return Ok(false);
         }
-        if header.base_offset == end || self.options.one_unsynced_batch {
+        // After the end of a clean shutdown, a gap shows that the file is padded with batches of another log.
+        let LogOpenOptions { clean, size_bytes, recovery_point, .. } = self.options;
+        let is_stored_end = clean && size_bytes.is_some() && recovery_point == Some(end);
+        if header.base_offset == end || self.options.one_unsynced_batch || is_stored_end {
             return Ok(header.base_offset == end);
         }
         // A stored offset is the log start or the end of a batch. If it is in the gap, the last batch ended there.
         let unshifted_end = end + (header.next_offset() - header.base_offset);
-        let stored = self.options.recovery_point.max(self.options.high_watermark);
+        let stored = recovery_point.max(self.options.high_watermark);
         let is_shifted =
             |it: Offset| it == unshifted_end || (unshifted_end..header.base_offset).contains(&it);
         let next = header_at(segment, position + crate::segment::batch_size(header), u32::MAX)?

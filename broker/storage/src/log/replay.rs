@@ -147,6 +147,11 @@ impl Log {
         let first = &segments[0];
         match (first.base_offset < from).then(|| first.check_seal(end_of(segments, first).offset)) {
             Some(Err(StorageError::Corrupt { .. })) => {
+                match (!self.has_other_replicas).then(|| self.check_markers(first.base_offset)) {
+                    // The rebuild would trust a damaged header. Reads of the index fail until the segment is repaired.
+                    Some(Err(error)) if self.report(&error) => return Ok(()),
+                    checked => checked.unwrap_or(Ok(()))?,
+                }
                 self.repair_aborted_index(first.base_offset)?;
                 // The next recovery trusts the entries below `from`. On a full disk, the seal makes it repeat the rebuild.
                 first.aborted.sync().or_else(|error| if error.is_full() { Ok(()) } else { Err(error) })?;

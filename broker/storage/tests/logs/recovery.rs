@@ -117,6 +117,14 @@ fn damaged_base_offset_of_the_last_batch_of_a_segment_does_not_move_the_log_end_
 }
 
 #[test]
+fn batches_of_another_log_after_the_end_of_a_clean_shutdown_are_removed() {
+    let (disk, path) = (mk_disk(2), segment_file(0, "log"));
+    let options = stop(&open(&disk, LogOpenOptions::default()));
+    overwrite(&disk, &path, 2 * BATCH_BYTES, &mk_disk(5).read(&path).unwrap()[3 * BATCH_BYTES as usize..]);
+    assert_eq!(open(&disk, options).end_offset(), Offset(2));
+}
+
+#[test]
 fn gaps_of_a_compacted_leader_are_no_damage_but_a_missing_end_of_a_segment_is() {
     let disk = MemDisk::new();
     let (log, batch) = (open(&disk, LogOpenOptions::default()), mk_plain(1));

@@ -132,3 +132,20 @@ fn only_replica_replays_a_damaged_batch_so_that_it_opens() {
         assert_eq!(opened.and_then(|it| it.replay(&mut ())).is_err(), has_other_replicas);
     }
 }
+
+#[test]
+fn only_replica_does_not_rebuild_its_index_from_a_damaged_marker() {
+    // The control bit, and the length of the record.
+    for position in [22, 61] {
+        let (disk, path) = (MemDisk::new(), segment_file(0, "log"));
+        let log = mk_large_log(&disk, LogOpenOptions::default());
+        let aborted = transact(&log, 90);
+        let (options, intact) = (LogOpenOptions { clean: false, ..stop(&log) }, disk.read(&path).unwrap());
+        let position = data(0).size_bytes() + position;
+        disk.open(&path, milena_storage::Open::Existing).unwrap().set_attribute(&[]).unwrap();
+        overwrite(&disk, &path, position as u64, &[intact[position] ^ 0x20]);
+        assert_eq!(mk_large_log(&disk, options).suspects(false), [Offset(0)]);
+        overwrite(&disk, &path, 0, &intact);
+        assert_eq!(all_aborted(&mk_large_log(&disk, options)), aborted);
+    }
+}
