@@ -331,14 +331,12 @@ impl<'a> Recovery<'a> {
             return Ok(false);
         }
         // After the end of a clean shutdown, a gap shows that the file is padded with batches of another log.
-        let LogOpenOptions { clean, size_bytes, recovery_point, .. } = self.options;
-        let is_stored_end = clean && size_bytes.is_some() && recovery_point == Some(end);
-        if header.base_offset == end || self.options.one_unsynced_batch || is_stored_end {
+        if header.base_offset == end || self.options.one_unsynced_batch || self.is_at_stored_end() {
             return Ok(header.base_offset == end);
         }
         // A stored offset is the log start or the end of a batch. If it is in the gap, the last batch ended there.
         let unshifted_end = end + (header.next_offset() - header.base_offset);
-        let stored = recovery_point.max(self.options.high_watermark);
+        let stored = self.options.recovery_point.max(self.options.high_watermark);
         let is_shifted =
             |it: Offset| it == unshifted_end || (unshifted_end..header.base_offset).contains(&it);
         let next = header_at(segment, position + crate::segment::batch_size(header), u32::MAX)?
@@ -348,6 +346,14 @@ impl<'a> Recovery<'a> {
             Some(next) => !(end + 1..header.next_offset()).contains(&next),
             None => stored <= self.options.start_offset || !stored.is_some_and(is_shifted),
         })
+    }
+
+    /// Returns whether the accepted batches have the end offset and the size of a clean shutdown.
+    fn is_at_stored_end(&self) -> bool {
+        self.options.clean
+            && self.options.recovery_point == Some(self.range().1)
+            && self.options.size_bytes
+                == Some(self.segments.iter().map(|it| u64::from(it.end().position)).sum())
     }
 
     /// Compares the end offset `end` of a scanned segment with the base offset `next` of the following segment. Returns a
@@ -395,6 +401,7 @@ impl<'a> Recovery<'a> {
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
         if self.options.has_kept_writes
+            && !self.is_at_stored_end()
             && !(later.is_empty() && ends_with_partial_write(segment, is_preallocated)?)
         {
             create_marker(self.disk, self.dir, LOSS_MARKER)?;

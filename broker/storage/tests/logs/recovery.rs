@@ -121,7 +121,12 @@ fn batches_of_another_log_after_the_end_of_a_clean_shutdown_are_removed() {
     let (disk, path) = (mk_disk(2), segment_file(0, "log"));
     let options = stop(&open(&disk, LogOpenOptions::default()));
     overwrite(&disk, &path, 2 * BATCH_BYTES, &mk_disk(5).read(&path).unwrap()[3 * BATCH_BYTES as usize..]);
-    assert_eq!(open(&disk, options).end_offset(), Offset(2));
+    let with_their_size = LogOpenOptions { size_bytes: Some(4 * BATCH_BYTES), ..options };
+    let copy = disk.crash(Survival::All);
+    files(&copy, ".snapshot").iter().for_each(|it| copy.remove_file(it).unwrap());
+    assert_eq!(open(&copy, with_their_size).end_offset(), Offset(5));
+    let log = open(&disk, LogOpenOptions { has_kept_writes: true, ..options });
+    assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(2), false));
 }
 
 #[test]
