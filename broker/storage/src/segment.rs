@@ -12,7 +12,7 @@ use milena_protocol::{Offset, Records, Timestamp};
 use milena_sync::Mutex;
 
 use crate::aborted::{self, AbortedIndex};
-use crate::disk::{Disk, DiskFile, Open, nonblocking, remove_if_exists};
+use crate::disk::{Disk, DiskFile, Open, page_cache, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::index::{Entry as _, Index, OffsetEntry, TimeEntry};
 use crate::transactions::{Marker, ends_transaction};
@@ -280,9 +280,10 @@ impl Segment {
 
     pub(crate) fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
         if self.recent_from().is_some() {
-            match nonblocking(|| self.file.read_at(buffer, position)) {
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => self.forget_recent(),
-                read => return read.context("read", &self.path),
+            match page_cache::without_loading(|| self.file.read_at(buffer, position)) {
+                Some(Err(error)) if error.kind() == std::io::ErrorKind::WouldBlock => self.forget_recent(),
+                Some(read) => return read.context("read", &self.path),
+                None => self.forget_recent(),
             }
         }
         self.file.read_at(buffer, position).context("read", &self.path)

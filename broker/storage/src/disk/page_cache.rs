@@ -3,6 +3,8 @@
 //! A read with `RWF_NOWAIT` fails if its pages are not cached. Some file systems, such as overlayfs, reject the flag. Their data
 //! never counts as cached, except on tmpfs, which has no disk.
 
+use std::cell::Cell;
+use std::ffi::c_long;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::os::fd::AsRawFd as _;
@@ -14,6 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use milena_protocol::FileSlice;
 use milena_sync::Mutex;
+use nix::sys::resource::{UsageWho, getrusage};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 /// The distance between the bytes that [`is_cached`] tests. Testing every page would cost more than sending the slice.
@@ -25,8 +28,42 @@ const BLOCK_BYTES: usize = 4096;
 /// How long a [`ColdRange`] lasts after its last use.
 const COLD_DURATION: Duration = Duration::from_secs(5);
 
+/// The state of [`without_loading`]. Only the read of a real file takes the count, so a simulation stays deterministic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BlockCount {
+    Unused,
+    Requested,
+    Before(Option<c_long>),
+}
+
+thread_local! {
+    static BLOCK_COUNT: Cell<BlockCount> = const { Cell::new(BlockCount::Unused) };
+}
+
+/// Like [`nonblocking()`](super::nonblocking()), but returns `None` if `read` has loaded pages from the disk. A read with
+/// `RWF_NOWAIT` starts read-ahead, and succeeds if that ends first. In nested calls, only the outer one returns `None`.
+pub(crate) fn without_loading<T>(read: impl FnOnce() -> T) -> Option<T> {
+    if BLOCK_COUNT.get() != BlockCount::Unused && super::is_nonblocking() {
+        return Some(read());
+    }
+    BLOCK_COUNT.set(BlockCount::Requested);
+    let result = super::nonblocking(read);
+    match BLOCK_COUNT.replace(BlockCount::Unused) {
+        BlockCount::Before(count) if count? != blocks_read()? => None,
+        _ => Some(result),
+    }
+}
+
+/// Returns the number of blocks that this thread has requested from disks.
+fn blocks_read() -> Option<c_long> {
+    getrusage(UsageWho::RUSAGE_THREAD).ok().map(|it| it.block_reads())
+}
+
 /// Fills `buffer` from the page cache. Returns false after any error or short read; a blocking read then finds the cause.
 pub(super) fn read(file: &File, buffer: &mut [u8], position: u64) -> bool {
+    if BLOCK_COUNT.get() == BlockCount::Requested {
+        BLOCK_COUNT.set(BlockCount::Before(blocks_read()));
+    }
     let read = preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT);
     match read {
         Ok(count) => count == buffer.len(),

@@ -12,7 +12,7 @@ use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp};
 use super::Log;
 use super::replay::{end_of, index_of};
 use crate::aborted::AbortedTransaction;
-use crate::disk::{check_may_block, nonblocking};
+use crate::disk::{check_may_block, page_cache};
 use crate::error::{Context as _, StorageError};
 use crate::segment::{Checker, Segment, SegmentEnd, batch_size};
 
@@ -160,13 +160,13 @@ impl Log {
         }
         let later = &segments[index_of(segments, from)..];
         if later[0].recent_from().is_some() && later[0].findings().is_none() {
-            match nonblocking(|| unchecked_span(&later[0], from, limits)) {
-                Ok(Some(span)) if later[0].recent_from().is_some_and(|it| span.from >= it) => {
+            match page_cache::without_loading(|| unchecked_span(&later[0], from, limits)) {
+                Some(Ok(Some(span))) if later[0].recent_from().is_some_and(|it| span.from >= it) => {
                     return Ok((span.to > span.from).then_some(span));
                 }
-                Ok(_) => {}
+                Some(Ok(_)) => {}
                 // The checked read finds the cause.
-                Err(_) => later[0].forget_recent(),
+                Some(Err(_)) | None => later[0].forget_recent(),
             }
         }
         for segment in later.iter().take_while(|it| it.base_offset < limits.end_offset) {

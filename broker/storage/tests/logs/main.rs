@@ -7,6 +7,7 @@ mod cleanings;
 mod compaction;
 mod crashes;
 mod damage;
+mod evictions;
 mod losses;
 mod recovery;
 mod remote;
