@@ -45,11 +45,12 @@ pub(super) fn open(
 ) -> Result<Log, StorageError> {
     disk.create_dir_all(dir).context("create", dir)?;
     let (listing, lacks_start) = first_segment::list(&*disk, dir, &options)?;
+    let padding_from = padding_from(&listing, &options);
     let options = check_later_segments(&listing, options);
     let rebuilds = plan_rebuild(&*disk, dir, &listing, &options)?;
     let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
     let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
-        recover(&*disk, dir, config, options, &listing, &stored_start)?;
+        recover(&*disk, dir, config, options, &listing, &stored_start, padding_from)?;
     let has_lost_batches = AtomicBool::new(listing.has_loss_marker || recovery.has_lost_batches);
     let Recovery { segments, repair, scanned_bytes, has_scanned_marker, lacks_aborts, indexer, .. } =
         recovery;
@@ -126,6 +127,12 @@ fn plan_rebuild(
     Ok(rebuilds)
 }
 
+fn padding_from(listing: &Listing, options: &LogOpenOptions) -> Option<Offset> {
+    let has_changed = options.size_bytes? != listing.segments.iter().map(|it| it.log_bytes).sum::<u64>();
+    let last = listing.segments.last()?;
+    options.recovery_point.filter(|end| options.clean && has_changed && last.base_offset <= *end)
+}
+
 /// A copy that is written over a later state of the log leaves the later segments in place. Returns options with which recovery
 /// finds the gap before them.
 fn check_later_segments(listing: &Listing, options: LogOpenOptions) -> LogOpenOptions {
@@ -155,12 +162,14 @@ fn recover<'a>(
     mut options: LogOpenOptions,
     listing: &Listing,
     stored_start: &StoredStart,
+    padding_from: Option<Offset>,
 ) -> Result<Recovered<'a>, StorageError> {
     let loaded = epochs::load(disk, dir)?;
     let stored_epochs = loaded.as_deref().unwrap_or_default();
     options.start_offset = stored_start.offset(options.start_offset, stored_epochs, listing);
     let mut recovery =
         Recovery::new(disk, dir, config, options, trusted_epochs(stored_epochs, listing, &options));
+    recovery.padding_from = padding_from;
     recovery.load(listing)?;
     if listing.has_preallocation_marker {
         remove_if_exists(disk, &dir.join(PREALLOCATION_MARKER))?;

@@ -31,6 +31,8 @@ pub(super) struct Recovery<'a> {
     dir: &'a Path,
     config: LogConfig,
     options: LogOpenOptions,
+    /// The end of a clean shutdown, if the size of the log has changed since. Invalid bytes after it are no loss.
+    pub(super) padding_from: Option<Offset>,
     pub(super) epochs: RecoveredEpochs,
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) repair: Option<Repair>,
@@ -56,6 +58,7 @@ impl<'a> Recovery<'a> {
             dir,
             config,
             options,
+            padding_from: None,
             epochs,
             segments,
             repair,
@@ -331,7 +334,7 @@ impl<'a> Recovery<'a> {
             return Ok(false);
         }
         // After the end of a clean shutdown, a gap shows that the file is padded with batches of another log.
-        if header.base_offset == end || self.options.one_unsynced_batch || self.is_at_stored_end() {
+        if header.base_offset == end || self.options.one_unsynced_batch || self.padding_from == Some(end) {
             return Ok(header.base_offset == end);
         }
         // A stored offset is the log start or the end of a batch. If it is in the gap, the last batch ended there.
@@ -346,14 +349,6 @@ impl<'a> Recovery<'a> {
             Some(next) => !(end + 1..header.next_offset()).contains(&next),
             None => stored <= self.options.start_offset || !stored.is_some_and(is_shifted),
         })
-    }
-
-    /// Returns whether the accepted batches have the end offset and the size of a clean shutdown.
-    fn is_at_stored_end(&self) -> bool {
-        self.options.clean
-            && self.options.recovery_point == Some(self.range().1)
-            && self.options.size_bytes
-                == Some(self.segments.iter().map(|it| u64::from(it.end().position)).sum())
     }
 
     /// Compares the end offset `end` of a scanned segment with the base offset `next` of the following segment. Returns a
@@ -401,7 +396,7 @@ impl<'a> Recovery<'a> {
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
         if self.options.has_kept_writes
-            && !self.is_at_stored_end()
+            && self.padding_from != Some(segment.end().offset)
             && !(later.is_empty() && ends_with_partial_write(segment, is_preallocated)?)
         {
             create_marker(self.disk, self.dir, LOSS_MARKER)?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::{Segment, SegmentEnd};
 
-/// Bytes are recent for up to five of these periods.
+/// Bytes are recent for up to eight of these periods.
 const PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]

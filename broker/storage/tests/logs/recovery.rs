@@ -130,6 +130,21 @@ fn batches_of_another_log_after_the_end_of_a_clean_shutdown_are_removed() {
 }
 
 #[test]
+fn padding_of_an_empty_log_or_of_all_segments_is_no_loss() {
+    let foreign = mk_disk(14).read(&segment_file(12, "log")).unwrap();
+    for (end, padding) in [0, 8].into_iter().flat_map(|end| [(end, &foreign[..]), (end, &[7; 99])]) {
+        let disk = mk_disk(end);
+        let options =
+            LogOpenOptions { has_kept_writes: true, ..stop(&open(&disk, LogOpenOptions::default())) };
+        for path in files(&disk, ".log") {
+            overwrite(&disk, &path, disk.read(&path).unwrap().len() as u64, padding);
+        }
+        let log = open(&disk, options);
+        assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(end), false));
+    }
+}
+
+#[test]
 fn gaps_of_a_compacted_leader_are_no_damage_but_a_missing_end_of_a_segment_is() {
     let disk = MemDisk::new();
     let (log, batch) = (open(&disk, LogOpenOptions::default()), mk_plain(1));
