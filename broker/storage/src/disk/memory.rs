@@ -193,6 +193,14 @@ impl Contents {
     }
 
     fn apply(&mut self, change: Change) {
+        let replaced = match &change {
+            Change::Length(length) => *length..usize::MAX,
+            Change::Write { position, bytes } => *position..position + bytes.len(),
+        };
+        // A disk replaces a bad sector that is written whole, and a truncation frees it.
+        if self.unreadable.as_ref().is_some_and(|it| replaced.start <= it.start && it.end <= replaced.end) {
+            self.unreadable = Some(0..0);
+        }
         apply(&mut self.current, &change);
         self.pending.push(change);
     }
@@ -444,10 +452,7 @@ impl DiskFile for MemFile {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && !grows => {}
             changed => changed?,
         }
-        let mut contents = self.contents.lock();
-        // The file system frees the blocks after the end, and later writes get other ones.
-        contents.unreadable.iter_mut().filter(|it| length <= it.start).for_each(|it| *it = 0..0);
-        contents.apply(Change::Length(length));
+        self.contents.lock().apply(Change::Length(length));
         Ok(())
     }
 
