@@ -1,6 +1,7 @@
 //! Adds backups to the fixture of tiered storage: their status, `milena backup`, and the loss of all disks.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -54,10 +55,11 @@ pub(super) fn assert_tool_fails(storage: &ObjectStorage, arguments: &[&str], cau
 
 /// Inverts the byte at the position that `position` returns for the file's size. Returns the file's name.
 pub(crate) fn damage(path: &Path, position: fn(usize) -> usize) -> &str {
-    let mut bytes = fs::read(path).unwrap();
+    let bytes = fs::read(path).unwrap();
     let position = position(bytes.len());
-    bytes[position] ^= 0xff;
-    fs::write(path, bytes).unwrap();
+    // A running node may read or extend the file, so only this byte is written.
+    let file = fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[!bytes[position]], position as u64).unwrap();
     path.file_name().unwrap().to_str().unwrap()
 }
 
