@@ -397,6 +397,12 @@ fn uncommitted_marker_of_a_mirror_that_was_promoted_empty_survives_a_restart() {
     run(&case);
 }
 
+#[test]
+fn log_restarts_in_the_target_directory_of_a_failed_move() {
+    let operations = [Move, produce(&[Kind::Plain]), Maintain, Move, Move, restart(Stop::Clean)];
+    fail_every_call(&case(ONE_SEGMENT, operations), 0);
+}
+
 mod slow {
     use super::*;
 

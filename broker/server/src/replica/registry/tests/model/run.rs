@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_core::metadata::directory::{INCOMPLETE, is_reserved};
 use milena_protocol::NodeId;
@@ -25,6 +26,8 @@ mod tier;
 
 /// Maximum number of rounds of the periodic tasks before a replica on a healthy disk must serve again.
 const ROUNDS_MAX: usize = 40;
+/// A step of a move copies at least one batch, and no log has this many.
+const MOVE_STEPS_MAX: usize = 10_000;
 
 /// Recovery makes several lookups in a segment, and each reads all of such a small one.
 const PASSES_MAX: usize = 8;
@@ -269,7 +272,9 @@ impl Run {
             && partition.future_dir().is_none()
             && self.topic.mirror_gap.is_none()
             && !self.lacks_stored_state.get();
-        if stop == Stop::Clean && is_simple { (0, 0) } else { (PASSES_MAX * size, size) }
+        // A directory that may hold the copy of a failed move gets no clean shutdown marker.
+        let is_clean = stop == Stop::Clean && !partition.dir().has_stale_copy.load(Ordering::Relaxed);
+        if is_clean && is_simple { (0, 0) } else { (PASSES_MAX * size, size) }
     }
 
     fn reset_model(&self) {
@@ -352,6 +357,11 @@ impl Run {
             }
         }
         panic!("the replica stays offline");
+    }
+
+    fn await_copy(&self) {
+        let partitions = self.node.borrow().partitions();
+        assert!((0..MOVE_STEPS_MAX).any(|_| !partitions.advance_moves()), "the copy does not catch up");
     }
 
     fn compare(&self) {

@@ -165,7 +165,7 @@ impl Run {
             assert!(results.len() < ATTEMPTS_MAX, "the damage remains: {results:?}");
             if self.partition().future_dir().is_some() {
                 // A restart has resumed a move, and the repair waits for its end.
-                while self.node.borrow().partitions().advance_moves() {}
+                self.await_copy();
                 self.node.borrow().partitions().advance_moves();
                 self.await_replica();
             }

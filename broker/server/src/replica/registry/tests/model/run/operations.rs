@@ -73,7 +73,7 @@ impl Run {
                 let target =
                     DIR_PATHS.into_iter().find(|path| !partition.dir().path.ends_with(path)).unwrap();
                 if self.succeeded(partitions.move_replica(TOPIC, partition.index(), target)).is_some() {
-                    while partitions.advance_moves() {}
+                    self.await_copy();
                 }
             }
             Operation::Recreate => {
