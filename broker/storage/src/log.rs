@@ -318,6 +318,11 @@ impl Log {
         self.scanned_bytes
     }
 
+    /// Returns [`LogOpenOptions::has_other_replicas`].
+    pub fn has_other_replicas(&self) -> bool {
+        self.has_other_replicas
+    }
+
     /// Returns the total size of all segments, excluding indexes.
     pub fn size_bytes(&self) -> u64 {
         self.segments.load().iter().map(|segment| u64::from(segment.end().position)).sum()

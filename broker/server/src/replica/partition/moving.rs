@@ -297,6 +297,7 @@ impl LogCopy {
             recovery_point: Some(former.end_offset()),
             start_offset: Some(former.start_offset()),
             size_bytes: Some(self.log.size_bytes()),
+            has_other_replicas: former.has_other_replicas(),
             now: now(),
             may_have_gaps: true,
             ..LogOpenOptions::default()

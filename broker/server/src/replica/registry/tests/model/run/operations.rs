@@ -74,6 +74,10 @@ impl Run {
                     DIR_PATHS.into_iter().find(|path| !partition.dir().path.ends_with(path)).unwrap();
                 if self.succeeded(partitions.move_replica(TOPIC, partition.index(), target)).is_some() {
                     self.await_copy();
+                    assert!(
+                        partition.log().has_other_replicas(),
+                        "the moved log would replay damaged batches"
+                    );
                 }
             }
             Operation::Recreate => {
