@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use arc_swap::ArcSwap;
-use milena_protocol::Offset;
+use milena_protocol::{LeaderEpoch, Offset};
 use milena_sync::Mutex;
 
 use super::epochs::RecoveredEpochs;
@@ -178,11 +178,15 @@ fn recover<'a>(
     // A crash can undo an increase of the log start offset, although the epochs below the new start offset were already removed
     // from the checkpoint file. The first records then have no stored epoch, so read the epochs from the batches.
     let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= local_start);
-    if loaded.is_none() {
+    // A copy that is written over the log brings back a file without the newest epochs. Followers would truncate those.
+    let last_stored = stored_epochs.last().map_or(LeaderEpoch::NONE, |it| it.epoch);
+    let rebuilds =
+        loaded.is_none() || padding_from.is_some() && recovery.read_last_epoch()? > Some(last_stored);
+    if rebuilds {
         // Recovery may have skipped segments between those that it scanned.
         recovery.epochs.starts.clear();
     }
-    if loaded.is_none() || local_start < end && !covers_start {
+    if rebuilds || local_start < end && !covers_start {
         recovery.collect_epochs()?;
     }
     let mut epochs = stored_start.complete_epochs(std::mem::take(&mut recovery.epochs.starts), local_start);

@@ -10,8 +10,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use milena_protocol::Offset;
 use milena_protocol::records::BatchHeader;
+use milena_protocol::{LeaderEpoch, Offset};
 
 use super::append::OFFSET_MAX;
 use super::epochs::{self, RecoveredEpochs};
@@ -149,6 +149,19 @@ impl<'a> Recovery<'a> {
         let end = self.segments.last().map_or(Offset(0), |segment| segment.end().offset);
         let first = self.segments.first().map_or(Offset(0), |segment| segment.base_offset);
         (self.options.start_offset.unwrap_or(first).max(first).min(end), end)
+    }
+
+    /// Returns the epoch of the last batch, unless it is unreadable or impossible.
+    pub(super) fn read_last_epoch(&self) -> Result<Option<LeaderEpoch>, StorageError> {
+        let Some(segment) = self.segments.iter().rfind(|it| it.end().position > 0) else { return Ok(None) };
+        let end = segment.end();
+        let last = segment.position_before(end.offset, end).and_then(|from| {
+            segment.walk(from, end.position).try_fold(None, |_, found| Ok(Some(found?.1.leader_epoch)))
+        });
+        match last {
+            Err(error) if error.is_damage() => Ok(None),
+            last => Ok(last?.filter(|it| self.options.leader_epoch_max.is_none_or(|max| *it <= max))),
+        }
     }
 
     /// Reads the epochs of the batches that precede the first known epoch.
@@ -395,8 +408,12 @@ impl<'a> Recovery<'a> {
         let position = u64::from(segment.end().position);
         self.reject_damage_of_synced_batches(segment, later, &reason)?;
         let bytes = segment.file_size()? - position + later.iter().map(|it| it.log_bytes).sum::<u64>();
+        // A batch that continues the offsets shows that the stored end is outdated.
+        let end = segment.end();
+        let is_padding = self.padding_from == Some(end.offset)
+            && header_at(segment, end.position, u32::MAX)?.is_none_or(|it| it.base_offset != end.offset);
         if self.options.has_kept_writes
-            && self.padding_from != Some(segment.end().offset)
+            && !is_padding
             && !(later.is_empty() && ends_with_partial_write(segment, is_preallocated)?)
         {
             create_marker(self.disk, self.dir, LOSS_MARKER)?;

@@ -145,6 +145,27 @@ fn padding_of_an_empty_log_or_of_all_segments_is_no_loss() {
 }
 
 #[test]
+fn damaged_batch_after_an_outdated_end_is_a_loss() {
+    let options = stop(&open(&mk_disk(2), LogOpenOptions::default()));
+    let disk = mk_disk(5);
+    overwrite(&disk, &segment_file(0, "log"), 2 * BATCH_BYTES + 90, b"?");
+    let log = open(&disk, LogOpenOptions { has_kept_writes: true, ..options });
+    assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(2), true));
+}
+
+#[test]
+fn outdated_copy_over_a_log_does_not_hide_its_newest_epoch() {
+    let disk = mk_disk(3);
+    let log = open(&disk, LogOpenOptions::default());
+    let paths = [segment_file(0, "log"), Path::new(LOG_DIR).join("leader-epoch-checkpoint")];
+    let copy = paths.map(|path| (disk.read(&path).unwrap(), path));
+    (3..9).for_each(|timestamp| _ = append(&log, &mk_plain(timestamp), 2).unwrap());
+    let options = stop(&log);
+    copy.iter().for_each(|(bytes, path)| disk.replace(path, bytes, true).unwrap());
+    assert_eq!(open(&disk, options).end_of_epoch(LeaderEpoch(2)), (LeaderEpoch(2), Offset(9)));
+}
+
+#[test]
 fn gaps_of_a_compacted_leader_are_no_damage_but_a_missing_end_of_a_segment_is() {
     let disk = MemDisk::new();
     let (log, batch) = (open(&disk, LogOpenOptions::default()), mk_plain(1));
