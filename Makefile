@@ -183,10 +183,12 @@ SIM := nice cargo run --quiet --release --locked --manifest-path tests/sim/Cargo
 sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, SEEDS=10000 for many, ARGS=--mistakes
 	$(SIM) $(if $(SEED),one --seed $(SEED) --log,many --seeds $(or $(SEEDS),100) --from $(or $(FROM),1)) $(ARGS)
 
+# nextest gives each test its own process. Threads would contend for the allocator and for arc-swap's global list.
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
-		nice cargo test --profile model --locked -p milena-broker --lib replica::registry::tests::model
+		nice hack/tool.sh cargo-nextest nextest run --locked --cargo-profile model --profile model \
+		-p milena-broker --lib replica::registry::tests::model
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"
