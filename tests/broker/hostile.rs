@@ -189,9 +189,9 @@ fn random_frames_leave_the_broker_serving() {
 fn each_broken_connection_costs_at_most_one_log_line() {
     let mut broker = TestBroker::start().unwrap();
     assert_serves(&broker);
-    let before = eventually("the startup log lines", CLOSE_TIMEOUT, || {
+    let before = eventually("the last log line of the startup", CLOSE_TIMEOUT, || {
         let lines = broker.process().lines();
-        let has_started = lines.iter().any(|line| line.contains("broker started"));
+        let has_started = lines.iter().any(|line| line.contains("the console is disabled"));
         (has_started || broker.flavor() != Flavor::Milena).then_some(lines.len())
     });
     for _ in 0..50 {
