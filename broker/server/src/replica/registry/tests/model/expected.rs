@@ -12,6 +12,7 @@ use crate::object_storage::chunk::BuiltChunk;
 
 /// The timestamp of records that are older than `retention.ms`.
 pub(super) const OLD: Timestamp = Timestamp(1_000);
+pub(super) const PADDING: NewBatch = NewBatch { kind: Kind::Plain, records: Vec::new(), is_old: true };
 
 #[derive(Debug, Clone)]
 pub(super) struct Batch {
@@ -132,6 +133,15 @@ impl Expected {
         let batch = Batch { kind: new.kind, base, epoch, bytes: builder.build(), records };
         self.batches.push(batch.clone());
         batch
+    }
+
+    /// Adds a deleted batch that ends at `start`, if a gap precedes that offset. An empty log can end there.
+    pub(super) fn fill_gap_before(&mut self, start: i64) {
+        let index = self.batches.partition_point(|batch| batch.end() < start);
+        if let Some(next) = self.batches.get(index).filter(|next| (1..=next.base).contains(&start)) {
+            let batch = Self::default().push(&PADDING, start - 1, next.epoch);
+            self.batches.insert(index, batch);
+        }
     }
 
     /// Sets the model's end to the actual log end, after an operation that may have completed only partly.

@@ -1,5 +1,6 @@
 //! Regression cases of the model test. Each case reproduces one bug.
 
+use milena_storage::disk::FileDamage;
 use rustix::io::Errno;
 
 use super::at_every_call;
@@ -7,7 +8,7 @@ use super::run::Run;
 use super::steps::Operation::{
     Compact, DeleteRecords, Fetch, Flush, Maintain, Move, Produce, Read, Retention, Retry, Truncate,
 };
-use super::steps::{Case, Disturbance, Kind, NewBatch, Operation, Recreate, Step, Stop, Topic};
+use super::steps::{Case, Damage, Disturbance, Kind, NewBatch, Operation, Recreate, Step, Stop, Topic};
 
 /// A topic with one batch in each segment.
 const DELETED: Topic = Topic {
@@ -401,6 +402,24 @@ fn uncommitted_marker_of_a_mirror_that_was_promoted_empty_survives_a_restart() {
 fn log_restarts_in_the_target_directory_of_a_failed_move() {
     let operations = [Move, produce(&[Kind::Plain]), Maintain, Move, Move, restart(Stop::Clean)];
     fail_every_call(&case(ONE_SEGMENT, operations), 0);
+}
+
+#[test]
+fn moved_log_that_starts_after_a_gap_is_truncated_to_its_start() {
+    let damage =
+        Damage { file: 60, kind: FileDamage::Flipped, position: 0, stop: None, has_all_records: false };
+    let operations = [
+        produce(&[Kind::Plain]),
+        Operation::Promote { is_delayed: false },
+        DeleteRecords(1),
+        Move,
+        Move,
+        Operation::Damage(damage),
+        Read,
+        fetch(&[Kind::Plain], 0),
+    ];
+    let topic = Topic { segment_bytes: 700, commits_appends: true, mirror_gap: Some(2), ..DELETED };
+    run(&case(Topic { has_retention_ms: false, removes_files_at_once: false, ..topic }, operations));
 }
 
 mod slow {

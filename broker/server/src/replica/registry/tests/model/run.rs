@@ -368,6 +368,9 @@ impl Run {
         let (partition, mut expected) = (self.partition(), self.expected.borrow_mut());
         let (start, end) = (partition.log_start_offset().0, partition.log_end_offset().0);
         let expected_end = expected.end();
+        if start == end {
+            expected.fill_gap_before(start);
+        }
         expected.end_at(end, self.end_min.take().unwrap_or(expected_end)..=expected_end);
         self.has_failed.set(false);
         let (tier, is_tiered) = (TierState::of(&partition), self.topic.local_retention_bytes.is_some());

@@ -5,10 +5,10 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 
 use super::Run;
 use crate::mirror::log::{MirroredLog, MirroredRecords};
+use crate::replica::registry::tests::model::expected::PADDING;
 use crate::replica::registry::tests::model::node::{OTHER, THIS};
 use crate::replica::registry::tests::model::steps::{Kind, NewBatch};
 
-const PADDING: NewBatch = NewBatch { kind: Kind::Plain, records: Vec::new(), is_old: true };
 /// The largest gap between two batches of a mirrored log.
 const GAP_MAX: i64 = (1 << 30) - 1;
 
