@@ -209,6 +209,7 @@ impl Inner {
         let renamed = dir.path.join(key.deleted_dir_name(Uuid::new_v4()));
         match self.disk.rename(path, &renamed) {
             Ok(()) => self.pending_deletes.add(renamed, delay_ms),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(_) => {
                 dir.has_stale_copy.store(true, Ordering::Relaxed);
                 self.pending_deletes.add(path.to_owned(), 0);

@@ -399,6 +399,12 @@ fn uncommitted_marker_of_a_mirror_that_was_promoted_empty_survives_a_restart() {
 }
 
 #[test]
+fn move_that_cannot_create_its_copy_allows_a_clean_shutdown() {
+    let disturbance = Some(Disturbance::Fail { call: 0, errno: Errno::NOSPC });
+    Run::new(ONE_SEGMENT).assert_leaves_no_stale_copy(&Step { operation: Move, disturbance });
+}
+
+#[test]
 fn log_restarts_in_the_target_directory_of_a_failed_move() {
     let operations = [Move, produce(&[Kind::Plain]), Maintain, Move, Move, restart(Stop::Clean)];
     fail_every_call(&case(ONE_SEGMENT, operations), 0);

@@ -116,6 +116,13 @@ impl Run {
         self.step(&Step { operation: Operation::Retry(producer), disturbance: None });
     }
 
+    /// Runs `step`, and checks that every log directory can still get a clean shutdown marker.
+    pub(super) fn assert_leaves_no_stale_copy(&self, step: &Step) {
+        self.step(step);
+        let partitions = self.node.borrow().partitions();
+        assert!(partitions.dirs().iter().all(|dir| !dir.has_stale_copy.load(Ordering::Relaxed)));
+    }
+
     fn partition(&self) -> Arc<Partition> {
         self.node.borrow().partition().expect("the replica is open")
     }
