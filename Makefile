@@ -449,8 +449,8 @@ ci: setup ## lint, test, e2e and demo; quick checks first
 
 # One lane runs debug binaries and often waits. The other computes with optimised builds, which have their own Cargo lock, and
 # binds no port. The checker starts two clusters and many clients, so it runs alone. `ci` is last, because every push has passed it.
-# Its slow end-to-end tests take a quarter of an hour, so two suites move to its other lane.
-WAITING_LANE := test-object-storage test-upgrade test-streams test-ecosystem test-kafka test-operator-long test-slow
+WAITING_LANE := e2e kubernetes-down test-object-storage test-upgrade test-streams test-ecosystem test-kafka \
+	test-operator-long test-slow
 COMPUTING_LANE := sim test-sim-searches model
 .PHONY: s3-server
 s3-server:
@@ -458,9 +458,9 @@ s3-server:
 .PHONY: ci-full
 ci-full: s3-server setup ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
 	$(call lanes,setup) 'binaries test-programs' 'test-tools kafka-3.9 kafka-4.1'
-	SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(COMPUTING_LANE)'
+	E2E_FILTER=slow:: SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(COMPUTING_LANE)'
 	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
-	$(MAKE) ci E2E_FILTER= FIRST_LANE='$(filter-out test-cluster test-clients,$(FIRST_LANE))'
+	$(MAKE) ci
 
 .PHONY: advisories
 advisories: ## known vulnerabilities of the dependencies; downloads the RustSec database from GitHub
