@@ -132,6 +132,8 @@ pub struct Lifecycle {
     epoch: Option<i64>,
     /// Whether the controller is believed to have the current registration.
     is_registered: bool,
+    /// True if the registration data changed after the last request was sent.
+    is_request_outdated: bool,
     is_ready: bool,
     offline_log_dirs: BTreeSet<Uuid>,
     in_flight: bool,
@@ -150,6 +152,7 @@ impl Lifecycle {
             state: State::NotRunning,
             epoch: None,
             is_registered: false,
+            is_request_outdated: false,
             is_ready: false,
             offline_log_dirs: BTreeSet::new(),
             in_flight: false,
@@ -191,7 +194,7 @@ impl Lifecycle {
                 }
             }
             Input::RegistrationChanged => {
-                self.is_registered = false;
+                (self.is_registered, self.is_request_outdated) = (false, true);
                 self.send_soon(now);
             }
             Input::HeartbeatNeeded => self.send_soon(now),
@@ -246,7 +249,7 @@ impl Lifecycle {
                     self.timeout_at = None;
                 }
                 self.epoch = Some(epoch);
-                self.is_registered = true;
+                self.is_registered = !self.is_request_outdated;
                 self.schedule_next(now, 0);
             }
             Err(_) => self.fail(now),
@@ -308,7 +311,7 @@ impl Lifecycle {
         if self.in_flight || self.next_request_at.is_none_or(|at| now < at) {
             return None;
         }
-        (self.in_flight, self.next_request_at) = (true, None);
+        (self.in_flight, self.is_request_outdated, self.next_request_at) = (true, false, None);
         match self.epoch.filter(|_| self.is_registered) {
             None => Some(Output::Register { epoch_before: self.epoch }),
             Some(broker_epoch) => Some(Output::Heartbeat(Heartbeat {

@@ -79,6 +79,31 @@ fn a_registration_is_tried_until_its_time_is_over() {
 }
 
 #[test]
+fn a_change_during_a_registration_is_registered_too() {
+    let again = || Some(Output::Register { epoch_before: Some(7) });
+    check(
+        &mut Lifecycle::new(SETTINGS),
+        vec![
+            (0, Input::Start, REGISTER, State::Starting, Some(60_000)),
+            (10, Input::RegistrationChanged, None, State::Starting, Some(60_000)),
+            (20, Input::Registered(Ok(7)), again(), State::Starting, None),
+            (30, Input::NoResponse, None, State::Starting, Some(530)),
+            (530, Input::Deadline, again(), State::Starting, None),
+            (540, Input::Registered(Ok(7)), heartbeat(true, false), State::Starting, None),
+        ],
+    );
+    check(
+        &mut running(),
+        vec![
+            (200, Input::RegistrationChanged, again(), State::Running, None),
+            (210, Input::RegistrationChanged, None, State::Running, None),
+            (220, Input::Registered(Ok(7)), again(), State::Running, None),
+            (230, Input::Registered(Ok(7)), heartbeat(false, false), State::Running, None),
+        ],
+    );
+}
+
+#[test]
 fn a_broker_that_the_controller_does_not_know_registers_again() {
     for code in [ErrorCode::StaleBrokerEpoch, ErrorCode::BrokerIdNotRegistered] {
         let mut broker = running();
