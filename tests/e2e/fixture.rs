@@ -197,13 +197,14 @@ impl Fixture {
     }
 
     fn report(&self) {
-        let commands: [&[&str]; 5] = [
+        let commands: [&[&str]; 6] = [
             &["get", "kafkaclusters,kafkatopics,statefulsets,pods,persistentvolumeclaims", "--output=wide"],
             &[
                 "get",
                 "kafkaclusters,kafkatopics",
                 "--output=jsonpath={range .items[*]}{.kind} {.status}{\"\\n\"}{end}",
             ],
+            &["get", "services,endpointslices"],
             &["describe", "pods", BROKERS],
             &["logs", BROKERS, "--tail=40", "--prefix", "--ignore-errors"],
             &["get", "events", "--sort-by=.lastTimestamp"],
