@@ -100,7 +100,7 @@ lint-other:
 TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
 # These targets bind Kafka's fixed ports, so they must be in one lane.
 FIXED_PORTS := test-broker test-operator test-operator-long
-# Runs two lists of targets in parallel. The argument lists the prerequisites that are already made.
+# Runs lists of targets in parallel. The argument lists the prerequisites that are already made.
 lanes = hack/lanes.py '$(MAKE) --no-print-directory $(addprefix --old-file=,$(1))' '$(FIXED_PORTS)'
 FIRST_TEST_LANE := test-unit test-sim test-cluster test-monitoring
 .PHONY: test
@@ -127,7 +127,7 @@ test-unit: binaries ## unit tests, repository rules, public surface, golden vect
 # A search can need hundreds of seeds, so it uses the optimised build of `sim`.
 .PHONY: test-sim
 test-sim: ## a few seeds of the simulation, and its determinism
-	cargo test --locked --manifest-path tests/sim/Cargo.toml -- --skip slow::
+	cargo test --profile $(or $(SIM_PROFILE),test) --locked --manifest-path tests/sim/Cargo.toml -- --skip slow::
 
 .PHONY: test-sim-searches
 test-sim-searches: ## rare faults and pairs of features in the simulation, and injected bugs that it must find
@@ -187,7 +187,7 @@ sim: ## whole clusters under a virtual clock, network and disk: SEED=7 for one, 
 .PHONY: model
 model: ## random sequences on one replica, compared with a model: CASES=1000000 SEED=7
 	MILENA_MODEL_CASES=$(or $(CASES),100000) MILENA_MODEL_SEED=$(or $(SEED),1) $(KEEP_FREED_MEMORY) \
-		nice hack/tool.sh cargo-nextest nextest run --locked --cargo-profile model --profile model \
+		nice -n 19 hack/tool.sh cargo-nextest nextest run --locked --cargo-profile model --profile model \
 		-p milena-broker --lib replica::registry::tests::model
 
 .PHONY: mutants
@@ -447,20 +447,20 @@ ci: setup ## lint, test, e2e and demo; quick checks first
 	$(call lanes,$(PREPARED)) '$(FIRST_LANE)' '$(filter-out $(FIRST_LANE),$(TESTS))'
 	$(MAKE) kubernetes-check
 
-# One lane runs debug binaries and often waits. The other computes with optimised builds, which have their own Cargo lock, and
-# binds no port. The checker starts two clusters and many clients, so it runs alone. `ci` is last, because every push has passed it.
+# One lane runs debug binaries and often waits. The simulation and the model compute with optimised builds, which have their own
+# Cargo locks, and bind no port. The model has the lowest priority. The checker starts two clusters and many clients, so it runs
+# alone. `ci` is last, because every push has passed it. It reuses the optimised simulation, which has the same checks.
 WAITING_LANE := e2e kubernetes-down test-object-storage test-upgrade test-streams test-ecosystem test-kafka \
 	test-operator-long test-slow
-COMPUTING_LANE := sim test-sim-searches model
 .PHONY: s3-server
 s3-server:
 	@hack/weed.sh
 .PHONY: ci-full
 ci-full: s3-server setup ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
 	$(call lanes,setup) 'binaries test-programs' 'test-tools kafka-3.9 kafka-4.1'
-	E2E_FILTER=slow:: SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(COMPUTING_LANE)'
+	E2E_FILTER=slow:: SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' 'sim test-sim-searches' model
 	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
-	$(MAKE) ci
+	SIM_PROFILE=release $(MAKE) ci
 
 .PHONY: advisories
 advisories: ## known vulnerabilities of the dependencies; downloads the RustSec database from GitHub
