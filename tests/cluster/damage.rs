@@ -57,11 +57,16 @@ fn remove_segment(path: &Path) {
         .for_each(|it| fs::remove_file(path.with_extension(it)).unwrap());
 }
 
+/// Waits while the cleaner or a repair replaces segments, because their records are briefly in no `.log` file.
 fn log_bytes(node: &Node) -> Vec<u8> {
-    let paths: BTreeSet<_> =
-        fs::read_dir(node.dir().join("data/orders-0")).unwrap().map(|it| it.unwrap().path()).collect();
-    let logs = paths.into_iter().filter(|it| it.extension().is_some_and(|it| it == "log"));
-    logs.flat_map(|it| fs::read(it).unwrap_or_default()).collect()
+    eventually("a log without a swap in progress", TIMEOUT, || {
+        let paths: BTreeSet<_> =
+            fs::read_dir(node.dir().join("data/orders-0")).unwrap().map(|it| it.unwrap().path()).collect();
+        let with =
+            |extension| paths.iter().filter(move |it| it.extension().is_some_and(|it| it == extension));
+        let segments: Vec<_> = with("log").map(|it| fs::read(it).ok()).collect::<Option<_>>()?;
+        with("swap").next().is_none().then(|| segments.concat())
+    })
 }
 
 fn assert_reads(cluster: &TestCluster, numbers: impl Iterator<Item = i32>) {
