@@ -124,6 +124,9 @@ test-unit: binaries ## unit tests, repository rules, public surface, golden vect
 	$(TEST) --doc
 	cd examples/truck_gps && CGO_ENABLED=0 go test -trimpath ./...
 
+# An optimised broker contains the Git commit. With a fixed one, a commit that changes no code does not rebuild the simulation.
+sim test-sim test-sim-searches: export MILENA_COMMIT := simulation
+
 # A search can need hundreds of seeds, so it uses the optimised build of `sim`.
 .PHONY: test-sim
 test-sim: ## a few seeds of the simulation, and its determinism
