@@ -36,7 +36,7 @@ pub use log::{
 };
 pub use producers::{ProducerEntry, ProducerState};
 pub use run_marker::{
-    BrokerRun, has_earlier_power_loss, has_run_marker, machine_has_rebooted, may_be_snapshot,
+    BrokerRun, StoredIn, has_earlier_power_loss, has_run_marker, machine_has_rebooted, may_be_snapshot,
 };
 pub use transactions::Marker;
 pub use wal::Wal;

@@ -29,12 +29,13 @@ use milena_protocol::Uuid;
 
 use crate::checked_line;
 use crate::dir::{CleanShutdown, META_PROPERTIES, read_optional};
-use crate::disk::{Disk, Open, remove_if_exists};
+use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
 
-const RUN: &str = ".milena_run";
-/// The file name of a revoked marker. It is ignored if a newer marker exists.
-const REVOKED: &str = ".milena_run.revoked";
+mod file;
+
+pub use file::StoredIn;
+
 const CLOSED: &str = ".milena_run.closed";
 const POWER_LOSS: &str = "power-loss";
 const STOPPED: &str = "stopped";
@@ -117,7 +118,7 @@ impl BrokerRun {
     /// Disk errors. An unreadable marker is an error and not `None`, because `None` would be treated as a power loss, which
     /// removes replicas from the eligible leader replicas.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
+        let contents = file::read(disk, dir)?.unwrap_or_default();
         Ok(MarkerFields::parse(&contents).and_then(|marker| marker.intact_run(disk, dir)))
     }
 
@@ -126,14 +127,19 @@ impl BrokerRun {
     /// # Errors
     /// The same as [`BrokerRun::write_as`].
     pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        self.write_as(disk, dir, false)
+        self.write_as(disk, dir, false).map(drop)
     }
 
-    /// Writes the marker. An existing one is overwritten in place, which also works on a full disk.
+    /// Writes the marker. An existing one is overwritten in place or renamed, so this also works on a full disk.
     ///
     /// # Errors
     /// Disk errors. The file may then contain the marker of an earlier run, or a mix of both.
-    pub fn write_as(self, disk: &dyn Disk, dir: &Path, has_power_loss: bool) -> Result<(), StorageError> {
+    pub fn write_as(
+        self,
+        disk: &dyn Disk,
+        dir: &Path,
+        has_power_loss: bool,
+    ) -> Result<StoredIn, StorageError> {
         self.store(disk, dir, has_power_loss, false)
     }
 
@@ -148,7 +154,7 @@ impl BrokerRun {
         has_power_loss: bool,
     ) -> Result<(), StorageError> {
         self.store(disk, dir, has_power_loss, true)?;
-        sync(disk, dir)
+        file::sync(disk, dir)
     }
 
     /// Durably clears the `stopped` field of the marker, to record that the broker runs again. Call this before the directory is
@@ -157,17 +163,14 @@ impl BrokerRun {
     /// # Errors
     /// Disk errors.
     pub fn resume(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
+        let contents = file::read(disk, dir)?.unwrap_or_default();
         let Some(marker) = MarkerFields::parse(&contents).filter(|it| it.is_stopped) else { return Ok(()) };
         let Some(run) = marker.intact_run(disk, dir) else { return Ok(()) };
         match run.write_as(disk, dir, marker.has_power_loss) {
-            Err(error) if error.is_full() => {
-                Self::revoke(disk, dir)?;
-                disk.sync_dir(dir).context("sync directory", dir)?;
-            }
-            written => written?,
+            Err(error) if error.is_full() => Self::revoke(disk, dir)?,
+            written => _ = written?,
         }
-        sync(disk, dir)
+        file::sync(disk, dir)
     }
 
     /// Records that the run in the marker has written `.kafka_cleanshutdown`. That file must already be durable.
@@ -176,7 +179,7 @@ impl BrokerRun {
     /// Disk errors, except a lack of space or file descriptors. The shutdown is clean even without the record.
     pub fn record_close(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let copy = |marker: Vec<u8>| disk.replace(&dir.join(CLOSED), &marker, true);
-        match read_contents(disk, dir).and_then(|marker| marker.map_or(Ok(()), copy)) {
+        match file::read(disk, dir).and_then(|marker| marker.map_or(Ok(()), copy)) {
             Err(error) if error.is_full() || error.is_out_of_files() => Ok(()),
             written => written,
         }
@@ -190,13 +193,12 @@ impl BrokerRun {
     pub fn discard_stale(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let Some(closed) = read_optional(disk, &dir.join(CLOSED))? else { return Ok(()) };
         // An earlier version of Milena also leaves the copy in place, but it changes the marker.
-        let is_stale = CleanShutdown::read(disk, dir)?.is_none() && read_contents(disk, dir)? == Some(closed);
-        let names: &[&str] = if is_stale { &[REVOKED, RUN, CLOSED] } else { &[CLOSED] };
-        for name in names {
-            remove_if_exists(disk, &dir.join(name))?;
-            disk.sync_dir(dir).context("sync directory", dir)?;
+        let is_stale = CleanShutdown::read(disk, dir)?.is_none() && file::read(disk, dir)? == Some(closed);
+        if is_stale {
+            file::remove(disk, dir)?;
         }
-        Ok(())
+        remove_if_exists(disk, &dir.join(CLOSED))?;
+        disk.sync_dir(dir).context("sync directory", dir)
     }
 
     fn store(
@@ -205,22 +207,15 @@ impl BrokerRun {
         dir: &Path,
         has_power_loss: bool,
         is_stopped: bool,
-    ) -> Result<(), StorageError> {
-        let Some(boot_id) = disk.boot_id() else { return Ok(()) };
+    ) -> Result<StoredIn, StorageError> {
+        let Some(boot_id) = disk.boot_id() else { return Ok(StoredIn::Contents) };
         let incarnation = self.registers_as.map_or_else(|| EMPTY_FIELD.to_owned(), |id| id.to_string());
         let (file, mount) = (file_id(disk, dir), mount_id(disk, dir));
         let power_loss = if has_power_loss { POWER_LOSS } else { EMPTY_FIELD };
         let stopped = if is_stopped { STOPPED } else { EMPTY_FIELD };
         let words =
             format!("{boot_id} {} {incarnation} {file} {mount} {power_loss} {stopped}", self.broker_epoch);
-        let line = checked_line::encode(&words);
-        let path = dir.join(RUN);
-        let overwrite = || {
-            let file = disk.open(&path, Open::Existing)?;
-            file.write_all_at(&[line.as_bytes()], 0)?;
-            file.set_len(line.len() as u64)
-        };
-        overwrite().or_else(|_| disk.replace(&path, line.as_bytes(), true))
+        file::write(disk, dir, &words)
     }
 
     /// Invalidates the marker, because some writes may be missing. The next start treats this as a power loss.
@@ -228,30 +223,7 @@ impl BrokerRun {
     /// # Errors
     /// Disk errors.
     pub fn revoke(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        let path = dir.join(RUN);
-        // Rename the marker, which needs no file descriptor. If that fails, truncate the marker, which needs no disk space.
-        let empty = |_| disk.open(&path, Open::Existing)?.set_len(0);
-        match disk.rename(&path, &dir.join(REVOKED)) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            renamed => renamed.or_else(empty).context("revoke", &path),
-        }
-    }
-}
-
-fn sync(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-    let path = dir.join(RUN);
-    match disk.open(&path, Open::Existing) {
-        // There is no file to sync if the marker was revoked or the machine has no boot id.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        file => file.and_then(|file| file.sync()).context("sync", &path),
-    }
-}
-
-/// Returns the contents of the marker file. A revoked marker reads as empty.
-fn read_contents(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<u8>>, StorageError> {
-    match read_optional(disk, &dir.join(RUN))? {
-        None => Ok(read_optional(disk, &dir.join(REVOKED))?.map(|_| Vec::new())),
-        contents => Ok(contents),
+        file::revoke(disk, dir)
     }
 }
 
@@ -260,7 +232,7 @@ fn read_contents(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<u8>>, Storage
 /// # Errors
 /// Disk errors.
 pub fn machine_has_rebooted(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
-    let Some(contents) = read_contents(disk, dir)? else { return Ok(false) };
+    let Some(contents) = file::read(disk, dir)? else { return Ok(false) };
     let has_rebooted = |marker: MarkerFields<'_>| {
         let is_other_boot = disk.boot_id().is_some_and(|present| present != marker.boot_id);
         is_other_boot && !marker.is_stopped && !marker.is_in_copy(disk, dir)
@@ -274,7 +246,7 @@ pub fn machine_has_rebooted(disk: &dyn Disk, dir: &Path) -> Result<bool, Storage
 /// # Errors
 /// Disk errors.
 pub fn has_run_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
-    Ok(read_contents(disk, dir)?.is_some())
+    Ok(file::read(disk, dir)?.is_some())
 }
 
 /// Returns whether some logs may still need recovery from a power loss that happened before the broker's last run.
@@ -282,7 +254,7 @@ pub fn has_run_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError>
 /// # Errors
 /// Disk errors.
 pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
-    let contents = read_contents(disk, dir)?;
+    let contents = file::read(disk, dir)?;
     Ok(contents
         .is_some_and(|contents| MarkerFields::parse(&contents).is_none_or(|marker| marker.has_power_loss)))
 }
@@ -294,7 +266,7 @@ pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, Stora
 /// # Errors
 /// Disk errors.
 pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
-    let contents = read_optional(disk, &dir.join(RUN))?.unwrap_or_default();
+    let contents = file::read(disk, dir)?.unwrap_or_default();
     let is_remounted = |marker: MarkerFields<'_>| {
         !marker.is_stopped && marker.is_from_this_boot(disk) && marker.is_on_other_mount(disk, dir)
     };
@@ -311,6 +283,7 @@ fn file_id(disk: &dyn Disk, dir: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::file::{REVOKED, RUN};
     use super::*;
     use crate::disk::{MemDisk, Survival};
 
@@ -338,6 +311,44 @@ mod tests {
             checked_line::BYTES,
             "the file keeps its size"
         );
+    }
+
+    #[test]
+    fn marker_in_a_name_can_be_revoked_and_must_be_the_only_one() {
+        const NO_SPACE: i32 = 28;
+        let (disk, dir) = (mk_disk(), Path::new(LOG_DIR));
+        let run = BrokerRun { broker_epoch: 7, registers_as: None };
+        run.write(&disk, dir).unwrap();
+        disk.inject_error(crate::Call::Write, Some(NO_SPACE));
+        for _ in 0..2 {
+            assert_eq!(run.write_as(&disk, dir, false).unwrap(), StoredIn::Name);
+            assert_eq!(read(&disk), Some(run));
+            BrokerRun::revoke(&disk, dir).unwrap();
+            assert_eq!(read(&disk), None);
+        }
+        run.write(&disk, dir).unwrap();
+        let without_renames = disk.crash(Survival::All);
+        without_renames.inject_error(crate::Call::Rename, Some(NO_SPACE));
+        BrokerRun::revoke(&without_renames, dir).unwrap();
+        assert_eq!(read(&without_renames), None);
+        disk.inject_error(crate::Call::Write, None);
+        disk.replace(&dir.join(".milena_run=0,6"), b"old", true).unwrap();
+        assert!(read(&disk).is_none() && has_earlier_power_loss(&disk, dir).unwrap());
+    }
+
+    #[test]
+    fn old_revoked_marker_does_not_hide_a_valid_one() {
+        const NO_SPACE: i32 = 28;
+        let (disk, dir) = (mk_disk(), Path::new(LOG_DIR));
+        let run = BrokerRun { broker_epoch: 7, registers_as: None };
+        run.write(&disk, dir).unwrap();
+        disk.replace(&dir.join(REVOKED), b"", true).unwrap();
+        disk.inject_error(crate::Call::Write, Some(NO_SPACE));
+        for errno in [Some(NO_SPACE), None] {
+            disk.inject_error(crate::Call::Remove, errno);
+            assert_eq!(run.write(&disk, dir).is_ok(), errno.is_none());
+            assert_eq!(read(&disk), Some(run));
+        }
     }
 
     #[test]

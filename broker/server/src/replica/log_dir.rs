@@ -177,7 +177,7 @@ impl LogDir {
             // ended before it registers, the next startup would assume a power loss.
             let run = BrokerRun { broker_epoch, registers_as: None };
             match run.write_as(disk, &self.path, self.has_power_loss()) {
-                Ok(()) => self.last_run = Some(run),
+                Ok(_) => self.last_run = Some(run),
                 // A full directory must still open.
                 Err(error) if error.is_full() => {}
                 Err(error) => return Err(error),

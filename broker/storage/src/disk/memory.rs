@@ -436,8 +436,11 @@ impl DiskFile for MemFile {
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
         let allowed = self.disk.lock().change(Call::Write);
         let mut bytes = parts.concat();
-        if allowed.is_err() {
-            bytes.truncate(bytes.len() / 2);
+        if let Err(error) = &allowed {
+            // A copy-on-write file system that has no space leaves the old block unchanged.
+            let is_replacement = position == 0 && bytes.len() == self.contents.lock().current.len();
+            let is_unchanged = is_replacement && error.kind() == io::ErrorKind::StorageFull;
+            bytes.truncate(if is_unchanged { 0 } else { bytes.len() / 2 });
         }
         let allowed = allowed.and(self.cut_to_space(&mut bytes, position));
         let position = usize::try_from(position).map_err(io::Error::other)?;

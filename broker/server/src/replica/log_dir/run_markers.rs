@@ -2,10 +2,9 @@
 //! registers with the previous broker epoch only if all directories name the same run. Registering with that epoch keeps the
 //! broker's replicas electable.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_storage::{BrokerRun, Disk, StorageError};
+use milena_storage::{BrokerRun, Disk, StorageError, StoredIn};
 
 use super::{LogDir, LogDirs};
 
@@ -16,7 +15,7 @@ const NO_EPOCH: i64 = -1;
 pub(super) struct Markers {
     /// The latest marker contents of this process, as passed to `mark_run`.
     run: Option<BrokerRun>,
-    /// True if the marker was written to every online directory.
+    /// True if the marker was written to `.milena_run` in every online directory.
     is_written: bool,
     /// True if the marker of a failed directory could not be removed. The other directories then store [`NO_EPOCH`], so that the
     /// next startup finds markers that do not match.
@@ -30,7 +29,7 @@ impl LogDirs {
         if markers.run.is_none_or(|last| last.broker_epoch <= run.broker_epoch) {
             markers.run = Some(run);
             for error in self.write_markers(disk, &mut markers) {
-                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, a kill is treated as a power loss");
+                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, a kill may be treated as a power loss");
             }
         }
     }
@@ -49,22 +48,22 @@ impl LogDirs {
         self.write_markers(disk, &mut self.markers.lock());
     }
 
-    /// Writes the run marker to every online directory. If a write fails, the old marker is removed, because the next startup
-    /// must not register as an earlier run.
+    /// Writes the run marker to every online directory.
     fn write_markers(&self, disk: &dyn Disk, markers: &mut Markers) -> Vec<StorageError> {
         let Some(mut run) = markers.run else { return Vec::new() };
         if markers.has_unrevoked {
             run = BrokerRun { broker_epoch: NO_EPOCH, registers_as: None };
         }
-        let write = |dir: &Arc<LogDir>| {
-            let error = run.write_as(disk, &dir.path, dir.has_power_loss()).err()?;
-            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
-                dir.health.fail(&error.to_string());
+        let mut errors = Vec::new();
+        markers.is_written = true;
+        for dir in self.online() {
+            let stored = run.write_as(disk, &dir.path, dir.has_power_loss());
+            markers.is_written &= matches!(stored, Ok(StoredIn::Contents));
+            if let Err(error) = stored {
+                revoke_outdated(disk, dir, run, &error);
+                errors.push(error);
             }
-            Some(error)
-        };
-        let errors: Vec<_> = self.online().filter_map(write).collect();
-        markers.is_written = errors.is_empty();
+        }
         errors
     }
 
@@ -123,5 +122,20 @@ impl LogDirs {
             None => run.broker_epoch == newest.broker_epoch,
         };
         runs.iter().all(|run| *run == newest || precedes_newest(run)).then_some(newest)
+    }
+}
+
+/// Revokes the marker after a write of `run` failed with `error`, because the next startup must not register as an earlier run.
+/// Keeps a marker that has the same broker epoch: the controller assumes a power loss if it has assigned a newer one.
+fn revoke_outdated(disk: &dyn Disk, dir: &LogDir, run: BrokerRun, error: &StorageError) {
+    let is_current = |stored| stored == Some(run) || stored == Some(BrokerRun { registers_as: None, ..run });
+    if error.is_transient() && BrokerRun::read(disk, &dir.path).is_ok_and(is_current) {
+        return;
+    }
+    // The next retry repeats a revocation that lacked a file descriptor.
+    if let Err(error) = BrokerRun::revoke(disk, &dir.path)
+        && !error.is_out_of_files()
+    {
+        dir.health.fail(&error.to_string());
     }
 }

@@ -173,9 +173,11 @@ async fn a_rejected_run_marker_is_written_when_the_disk_has_space_again() {
     disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
     let registered = BrokerRun { broker_epoch: 12, registers_as: None };
     partitions.mark_run(registered).await;
-    assert_eq!(markers(), [None; 2]);
+    assert_eq!(markers(), [Some(registered); 2]);
     disk.inject_error(Call::Write, None);
     partitions.report_failures();
+    let files = disk.list(Path::new(DIR_PATHS[0])).unwrap().into_iter().map(|entry| entry.name);
+    assert_eq!(files.filter(|name| name.starts_with(".milena_run")).collect::<Vec<_>>(), [".milena_run"]);
     assert_eq!(markers(), [Some(registered); 2]);
 }
 

@@ -298,10 +298,63 @@ async fn marker_of_a_killed_run_does_not_truncate_the_logs_of_kafka() {
 async fn kill_is_unclean_until_the_marker_is_written() {
     let disk = MemDisk::new();
     let partitions = mk_running(&disk).await;
-    disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+    reject_writes_and_renames(&disk, Some(Errno::NOSPC));
     partitions.mark_run(run(9)).await;
-    disk.inject_error(Call::Write, None);
+    reject_writes_and_renames(&disk, None);
     assert_eq!(start(&disk.crash(Survival::All)).last_run(), None);
     partitions.report_failures();
     assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(run(9)));
+}
+
+fn reject_writes_and_renames(disk: &MemDisk, errno: Option<Errno>) {
+    for call in [Call::Write, Call::Rename] {
+        disk.inject_error(call, errno.map(Errno::raw_os_error));
+    }
+}
+
+#[tokio::test]
+async fn kill_before_the_registration_is_clean_if_the_marker_cannot_be_changed() {
+    let disk = MemDisk::new();
+    mk_running(&disk).await;
+    let partitions = start(&disk);
+    reject_writes_and_renames(&disk, Some(Errno::NOSPC));
+    partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
+    assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(run(7)));
+}
+
+#[tokio::test]
+async fn full_copy_on_write_disk_distinguishes_a_kill_from_a_power_loss() {
+    let mut disk = MemDisk::new();
+    mk_running(&disk).await.close(7).await.unwrap();
+    for epoch in [7, 8, 9] {
+        disk = disk.crash(Survival::None);
+        disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+        let check = |expected| {
+            assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(expected));
+            let rebooted = start(&disk.crash(Survival::None));
+            assert!(rebooted.last_run().is_none() && rebooted.dirs()[0].has_power_loss(), "{expected:?}");
+        };
+        let partitions = start(&disk);
+        check(run(epoch));
+        for next in [BrokerRun { broker_epoch: epoch, registers_as: Some(Uuid::max()) }, run(epoch + 1)] {
+            partitions.mark_run(next).await;
+            check(next);
+        }
+        partitions.close(epoch + 1).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn kill_is_clean_after_a_registration_without_file_descriptors() {
+    let memory = MemDisk::new();
+    let (partitions, hooked) = (mk_running(&memory).await, disk::hooked(&memory));
+    let hook = |call: disk::Call| if call.can_fail_with(Errno::MFILE) { Err(Errno::MFILE) } else { Ok(()) };
+    disk::with_hook(hook, || {
+        partitions.0.dirs.mark_run(&*hooked, run(9));
+        partitions.0.dirs.retry_mark(&*hooked);
+    });
+    assert_eq!(start(&memory.crash(Survival::All)).last_run(), Some(run(9)));
+    disk::with_hook(hook, || partitions.0.dirs.mark_run(&*hooked, run(10)));
+    partitions.report_failures();
+    assert_eq!(start(&memory.crash(Survival::All)).last_run(), Some(run(10)));
 }
