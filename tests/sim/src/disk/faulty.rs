@@ -131,13 +131,15 @@ impl DiskFile for FaultyFile {
         self.file.read_at(buffer, position)
     }
 
-    /// A write that fails leaves its first half in the file.
+    /// A write that fails leaves its first half in the file, unless it found no space to replace a single block.
     fn write_all_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
         // Only this file is known to have its block allocated; other files can be sparse.
         let has_block = self.path.ends_with(".milena_run") && !self.file.is_empty()?;
         if let Err(error) = self.before(if has_block { Call::Overwrite } else { Call::Write }) {
-            let bytes = parts.concat();
-            self.file.write_all_at(&[&bytes[..bytes.len() / 2]], position)?;
+            if !has_block || error.kind() != io::ErrorKind::StorageFull {
+                let bytes = parts.concat();
+                self.file.write_all_at(&[&bytes[..bytes.len() / 2]], position)?;
+            }
             return Err(error);
         }
         self.file.write_all_at(parts, position)

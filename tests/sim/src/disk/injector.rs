@@ -3,7 +3,7 @@
 //! | fault | calls that fail | ends |
 //! |---|---|---|
 //! | single failure | one that can return the error; rare kinds of call are preferred | with that call |
-//! | full disk | writes and new directories, and on some disks new files | with [`Injector::clear_faults`]; it survives a restart |
+//! | full disk | writes and new directories, and either new files or overwrites | with [`Injector::clear_faults`]; it survives a restart |
 //! | broken disk | all calls of one kind, with EIO | with [`Injector::clear_faults`], or when the process exits |
 
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ pub(crate) enum Call {
     /// Reads the attributes of a file. It never fails.
     Stat,
     Write,
-    /// A write to bytes whose disk block is already allocated. It needs no free space on ext4 and XFS.
+    /// A write to bytes whose disk block is already allocated. It needs free space only on a copy-on-write file system.
     Overwrite,
     Truncate,
     Sync,
@@ -122,8 +122,8 @@ struct State {
     background: BackgroundWork,
     /// The errno of the pending single failure.
     single: Option<i32>,
-    /// The full part of the disk, and whether it rejects empty files too.
-    full: Option<(Full, bool)>,
+    /// The full part of the disk, and the call that it rejects besides appends and new directories.
+    full: Option<(Full, Call)>,
     broken: Option<Call>,
     delays: Delays,
     /// Calls so far, by kind.
@@ -182,7 +182,7 @@ impl Injector {
 
     pub(crate) fn fill(&self, full: Full) {
         let mut state = self.state();
-        state.full = Some((full, state.random.one_in(2)));
+        state.full = Some((full, if state.random.one_in(2) { Call::Create } else { Call::Overwrite }));
     }
 
     /// Makes every call of one kind fail with EIO.
@@ -303,9 +303,9 @@ impl State {
         if self.broken == Some(call) || (self.broken, call) == (Some(Call::Open), Call::Create) {
             return Some(EIO);
         }
-        if let Some((full, rejects_files)) = self.full
+        if let Some((full, rejected)) = self.full
             && full.includes(target)
-            && (matches!(call, Call::Write | Call::CreateDir) || call == Call::Create && rejects_files)
+            && (matches!(call, Call::Write | Call::CreateDir) || call == rejected)
         {
             occur(Feature::FullDisk, "calls rejected by a full disk");
             return Some(ENOSPC);
