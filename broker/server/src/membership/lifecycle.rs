@@ -40,6 +40,8 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a broker that is shutting down searches for a controller. Long enough for an election, but short enough not to delay
 /// the shutdown much.
 const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause between attempts to write the run marker before the registration. They continue until the disk has space.
+const MARKER_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The lifecycle status that the thread publishes.
 #[derive(Debug, Clone, Copy, Default)]
@@ -138,7 +140,9 @@ impl Lifecycle {
         let (node_id, incarnation_id) = (self.node_id, incarnation.id);
         let new_run =
             BrokerRun { broker_epoch: incarnation.previous_epoch, registers_as: Some(incarnation_id) };
-        partitions.mark_run(new_run).await;
+        while !partitions.mark_run(new_run).await {
+            tokio::time::sleep(MARKER_RETRY_PAUSE).await;
+        }
         let registration = registration(config, quorum, incarnation);
         self.run(Member {
             registration,

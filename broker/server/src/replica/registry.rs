@@ -160,8 +160,8 @@ impl Partitions {
     }
 
     /// Writes the run marker to the log directories. The marker holds this process's broker epoch or its pending registration.
-    /// The write continues in the background if the future is dropped.
-    pub(crate) fn mark_run(&self, run: BrokerRun) -> impl Future<Output = ()> + use<> {
+    /// The write continues in the background if the future is dropped. Returns false if a registration must wait for a retry.
+    pub(crate) fn mark_run(&self, run: BrokerRun) -> impl Future<Output = bool> + use<> {
         let partitions = self.clone();
         let marked = crate::runtime::task::spawn_blocking(move || {
             partitions.0.dirs.mark_run(&*partitions.0.disk, run)

@@ -17,6 +17,8 @@ pub(super) struct Markers {
     run: Option<BrokerRun>,
     /// True if the marker was written to `.milena_run` in every online directory.
     is_written: bool,
+    /// True if every online directory still has the valid marker of the previous run.
+    is_unchanged: bool,
     /// True if the marker of a failed directory could not be removed. The other directories then store [`NO_EPOCH`], so that the
     /// next startup finds markers that do not match.
     has_unrevoked: bool,
@@ -24,14 +26,20 @@ pub(super) struct Markers {
 
 impl LogDirs {
     /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
-    pub(crate) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) {
+    /// Returns false if a registration must wait, because it would invalidate markers that cannot be updated.
+    pub(crate) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) -> bool {
         let mut markers = self.markers.lock();
         if markers.run.is_none_or(|last| last.broker_epoch <= run.broker_epoch) {
-            markers.run = Some(run);
-            for error in self.write_markers(disk, &mut markers) {
-                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, a kill may be treated as a power loss");
+            let is_new = markers.run.replace(run) != Some(run);
+            for error in self.write_markers(disk, &mut markers).iter().filter(|_| is_new) {
+                let effect = match markers.is_unchanged {
+                    true => "the broker does not register",
+                    false => "a kill may be treated as a power loss",
+                };
+                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, {effect}");
             }
         }
+        !markers.is_unchanged
     }
 
     /// Retries a failed write of the markers.
@@ -55,14 +63,13 @@ impl LogDirs {
             run = BrokerRun { broker_epoch: NO_EPOCH, registers_as: None };
         }
         let mut errors = Vec::new();
-        markers.is_written = true;
+        (markers.is_written, markers.is_unchanged) = (true, run.broker_epoch != NO_EPOCH);
         for dir in self.online() {
             let stored = run.write_as(disk, &dir.path, dir.has_power_loss());
             markers.is_written &= matches!(stored, Ok(StoredIn::Contents));
-            if let Err(error) = stored {
-                revoke_outdated(disk, dir, run, &error);
-                errors.push(error);
-            }
+            let kept = stored.as_ref().err().and_then(|error| keep_or_revoke(disk, dir, run, error));
+            markers.is_unchanged &= kept.is_some_and(|kept| kept != run);
+            errors.extend(stored.err());
         }
         errors
     }
@@ -126,11 +133,13 @@ impl LogDirs {
 }
 
 /// Revokes the marker after a write of `run` failed with `error`, because the next startup must not register as an earlier run.
-/// Keeps a marker that has the same broker epoch: the controller assumes a power loss if it has assigned a newer one.
-fn revoke_outdated(disk: &dyn Disk, dir: &LogDir, run: BrokerRun, error: &StorageError) {
-    let is_current = |stored| stored == Some(run) || stored == Some(BrokerRun { registers_as: None, ..run });
-    if error.is_transient() && BrokerRun::read(disk, &dir.path).is_ok_and(is_current) {
-        return;
+/// Keeps and returns a marker that has the same broker epoch: the controller assumes a power loss if it has assigned a newer one.
+fn keep_or_revoke(disk: &dyn Disk, dir: &LogDir, run: BrokerRun, error: &StorageError) -> Option<BrokerRun> {
+    if error.is_transient()
+        && let Ok(Some(stored)) = BrokerRun::read(disk, &dir.path)
+        && [run, BrokerRun { registers_as: None, ..run }].contains(&stored)
+    {
+        return Some(stored);
     }
     // The next retry repeats a revocation that lacked a file descriptor.
     if let Err(error) = BrokerRun::revoke(disk, &dir.path)
@@ -138,4 +147,5 @@ fn revoke_outdated(disk: &dyn Disk, dir: &LogDir, run: BrokerRun, error: &Storag
     {
         dir.health.fail(&error.to_string());
     }
+    None
 }

@@ -313,13 +313,16 @@ fn reject_writes_and_renames(disk: &MemDisk, errno: Option<Errno>) {
 }
 
 #[tokio::test]
-async fn kill_before_the_registration_is_clean_if_the_marker_cannot_be_changed() {
+async fn registration_waits_and_a_kill_is_clean_while_the_marker_cannot_be_changed() {
     let disk = MemDisk::new();
     mk_running(&disk).await;
     let partitions = start(&disk);
     reject_writes_and_renames(&disk, Some(Errno::NOSPC));
-    partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
+    let pending = BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) };
+    assert!(!partitions.mark_run(pending).await);
     assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(run(7)));
+    disk.inject_error(Call::Rename, None);
+    assert!(partitions.mark_run(pending).await);
 }
 
 #[tokio::test]
@@ -354,7 +357,7 @@ async fn kill_is_clean_after_a_registration_without_file_descriptors() {
         partitions.0.dirs.retry_mark(&*hooked);
     });
     assert_eq!(start(&memory.crash(Survival::All)).last_run(), Some(run(9)));
-    disk::with_hook(hook, || partitions.0.dirs.mark_run(&*hooked, run(10)));
+    disk::with_hook(hook, || _ = partitions.0.dirs.mark_run(&*hooked, run(10)));
     partitions.report_failures();
     assert_eq!(start(&memory.crash(Survival::All)).last_run(), Some(run(10)));
 }
