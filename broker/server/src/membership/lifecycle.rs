@@ -40,6 +40,8 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a broker that is shutting down searches for a controller. Long enough for an election, but short enough not to delay
 /// the shutdown much.
 const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a broker that is shutting down waits for the response to its first registration.
+const SHUTDOWN_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between attempts to write the run marker before the registration. They continue until the disk has space.
 const MARKER_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -191,7 +193,8 @@ impl Lifecycle {
         let is_enabled = config.properties.boolean(&server::CONTROLLED_SHUTDOWN_ENABLE);
         let has_others = is_enabled && others.into_iter().any(could_lead);
         self.send(Input::Stop { has_others }).await;
-        let has_left = |status: &Status| matches!(status.state, State::NotRunning | State::ShuttingDown);
+        let has_thread = self.thread_channels.lock().is_none();
+        let has_left = |status: &Status| !has_thread || status.state == State::ShuttingDown;
         self.status.clone().wait_for(has_left).await.ok();
     }
 
@@ -250,6 +253,7 @@ impl Member {
             }
             let before = machine.state();
             let output = machine.step(now(), input);
+            finish_registration(&mut machine, &mut in_flight, now()).await;
             let (state, epoch) = (machine.state(), machine.epoch());
             if state != before {
                 tracing::info!(from = ?before, to = ?state, "broker state changed");
@@ -335,6 +339,21 @@ async fn next_response(in_flight: &mut Option<BoxFuture<'_, Input>>) -> Input {
     response
 }
 
+/// At a shutdown, waits briefly for a registration in flight, so that the shutdown stores the new broker epoch. Otherwise a start
+/// after a reboot or a remount would register as after a power loss.
+async fn finish_registration(
+    machine: &mut Machine,
+    in_flight: &mut Option<BoxFuture<'_, Input>>,
+    now: Timestamp,
+) {
+    if (machine.state(), machine.epoch()) == (State::ShuttingDown, None)
+        && let Some(request) = in_flight.take()
+        && let Ok(response) = tokio::time::timeout(SHUTDOWN_REGISTRATION_TIMEOUT, request).await
+    {
+        machine.step(now, response);
+    }
+}
+
 async fn until(due: Option<Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due).await,
@@ -415,6 +434,26 @@ mod tests {
             let record = RegisterBrokerRecord { broker_id: 1, broker_epoch, ..Default::default() };
             image.replay(Offset(broker_epoch), &record.into()).unwrap();
             assert_eq!(has_registration(&image, NodeId(1), 1), broker_epoch > 0);
+        }
+    }
+
+    #[tokio::test]
+    async fn shutdown_waits_briefly_for_the_epoch_of_a_registration() {
+        for epoch in [Some(7), None] {
+            let mut machine = Machine::new(Settings {
+                heartbeat_interval_ms: 2_000,
+                registration_timeout_ms: 60_000,
+                controlled_shutdown_timeout_ms: 30_000,
+            });
+            machine.step(Timestamp(0), Input::Start);
+            machine.step(Timestamp(1), Input::Stop { has_others: true });
+            let response = Box::pin(async move {
+                tokio::task::yield_now().await;
+                let Some(epoch) = epoch else { return std::future::pending().await };
+                Input::Registered(Ok(epoch))
+            });
+            finish_registration(&mut machine, &mut Some(response), Timestamp(1)).await;
+            assert_eq!((machine.state(), machine.epoch()), (State::ShuttingDown, epoch));
         }
     }
 }
