@@ -7,7 +7,7 @@ declare -A package_of=(
   [cc]=build-essential [make]=make [curl]=curl [python3]=python3 [java]=openjdk-17-jdk-headless
   [javac]=openjdk-17-jdk-headless [mvn]=maven [node]=nodejs [npm]=npm [kcat]=kcat [ip]=iproute2 [nft]=nftables [openssl]=openssl
   [rsync]=rsync
-  [mkfs.ext4]=e2fsprogs
+  [mkfs.ext4]=e2fsprogs [mkfs.btrfs]=btrfs-progs
 )
 
 missing=()

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+mod btrfs;
 mod cases;
 mod damage;
 mod fixture;

@@ -27,6 +27,17 @@ impl Volume {
         run(privileged("rmdir").arg(dir.join("lost+found")));
         Self(dir.to_owned())
     }
+
+    /// Mounts an empty btrfs file system on a new directory.
+    pub(crate) fn mount_btrfs(dir: &Path) -> Self {
+        let image = dir.with_extension("image");
+        fs::create_dir(dir).unwrap();
+        run(Command::new("truncate").args(["--size", SIZE]).arg(&image));
+        run(privileged("mkfs.btrfs").arg("-q").arg(&image));
+        mount(&image, dir);
+        run(privileged("chmod").arg("777").arg(dir));
+        Self(dir.to_owned())
+    }
 }
 
 impl Drop for Volume {

@@ -15,6 +15,7 @@ mod crash;
 mod fs;
 mod lazy;
 mod memory;
+pub(crate) mod mount_id;
 mod name;
 mod nonblocking;
 pub mod page_cache;

@@ -29,7 +29,7 @@ use milena_protocol::Uuid;
 
 use crate::checked_line;
 use crate::dir::{CleanShutdown, META_PROPERTIES, read_optional};
-use crate::disk::{Disk, remove_if_exists};
+use crate::disk::{Disk, mount_id, remove_if_exists};
 use crate::error::{Context, StorageError};
 
 mod file;
@@ -107,7 +107,7 @@ impl<'a> MarkerFields<'a> {
     }
 
     fn is_on_other_mount(&self, disk: &dyn Disk, dir: &Path) -> bool {
-        self.mount_id.is_some_and(|id| id != mount_id(disk, dir))
+        self.mount_id.is_some_and(|id| !mount_id::is_same(id, &mount_id(disk, dir)))
     }
 }
 

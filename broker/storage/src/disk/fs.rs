@@ -25,21 +25,6 @@ const ATTRIBUTE_BYTES_MAX: usize = 64;
 /// The file in which Linux exposes the id of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// File systems that have a directory in `/sys/fs` for each mounted device.
-const LISTED_IN_SYSFS: [&str; 3] = ["ext4", "xfs", "f2fs"];
-
-/// Returns the inode number of the `/sys/fs` directory for the file system of `path`. The kernel recreates that directory
-/// whenever it loads the file system from its device, so the number then changes. Unlike the kernel's mount ids, the number is
-/// the same in every container.
-fn superblock(path: &Path) -> Option<u64> {
-    let device = fs::metadata(path).ok()?.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let link = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-    let name = link.file_name()?;
-    let dir = |kind: &&str| fs::metadata(Path::new("/sys/fs").join(kind).join(name)).ok();
-    LISTED_IN_SYSFS.iter().find_map(dir).map(|dir| dir.ino())
-}
-
 /// The file system of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FsDisk;
@@ -89,10 +74,7 @@ impl Disk for FsDisk {
     }
 
     fn mount_id(&self, path: &Path) -> Option<String> {
-        // The file system id (fsid) changes in a btrfs snapshot or a ZFS clone. A copy of a block device keeps the same fsid, so
-        // the number from `superblock` is needed too.
-        let file_system = rustix::fs::statvfs(path).ok()?.f_fsid;
-        Some(format!("{file_system:x}.{}", superblock(path).unwrap_or_default()))
+        super::mount_id::of(path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {

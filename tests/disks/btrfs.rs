@@ -1,0 +1,45 @@
+//! The run marker on a real copy-on-write file system.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+
+use milena_storage::{BrokerRun, Disk as _, FsDisk, StoredIn};
+
+use crate::volume::{self, Volume};
+
+fn run(broker_epoch: i64) -> BrokerRun {
+    BrokerRun { broker_epoch, registers_as: None }
+}
+
+#[test]
+fn run_marker_is_invalid_in_a_snapshot_of_the_device() {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("data");
+    let _volume = Volume::mount_btrfs(&dir);
+    run(7).write(&FsDisk, &dir).unwrap();
+    volume::snapshot(&dir);
+    assert_eq!(BrokerRun::read(&FsDisk, &dir).unwrap(), Some(run(7)));
+    volume::roll_back(&dir);
+    assert_eq!(BrokerRun::read(&FsDisk, &dir).unwrap(), None);
+}
+
+#[test]
+fn run_marker_is_updated_without_free_space() {
+    const FILL_BYTES_MAX: u64 = 128 << 20;
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("data");
+    let _volume = Volume::mount_btrfs(&dir);
+    run(7).write(&FsDisk, &dir).unwrap();
+    let mut filler = File::create(dir.join("filler")).unwrap();
+    // A sync can release reserved space, so one fill may not be enough.
+    let was_renamed = (8..20).any(|epoch| {
+        FsDisk.sync_all(&dir).unwrap();
+        let error = io::copy(&mut io::repeat(1).take(FILL_BYTES_MAX), &mut filler).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        while io::Write::write_all(&mut filler, &[1; 512]).is_ok() {}
+        let stored = run(epoch).write_as(&FsDisk, &dir, false).unwrap();
+        assert_eq!(BrokerRun::read(&FsDisk, &dir).unwrap(), Some(run(epoch)));
+        stored == StoredIn::Name
+    });
+    assert!(was_renamed, "every overwrite found space");
+}
