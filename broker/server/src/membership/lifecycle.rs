@@ -142,7 +142,9 @@ impl Lifecycle {
         let (node_id, incarnation_id) = (self.node_id, incarnation.id);
         let new_run =
             BrokerRun { broker_epoch: incarnation.previous_epoch, registers_as: Some(incarnation_id) };
-        while !partitions.mark_run(new_run).await {
+        // The only broker does not wait, because no other replica can be elected in its place.
+        let is_alone = || quorum.committed().brokers().map(|broker| broker.id).eq([node_id]);
+        while !partitions.mark_run(new_run).await && !is_alone() {
             tokio::time::sleep(MARKER_RETRY_PAUSE).await;
         }
         let registration = registration(config, quorum, incarnation);

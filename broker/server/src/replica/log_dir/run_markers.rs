@@ -17,8 +17,8 @@ pub(super) struct Markers {
     run: Option<BrokerRun>,
     /// True if the marker was written to `.milena_run` in every online directory.
     is_written: bool,
-    /// True if every online directory still has the valid marker of the previous run.
-    is_unchanged: bool,
+    /// True if an online directory still has the valid marker of the previous run.
+    has_previous: bool,
     /// True if the marker of a failed directory could not be removed. The other directories then store [`NO_EPOCH`], so that the
     /// next startup finds markers that do not match.
     has_unrevoked: bool,
@@ -26,20 +26,20 @@ pub(super) struct Markers {
 
 impl LogDirs {
     /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
-    /// Returns false if a registration must wait, because it would invalidate markers that cannot be updated.
+    /// Returns false if a registration must wait, because it would invalidate a marker that cannot be updated.
     pub(crate) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) -> bool {
         let mut markers = self.markers.lock();
         if markers.run.is_none_or(|last| last.broker_epoch <= run.broker_epoch) {
             let is_new = markers.run.replace(run) != Some(run);
             for error in self.write_markers(disk, &mut markers).iter().filter(|_| is_new) {
-                let effect = match markers.is_unchanged {
-                    true => "the broker does not register",
+                let effect = match markers.has_previous {
+                    true => "the broker does not register, unless it is the only one",
                     false => "a kill may be treated as a power loss",
                 };
                 tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, {effect}");
             }
         }
-        !markers.is_unchanged
+        !markers.has_previous
     }
 
     /// Retries a failed write of the markers.
@@ -63,12 +63,12 @@ impl LogDirs {
             run = BrokerRun { broker_epoch: NO_EPOCH, registers_as: None };
         }
         let mut errors = Vec::new();
-        (markers.is_written, markers.is_unchanged) = (true, run.broker_epoch != NO_EPOCH);
+        (markers.is_written, markers.has_previous) = (true, false);
         for dir in self.online() {
             let stored = run.write_as(disk, &dir.path, dir.has_power_loss());
             markers.is_written &= matches!(stored, Ok(StoredIn::Contents));
             let kept = stored.as_ref().err().and_then(|error| keep_or_revoke(disk, dir, run, error));
-            markers.is_unchanged &= kept.is_some_and(|kept| kept != run);
+            markers.has_previous |= run.broker_epoch != NO_EPOCH && kept.is_some_and(|kept| kept != run);
             errors.extend(stored.err());
         }
         errors

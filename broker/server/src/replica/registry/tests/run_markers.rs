@@ -321,6 +321,10 @@ async fn registration_waits_and_a_kill_is_clean_while_the_marker_cannot_be_chang
     let pending = BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) };
     assert!(!partitions.mark_run(pending).await);
     assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(run(7)));
+    reject_writes_and_renames(&disk, None);
+    pending.write(&disk, &partitions.dirs()[1].path).unwrap();
+    reject_writes_and_renames(&disk, Some(Errno::NOSPC));
+    assert!(!partitions.mark_run(pending).await, "the first directory still has the old marker");
     disk.inject_error(Call::Rename, None);
     assert!(partitions.mark_run(pending).await);
 }
