@@ -9,7 +9,7 @@ use std::path::Path;
 use milena_protocol::{Offset, Timestamp};
 
 use super::listing::Listing;
-use super::{Log, LogOpenOptions};
+use super::{Log, LogOpenOptions, epochs};
 use crate::disk::{Disk, Open};
 use crate::error::{Context as _, StorageError};
 use crate::segment::Segment;
@@ -68,8 +68,7 @@ pub(super) fn list(
 ) -> Result<(Listing, bool), StorageError> {
     let listing = Listing::read(disk, dir)?;
     let first = listing.segments.first().map_or(Offset::ZERO, |it| it.base_offset);
-    // Kafka stores no start offset after its retention, and does not update the attribute.
-    if !options.has_other_replicas || options.start_offset.is_none_or(|it| it >= first) {
+    if !options.has_other_replicas || options.start_offset.unwrap_or(Offset::ZERO) >= first {
         return Ok((listing, false));
     }
     let Some(base_offset) = read_attribute(disk, dir)?
@@ -80,6 +79,13 @@ pub(super) fn list(
     else {
         return Ok((listing, false));
     };
+    // Kafka neither updates the attribute nor stores a start offset when it deletes segments, but it trims the leader epochs. The
+    // absence of a start offset proves nothing: a new log has none until the next checkpoint, and that file can be damaged.
+    if options.start_offset.is_none()
+        && epochs::load(disk, dir)?.is_some_and(|epochs| epochs.iter().all(|it| it.start_offset >= first))
+    {
+        return Ok((listing, false));
+    }
     // The segment gets its name after its seal, because it would otherwise hide the gap. The listing removes the other files.
     let segment = Segment::create(disk, dir, base_offset, Some("tmp"))?;
     segment.seal(Some(segment.base_offset))?;

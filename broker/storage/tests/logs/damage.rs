@@ -24,6 +24,7 @@ fn mk_batch(timestamp: i64, key: u8) -> RecordBatch {
 fn mk_stopped() -> (MemDisk, LogOpenOptions) {
     let disk = MemDisk::new();
     let log = open(&disk, LogOpenOptions::default());
+    overwrite(&disk, &log.dir().join("partition.metadata"), 0, b"");
     for offset in 0..20 {
         log.write_snapshot(&Vec::new()).unwrap();
         append(&log, &mk_batch(offset, offset as u8 % 10), i32::from(offset == 19)).unwrap();
@@ -51,6 +52,32 @@ fn unreadable(log: &Log) -> Vec<i64> {
 
 fn offsets(range: Range<i64>) -> Range<Offset> {
     Offset(range.start)..Offset(range.end)
+}
+
+#[test]
+fn missing_first_segment_is_a_hole_without_a_stored_start_unless_kafka_deleted_it() {
+    let cases = [
+        ("unchanged", Some("0\n2\n0 0\n1 19\n"), true),
+        ("missing", None, true),
+        ("damaged", Some("0\n2\n0 6\n"), true),
+        ("trimmed by Kafka's retention", Some("0\n2\n0 6\n1 19\n"), false),
+        ("cleared by Kafka's truncation", Some("0\n0\n"), false),
+    ];
+    for (case, epochs, is_hole) in cases {
+        let ((disk, options), first) = (mk_stopped(), segment_file(0, "log"));
+        let epochs_file = first.with_file_name("leader-epoch-checkpoint");
+        disk.remove_file(&first).unwrap();
+        disk.remove_file(&epochs_file).unwrap();
+        if let Some(epochs) = epochs {
+            overwrite(&disk, &epochs_file, 0, epochs.as_bytes());
+        }
+        let options = LogOpenOptions { has_other_replicas: true, clean: false, ..options };
+        // The second start follows a kill before any checkpoint.
+        drop(open(&disk, options));
+        let log = open(&disk, options);
+        let expected = if is_hole { (Offset(0), vec![(0, 6)]) } else { (Offset(6), vec![]) };
+        assert_eq!((log.start_offset(), holes(&log)), expected, "epochs {case}");
+    }
 }
 
 #[test]
