@@ -15,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource, GroupDescription};
 use milena_client::{Admin, Options};
-use milena_tests::{Process, TestCluster, client, eventually, java, paths};
+use milena_tests::{Process, TestCluster, client, eventually, java, paths, within};
 use tokio::runtime::Runtime;
 
 use crate::TIMEOUT;
@@ -174,12 +174,21 @@ impl Fixture {
     fn await_offsets(&self) {
         let ends =
             BTreeMap::from_iter(self.written.keys().map(|(partition, offset)| (*partition, offset + 1)));
-        eventually("offsets at the ends of the partitions, and every record read", TIMEOUT, || {
-            let offsets = self.runtime.block_on(self.admin.any_group_offsets(NAME)).ok()?;
+        let offsets = || {
+            let offsets = self.runtime.block_on(self.admin.any_group_offsets(NAME));
+            offsets.map(|it| BTreeMap::from_iter(it.iter().map(|((_, index), at)| (index.0, at.offset.0))))
+        };
+        let unread = || {
             let read = BTreeSet::from_iter(self.events("reads"));
-            let is_done = offsets.iter().map(|((_, index), at)| (index.0, at.offset.0)).eq(ends.clone());
-            (is_done && self.written.keys().all(|record| read.contains(record))).then_some(())
-        });
+            Vec::from_iter(self.written.keys().filter(|record| !read.contains(record)))
+        };
+        assert!(
+            within(TIMEOUT, || (offsets().ok()? == ends && unread().is_empty()).then_some(())).is_some(),
+            "the group has not finished\nends: {ends:?}\ncommitted: {:?}\nunread: {:?}\n{:?}",
+            offsets(),
+            unread(),
+            self.runtime.block_on(self.admin.describe_any_group(NAME))
+        );
     }
 }
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from itertools import count, takewhile
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer
+from stuck import is_stuck
 
 PARTITIONS = 3
 ABORT_EVERY = 4
@@ -69,13 +70,19 @@ def transact(settings: dict, topic: str) -> None:
             time.sleep(PAUSE_S)
 
 
-def consume(settings: dict, topics: list[str]) -> None:
+def subscribe(settings: dict, topics: list[str]) -> Consumer:
     reading = {"auto.offset.reset": "earliest", "enable.auto.commit": False, "isolation.level": "read_committed"}
     consumer = Consumer({**settings, **reading})
     consumer.subscribe(topics)
+    return consumer
+
+
+def consume(settings: dict, topics: list[str]) -> None:
+    consumer = subscribe(settings, topics)
     read: set[str] = set()
     while not (has_produced.is_set() and written <= read):
-        polled = [entry(record) for record in consumer.consume(1000, PAUSE_S) if not is_temporary_error(record)]
+        records = consumer.consume(1000, PAUSE_S)
+        polled = [entry(record) for record in records if not is_temporary_error(record)]
         report("read", polled)
         read.update(polled)
         try:
@@ -83,6 +90,9 @@ def consume(settings: dict, topics: list[str]) -> None:
                 report("committed", polled)
         except KafkaException as error:
             print("offset commit failed:", error, file=sys.stderr)
+        if any(is_stuck(record.error()) for record in records):
+            consumer.close()
+            consumer = subscribe(settings, topics)
     consumer.close()
 
 

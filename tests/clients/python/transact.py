@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
+from stuck import is_stuck
 
 SESSIONS = 10_000  # per transactional id
 TIMEOUT_MS = 15_000
@@ -130,7 +131,11 @@ def copy(number: int) -> None:
     sender = ThreadPoolExecutor(1)
     try:
         while not is_over.is_set():
-            messages = [message for message in reader.consume(200, 0.5) if not message.error()]
+            polled = reader.consume(200, 0.5)
+            if any(is_stuck(message.error()) for message in polled):
+                print(f"session {number} ends: its offsets are not fetched", file=sys.stderr)
+                return
+            messages = [message for message in polled if not message.error()]
             if not messages:
                 continue
             one.begin_transaction()
