@@ -55,7 +55,7 @@ fn offsets(range: Range<i64>) -> Range<Offset> {
 }
 
 #[test]
-fn missing_first_segment_is_a_hole_without_a_stored_start_unless_kafka_deleted_it() {
+fn missing_first_segment_is_a_hole_unless_kafka_deleted_it() {
     let cases = [
         ("unchanged", Some("0\n2\n0 0\n1 19\n"), true),
         ("missing", None, true),
@@ -63,7 +63,9 @@ fn missing_first_segment_is_a_hole_without_a_stored_start_unless_kafka_deleted_i
         ("trimmed by Kafka's retention", Some("0\n2\n0 6\n1 19\n"), false),
         ("cleared by Kafka's truncation", Some("0\n0\n"), false),
     ];
-    for (case, epochs, is_hole) in cases {
+    for ((case, epochs, is_hole), start_offset) in
+        cases.into_iter().flat_map(|it| [(it, None), (it, Some(Offset(0)))])
+    {
         let ((disk, options), first) = (mk_stopped(), segment_file(0, "log"));
         let epochs_file = first.with_file_name("leader-epoch-checkpoint");
         disk.remove_file(&first).unwrap();
@@ -71,12 +73,45 @@ fn missing_first_segment_is_a_hole_without_a_stored_start_unless_kafka_deleted_i
         if let Some(epochs) = epochs {
             overwrite(&disk, &epochs_file, 0, epochs.as_bytes());
         }
-        let options = LogOpenOptions { has_other_replicas: true, clean: false, ..options };
+        let options = LogOpenOptions { has_other_replicas: true, clean: false, start_offset, ..options };
         // The second start follows a kill before any checkpoint.
         drop(open(&disk, options));
         let log = open(&disk, options);
         let expected = if is_hole { (Offset(0), vec![(0, 6)]) } else { (Offset(6), vec![]) };
-        assert_eq!((log.start_offset(), holes(&log)), expected, "epochs {case}");
+        assert_eq!((log.start_offset(), holes(&log)), expected, "epochs {case}, start {start_offset:?}");
+    }
+}
+
+#[test]
+fn missing_first_segment_above_the_recovery_point_does_not_cost_the_later_ones() {
+    let (disk, _) = mk_stopped();
+    disk.remove_file(&segment_file(0, "log")).unwrap();
+    for _ in 0..2 {
+        let log = open(&disk, LogOpenOptions { has_other_replicas: true, ..LogOpenOptions::default() });
+        log.replay(&mut ()).unwrap();
+        assert_eq!((log.end_offset(), log.suspects(false)), (Offset(20), vec![Offset(0)]));
+        assert_eq!(holes(&log), [(0, 6)]);
+    }
+}
+
+#[test]
+fn first_segment_that_was_removed_with_the_topic_id_is_repaired() {
+    for base in [0, 1 << 40] {
+        let (disk, start_offset) = (MemDisk::new(), Some(Offset(base)));
+        let log = open(&disk, LogOpenOptions { start_offset, ..LogOpenOptions::default() });
+        (0..20).for_each(|it| _ = append(&log, &mk_batch(it, 0), 0).unwrap());
+        let (options, first) = (stop(&log), offsets(base..base + 6));
+        let batches = disk.read(&segment_file(base, "log")).unwrap();
+        disk.remove_file(&segment_file(base, "log")).unwrap();
+        let log = open(&disk, LogOpenOptions { has_other_replicas: true, start_offset, ..options });
+        assert_eq!(holes(&log), [(base, base + 6)]);
+        assert!(log.copy(first.clone(), 1_000).is_err());
+        let mut rewrite = log.rewrite(first).unwrap();
+        rewrite.append(&log, batches.clone().into()).unwrap();
+        rewrite.finish(&log).unwrap();
+        assert!(rewrite.swap(&log, false).unwrap());
+        assert_eq!(holes(&log), []);
+        assert!((base..base + 6).flat_map(|it| log.copy(offsets(it..it + 1), 100).unwrap()).eq(batches));
     }
 }
 
