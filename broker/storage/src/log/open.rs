@@ -44,10 +44,11 @@ pub(super) fn open(
     options: LogOpenOptions,
 ) -> Result<Log, StorageError> {
     disk.create_dir_all(dir).context("create", dir)?;
-    let listing = first_segment::list(&*disk, dir, &options, config.is_tiered)?;
-    let missing_end = first_segment::missing_end(&*disk, dir, &listing)?;
+    let listing = first_segment::list(&*disk, dir, &options)?;
+    let lacks_start = first_segment::is_missing(&*disk, dir, &listing)?;
     let padding_from = padding_from(&listing, &options);
-    let options = skip_missing(&listing, missing_end, check_later_segments(&listing, options));
+    let options = check_later_segments(&listing, options);
+    let options = if lacks_start { skip_missing(&*disk, dir, &listing, options)? } else { options };
     let rebuilds = plan_rebuild(&*disk, dir, &listing, &options)?;
     let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
     let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
@@ -107,7 +108,7 @@ pub(super) fn open(
     } else if checks_aborts {
         log.repair_aborted_index(recovery_point)?;
     }
-    if missing_end.is_some() || options.clean && options.size_bytes.is_some_and(|it| it != log.size_bytes()) {
+    if lacks_start || options.size_bytes.is_some_and(|bytes| options.clean && bytes != log.size_bytes()) {
         log.report_incomplete()?;
     }
     Ok(log)
@@ -156,12 +157,19 @@ fn check_later_segments(listing: &Listing, options: LogOpenOptions) -> LogOpenOp
     LogOpenOptions { clean: false, may_have_gaps, cleaned_to: options.cleaned_to.min(end), ..options }
 }
 
-/// Returns options with which recovery begins after the missing first segments, instead of truncating the whole log. That needs
-/// the producer state at their `end`, and no rebuild of the aborted index that has already failed.
-fn skip_missing(listing: &Listing, end: Option<Offset>, options: LogOpenOptions) -> LogOpenOptions {
-    let end =
-        end.filter(|it| !options.clean && listing.snapshots.contains(it) && !listing.has_rebuild_marker);
-    LogOpenOptions { recovery_point: options.recovery_point.max(end), ..options }
+/// Returns options with which recovery leaves the missing first segments to a repair.
+fn skip_missing(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: &Listing,
+    mut options: LogOpenOptions,
+) -> Result<LogOpenOptions, StorageError> {
+    // If a rebuild of the aborted index has failed at the missing segments, only a truncation lets the log open.
+    if !options.clean && !listing.has_rebuild_marker {
+        options.recovery_point =
+            options.recovery_point.max(first_segment::recovery_point(disk, dir, listing)?);
+    }
+    Ok(options)
 }
 
 fn recover<'a>(

@@ -1,13 +1,16 @@
 //! Damage in inactive segments: reads fail instead of skipping records, and nothing is deleted because of it.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::disk::FileDamage;
-use milena_storage::{Disk as _, Log, LogOpenOptions, MemDisk, Open, ReadLimits, Retention};
+use milena_storage::{Disk as _, Log, LogConfig, LogOpenOptions, MemDisk, Open, ReadLimits, Retention};
 
-use crate::support::{append, batches_of, clean, mk_rules, open, overwrite, records_of, segment_file, stop};
+use crate::support::{
+    append, batches_of, clean, mk_config, mk_rules, open, overwrite, records_of, segment_file, stop,
+};
 
 /// Has 100 bytes, so a segment has six.
 fn mk_batch(timestamp: i64, key: u8) -> RecordBatch {
@@ -74,8 +77,8 @@ fn missing_first_segment_is_a_hole_unless_kafka_deleted_it() {
             overwrite(&disk, &epochs_file, 0, epochs.as_bytes());
         }
         let options = LogOpenOptions { has_other_replicas: true, clean: false, start_offset, ..options };
-        // The second start follows a kill before any checkpoint.
-        drop(open(&disk, options));
+        // A new epoch replaces the file. The second start follows a kill before any checkpoint.
+        append(&open(&disk, options), &mk_batch(20, 0), 2).unwrap();
         let log = open(&disk, options);
         let expected = if is_hole { (Offset(0), vec![(0, 6)]) } else { (Offset(6), vec![]) };
         assert_eq!((log.start_offset(), holes(&log)), expected, "epochs {case}, start {start_offset:?}");
@@ -84,26 +87,44 @@ fn missing_first_segment_is_a_hole_unless_kafka_deleted_it() {
 
 #[test]
 fn missing_first_segment_above_the_recovery_point_does_not_cost_the_later_ones() {
-    let (disk, _) = mk_stopped();
-    disk.remove_file(&segment_file(0, "log")).unwrap();
+    for removed in [&[(0, "log")][..], &[(0, "log"), (6, "snapshot")]] {
+        let (disk, _) = mk_stopped();
+        removed
+            .iter()
+            .for_each(|(base, extension)| disk.remove_file(&segment_file(*base, extension)).unwrap());
+        for _ in 0..2 {
+            let log = open(&disk, LogOpenOptions { has_other_replicas: true, ..LogOpenOptions::default() });
+            log.replay(&mut ()).unwrap();
+            assert_eq!((log.end_offset(), log.suspects(false)), (Offset(20), vec![Offset(0)]));
+            assert_eq!(holes(&log), [(0, 6)]);
+        }
+    }
+}
+
+#[test]
+fn epochs_that_were_rebuilt_without_the_first_segment_do_not_hide_its_next_removal() {
+    let ((disk, mut options), first) = (mk_stopped(), segment_file(0, "log"));
+    disk.remove_file(&first.with_file_name("leader-epoch-checkpoint")).unwrap();
     for _ in 0..2 {
-        let log = open(&disk, LogOpenOptions { has_other_replicas: true, ..LogOpenOptions::default() });
-        log.replay(&mut ()).unwrap();
-        assert_eq!((log.end_offset(), log.suspects(false)), (Offset(20), vec![Offset(0)]));
+        disk.remove_file(&first).unwrap();
+        let log = open(&disk, LogOpenOptions { has_other_replicas: true, ..options });
         assert_eq!(holes(&log), [(0, 6)]);
+        options = stop(&log);
     }
 }
 
 #[test]
 fn first_segment_that_was_removed_with_the_topic_id_is_repaired() {
-    for base in [0, 1 << 40] {
+    for (base, is_tiered) in [(0, false), (0, true), (1 << 40, false)] {
         let (disk, start_offset) = (MemDisk::new(), Some(Offset(base)));
         let log = open(&disk, LogOpenOptions { start_offset, ..LogOpenOptions::default() });
         (0..20).for_each(|it| _ = append(&log, &mk_batch(it, 0), 0).unwrap());
         let (options, first) = (stop(&log), offsets(base..base + 6));
         let batches = disk.read(&segment_file(base, "log")).unwrap();
         disk.remove_file(&segment_file(base, "log")).unwrap();
-        let log = open(&disk, LogOpenOptions { has_other_replicas: true, start_offset, ..options });
+        let options = LogOpenOptions { has_other_replicas: true, start_offset, ..options };
+        let log =
+            Log::open(Arc::new(disk), log.dir(), LogConfig { is_tiered, ..mk_config() }, options).unwrap();
         assert_eq!(holes(&log), [(base, base + 6)]);
         assert!(log.copy(first.clone(), 1_000).is_err());
         let mut rewrite = log.rewrite(first).unwrap();
