@@ -6,11 +6,11 @@
 
 use std::path::Path;
 
-use milena_protocol::{Offset, Timestamp};
+use milena_protocol::{Offset, Timestamp, TopicId};
 
 use super::listing::Listing;
 use super::{Log, LogOpenOptions, epochs};
-use crate::dir::EPOCHS_FILE;
+use crate::dir::{EPOCHS_FILE, write_topic_id};
 use crate::disk::{Disk, Open};
 use crate::error::{Context as _, StorageError};
 use crate::segment::{ListedSegment, Segment, SegmentEnd};
@@ -18,6 +18,17 @@ use crate::segment::{ListedSegment, Segment, SegmentEnd};
 const FILE: &str = "partition.metadata";
 
 impl Log {
+    /// Like [`write_topic_id`], for a log that may have records.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn write_topic_id(&self, topic_id: TopicId) -> Result<(), StorageError> {
+        let _writer = self.lock_to_change()?;
+        write_topic_id(&*self.disk, &self.dir, topic_id)?;
+        // With one segment, the next roll stores the attribute.
+        if self.segment_count() == 1 { Ok(()) } else { self.store_first_base(self.first_base_offset()) }
+    }
+
     /// The caller holds the writer lock.
     pub(super) fn store_first_base(&self, offset: Offset) -> Result<(), StorageError> {
         store_attribute(&*self.disk, &self.dir, &offset.0.to_be_bytes())

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
-use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use milena_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 use milena_storage::disk::FileDamage;
 use milena_storage::{Disk as _, Log, LogConfig, LogOpenOptions, MemDisk, Open, ReadLimits, Retention};
 
@@ -111,6 +111,16 @@ fn epochs_that_were_rebuilt_without_the_first_segment_do_not_hide_its_next_remov
         assert_eq!(holes(&log), [(0, 6)]);
         options = stop(&log);
     }
+}
+
+#[test]
+fn topic_id_that_was_written_after_the_first_roll_does_not_hide_a_removal() {
+    let ((disk, options), first) = (mk_stopped(), segment_file(0, "log"));
+    let options = LogOpenOptions { has_other_replicas: true, ..options };
+    disk.remove_file(&first.with_file_name("partition.metadata")).unwrap();
+    open(&disk, options).write_topic_id(TopicId::default()).unwrap();
+    disk.remove_file(&first).unwrap();
+    assert_eq!(holes(&open(&disk, options)), [(0, 6)]);
 }
 
 #[test]

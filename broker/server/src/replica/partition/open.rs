@@ -9,7 +9,7 @@ use bytestring::ByteString;
 use milena_core::config::effective::TopicConfig;
 use milena_core::partition::Replica;
 use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use milena_storage::{Disk, Log, LogOpenOptions, PartitionKey, StorageError, dir};
+use milena_storage::{Disk, Log, LogOpenOptions, PartitionKey, StorageError};
 use milena_sync::Mutex;
 use tokio::sync::watch;
 
@@ -58,7 +58,7 @@ impl Partition {
         let opening = LogOpenOptions { now, ..params.opening };
         let log = Log::open(params.disk.clone(), params.path, log_config(&params.config), opening)?;
         if !params.has_topic_id {
-            dir::write_topic_id(&**params.disk, params.path, params.topic_id)?;
+            log.write_topic_id(params.topic_id)?;
         }
         if let Some(repair) = log.repair() {
             let (topic, partition) = (&params.topic, params.index.0);

@@ -11,7 +11,7 @@ use milena_core::partition::Replica;
 use milena_core::remote::PartitionCut;
 use milena_protocol::records::{BatchBuilder, RecordBatch};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
-use milena_storage::{AssignedBatch, Disk, EpochStart, Log, LogConfig, LogOpenOptions, StorageError, dir};
+use milena_storage::{AssignedBatch, Disk, EpochStart, Log, LogConfig, LogOpenOptions, StorageError};
 
 use super::follow::{groups, placed};
 use super::{ReplicaProducers, log_config, replica_rules};
@@ -19,7 +19,6 @@ use crate::runtime::clock::now;
 
 /// A log that a restore is writing. No `Partition` uses it yet.
 pub(crate) struct StagedLog {
-    disk: Arc<dyn Disk>,
     topic_id: TopicId,
     log: Log,
     segment_bytes: usize,
@@ -54,8 +53,7 @@ impl StagedLog {
         };
         let epochs = cut.history(plan_epoch).epochs.into_iter();
         Ok(Self {
-            log: Log::open(disk.clone(), path, log_config, options)?,
-            disk,
+            log: Log::open(disk, path, log_config, options)?,
             topic_id: key.topic_id,
             segment_bytes: log_config.segment_bytes as usize,
             restored: cut.log_start..end,
@@ -101,7 +99,7 @@ impl StagedLog {
             self.log.write_snapshot(&ReplicaProducers::new(replica, now()))?;
         }
         // Write the topic id after the batches, because the first append would sync its file.
-        dir::write_topic_id(&*self.disk, self.log.dir(), self.topic_id)?;
+        self.log.write_topic_id(self.topic_id)?;
         self.log.finish_restored(start, &self.epochs, backed_up_at)?;
         Ok(start..end)
     }
