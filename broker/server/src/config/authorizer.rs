@@ -27,16 +27,10 @@ pub(super) fn super_users(text: &str) -> anyhow::Result<BTreeSet<String>> {
 }
 
 /// Returns true if this authorizer class enables ACL enforcement.
-pub(super) fn is_enabled(class: &str, allow_if_no_acl: bool) -> anyhow::Result<bool> {
-    if class.is_empty() || class == STANDARD_AUTHORIZER || LEGACY_AUTHORIZERS.contains(&class) {
-        return Ok(!class.is_empty());
-    }
+pub(super) fn is_enabled(class: &str) -> anyhow::Result<bool> {
     ensure!(
-        allow_if_no_acl,
+        class.is_empty() || class == STANDARD_AUTHORIZER || LEGACY_AUTHORIZERS.contains(&class),
         "authorizer.class.name={class} is not supported because Milena cannot load Java classes: use {STANDARD_AUTHORIZER}"
     );
-    tracing::warn!(
-        "cannot load {class}; ACLs are enforced with the behaviour of {STANDARD_AUTHORIZER} instead"
-    );
-    Ok(true)
+    Ok(!class.is_empty())
 }

@@ -246,7 +246,7 @@ impl MergedSettings {
     /// Enables authorization if an authorizer is configured. Call it after all sources are read.
     fn resolve_access(&mut self) -> anyhow::Result<()> {
         let class = self.properties.text(&security::AUTHORIZER_CLASS_NAME).unwrap_or_default().to_owned();
-        if authorizer::is_enabled(&class, self.pending_access.allow_if_no_acl)? {
+        if authorizer::is_enabled(&class)? {
             self.access = Some(Arc::new(std::mem::take(&mut self.pending_access)));
         } else if self.pending_access != AccessSettings::default() {
             tracing::warn!(

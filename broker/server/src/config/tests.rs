@@ -226,10 +226,11 @@ fn missing_settings_are_derived_as_in_other_images() {
     ] {
         assert_eq!(load(&[], variables).unwrap().log_dirs, [Path::new(directory)]);
     }
-    let access =
-        |allows| [("KAFKA_AUTHORIZER_CLASS_NAME", "a.B"), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", allows)];
-    assert_eq!(load(&[], &access("true")).unwrap().node_id, NodeId(1));
-    assert!(load_error(&[], &access("false")).contains("authorizer.class.name=a.B is not supported"));
+    for allows in ["true", "false"] {
+        let access =
+            [("KAFKA_AUTHORIZER_CLASS_NAME", "a.B"), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", allows)];
+        assert!(load_error(&[], &access).contains("authorizer.class.name=a.B is not supported"));
+    }
 }
 
 /// An older Milena version accepted these values as dynamic configs. Apache Kafka never did.
