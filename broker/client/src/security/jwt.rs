@@ -136,6 +136,11 @@ fn decode(part: &str) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok()
 }
 
+/// Trims like Java. `str::trim` also removes characters such as U+00A0, which would give two users one name.
+fn trim(claim: &str) -> &str {
+    claim.trim_matches(|it: char| it <= ' ')
+}
+
 fn decode_object(part: &str) -> Option<Map<String, Value>> {
     serde_json::from_slice(&decode(part)?).ok()
 }
@@ -266,7 +271,7 @@ impl TokenRules {
             let reason = format!("the token lacks one of the scopes {scopes}");
             return Err(Invalid { reason, missing_scopes: Some(scopes) });
         }
-        let user = claims.0.get(&self.user_claim).and_then(Value::as_str).map(str::trim);
+        let user = claims.0.get(&self.user_claim).and_then(Value::as_str).map(trim);
         let user = user.filter(|user| !user.is_empty()).ok_or_else(|| missing(&self.user_claim))?;
         Ok(AccessToken { user: user.to_owned(), expires_at })
     }
@@ -317,7 +322,7 @@ impl Claims {
         };
         let count = listed.len();
         let scopes: BTreeSet<&str> =
-            listed.into_iter().flatten().map(str::trim).filter(|it| !it.is_empty()).collect();
+            listed.into_iter().flatten().map(trim).filter(|it| !it.is_empty()).collect();
         let wrong = || format!("{name} of the token has an entry that is empty or appears twice").into();
         if scopes.len() == count { Ok(scopes) } else { Err(wrong()) }
     }

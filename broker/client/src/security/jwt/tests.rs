@@ -105,6 +105,19 @@ fn keys_and_tokens_get_the_verdicts_of_jose4j() {
 }
 
 #[test]
+fn unicode_spaces_are_part_of_a_user_or_scope() {
+    let (key, keys) = mk_key(json!({"kid": "k"}));
+    let header = Header { kid: Some("k".to_owned()), ..Header::new(Algorithm::ES256) };
+    for name in ["admin\u{a0}", "\u{2003}admin", "admin\u{85}"] {
+        let claims = mk_claims(&json!({"sub": name, "scope": [name]}));
+        let token = jsonwebtoken::encode(&header, &claims, &key).unwrap();
+        assert_eq!(mk_rules().check(&token, &keys).unwrap().user, name);
+        let rules = TokenRules { scopes: vec!["admin".to_owned()], ..mk_rules() };
+        assert!(rules.check(&token, &keys).unwrap_err().missing_scopes.is_some());
+    }
+}
+
+#[test]
 fn every_claim_is_validated() {
     let (key, keys) = mk_key(json!({"kid": "k"}));
     let sign = |claims: &Value| {
