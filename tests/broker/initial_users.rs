@@ -11,6 +11,7 @@ use milena_tests::{Flavor, Process, java, listener, paths};
 use tempfile::TempDir;
 
 use crate::TIMEOUT;
+use crate::reconfiguration::configs;
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 
@@ -107,4 +108,26 @@ async fn jaas_entry_of_a_client_listener_is_not_a_scram_user() {
         listener::start_broker(Flavor::Milena, ("LOGIN", "SASL_PLAINTEXT"), &settings).unwrap();
     assert!(can_authenticate(&address, mechanism, "alice", "secret").await);
     assert!(!can_authenticate(&address, mechanism, "admin", "admin-secret").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_password_replaces_the_jaas_password_for_both_mechanisms() {
+    let [sha_256, sha_512] = [Hash::Sha256, Hash::Sha512].map(Mechanism::Scram);
+    let jaas = format!("{} required username=\"node\" password=\"old\";", sha_512.login_module());
+    let settings = [
+        ("inter.broker.listener.name", "LOGIN"),
+        ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-512"),
+        ("sasl.enabled.mechanisms", "SCRAM-SHA-256,SCRAM-SHA-512"),
+        ("listener.name.login.scram-sha-256.sasl.jaas.config", &*jaas),
+        ("listener.name.login.scram-sha-512.sasl.jaas.config", &*jaas),
+    ];
+    let (broker, address) =
+        listener::start_broker(Flavor::Milena, ("LOGIN", "SASL_PLAINTEXT"), &settings).unwrap();
+    assert!(can_authenticate(&address, sha_256, "node", "old").await);
+    let alter = "--alter --user node --add-config SCRAM-SHA-512=[password=new]";
+    configs(&format!("--bootstrap-server {} {alter}", broker.bootstrap())).unwrap();
+    assert!(can_authenticate(&address, sha_512, "node", "new").await);
+    for mechanism in [sha_256, sha_512] {
+        assert!(!can_authenticate(&address, mechanism, "node", "old").await, "{mechanism:?}");
+    }
 }

@@ -15,7 +15,7 @@ const PROVIDER: &str = "org.apache.kafka.common.config.provider.DirectoryConfigP
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// Runs `kafka-configs` with arguments that are separated by spaces. Returns its output.
-fn configs(arguments: &str) -> Result<String, String> {
+pub(crate) fn configs(arguments: &str) -> Result<String, String> {
     let output = Command::new(paths::binary("milena"))
         .arg("kafka-configs")
         .args(arguments.split(' '))

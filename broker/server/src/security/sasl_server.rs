@@ -137,7 +137,9 @@ fn scram(hash: Hash, message: &[u8], sasl: &SaslConfig, accounts: Accounts<'_>) 
         Some(token) => (token.owner, Some(token.credential), Some(token.expires_at)),
         None if first.by_token => (Principal::user(&*user), None, None),
         None => {
-            let known = (accounts.credentials)(&user, hash).or_else(|| sasl.own(&user, hash));
+            let stored = |hash| (accounts.credentials)(&user, hash);
+            let has_password = stored(Hash::Sha256).is_some() || stored(Hash::Sha512).is_some();
+            let known = if has_password { stored(hash) } else { sasl.own(&user, hash) };
             (Principal::user(&*user), known, None)
         }
     };
