@@ -159,6 +159,24 @@ async fn a_token_authenticates_its_owner_until_it_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn expiring_a_token_closes_only_its_connections() {
+    let fixture = Fixture::start(Flavor::Milena);
+    let alice = fixture.connect_as("alice").await;
+    let other = fixture.connect_with_new_token(SCRAM[0], &create(&alice, None).await);
+    let request = request::metadata("orders", false);
+    // A negative period deletes the token, and another one changes its expiry time.
+    for period_ms in [-1, 0] {
+        let token = create(&alice, None).await;
+        let connection = fixture.connect_with_new_token(SCRAM[0], &token);
+        connection.send(&request).await.unwrap();
+        assert_eq!(expire(&alice, &token.hmac, period_ms).await, ErrorCode::None);
+        wait_for("a closed connection", async || connection.send(&request).await, Result::is_err)
+            .unwrap_err();
+        other.send(&request).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tokens_need_authentication_and_tokens_for_others_need_an_acl() {
     let fixture = Fixture::start(Flavor::from_env());
     let (admin, bob) = (fixture.admin().await, fixture.connect_as("bob").await);

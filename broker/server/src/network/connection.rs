@@ -376,7 +376,7 @@ impl Connection<'_> {
         let is_raw_token =
             self.requires_authentication && self.origin.session.auth_state() == AuthState::AwaitingRawToken;
         let request = match self.requires_authentication {
-            true => authentication::admit(&self.origin.session, frame)?,
+            true => authentication::admit(&self.broker, &self.origin, frame)?,
             false => frames::parse_request(frame).map_err(|error| Close::with_reason(error.to_string()))?,
         };
         let requests = &self.broker.metrics.requests;

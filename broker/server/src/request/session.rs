@@ -6,11 +6,13 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use milena_client::security::Mechanism;
 use milena_client::security::scram::Hash;
+use milena_core::metadata::MetadataImage;
 use milena_core::principal::Principal;
 use milena_protocol::ErrorCode;
 use milena_sync::Mutex;
 use tokio::time::Instant;
 
+use crate::runtime::clock;
 use crate::security::{Accounts, AuthFailure, SaslConfig, SaslServer, Step};
 
 /// Minimum time between two authentications on one connection.
@@ -53,6 +55,8 @@ struct State {
     principal: Arc<Principal>,
     /// The time when the client's credentials expire.
     expires_at: Option<Instant>,
+    /// The delegation token of the last authentication. A user can expire it before `expires_at`.
+    token_id: Option<String>,
     sasl: SaslState,
 }
 
@@ -127,7 +131,7 @@ impl Session {
     }
 
     fn with(principal: Principal, expires_at: Option<Instant>, sasl: SaslState) -> Self {
-        let state = State { principal: Arc::new(principal), expires_at, sasl };
+        let state = State { principal: Arc::new(principal), expires_at, token_id: None, sasl };
         Self { state: Arc::new(Mutex::new(state)), identity: ClientIdentity::Client }
     }
 
@@ -136,8 +140,12 @@ impl Session {
     }
 
     /// Returns true if the client's credentials have expired.
-    pub(crate) fn is_expired(&self) -> bool {
-        self.state.lock().expires_at.is_some_and(|end| end <= Instant::now())
+    pub(crate) fn is_expired(&self, image: impl FnOnce() -> Arc<MetadataImage>) -> bool {
+        let state = self.state.lock();
+        let has_ended =
+            |id: &str| image().token(id).is_none_or(|it| it.expiration_timestamp <= clock::now().0);
+        state.expires_at.is_some_and(|end| end <= Instant::now())
+            || state.token_id.as_deref().is_some_and(has_ended)
     }
 
     pub(crate) fn auth_state(&self) -> AuthState {
@@ -216,6 +224,9 @@ impl Session {
             let message = "SaslAuthenticate request received after successful authentication".to_owned();
             return Err(SaslError { code: ErrorCode::IllegalSaslState, message });
         };
+        if matches!(exchange, SaslServer::Started(_)) {
+            state.token_id = exchange.claimed_token(message).map(|(_, id)| id);
+        }
         let mechanism = exchange.mechanism();
         let step = match previous {
             Some(previous) if previous != mechanism => Err(AuthFailure::from(format!(

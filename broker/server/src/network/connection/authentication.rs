@@ -10,8 +10,9 @@ use milena_protocol::Request as _;
 use milena_protocol::frames::{self, RequestFrame};
 use milena_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 
-use crate::request::Close;
+use crate::broker::Broker;
 use crate::request::session::{AuthState, Session};
+use crate::request::{Close, Origin};
 
 /// Time limit for authentication, measured from the end of the TLS handshake.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +39,8 @@ pub(super) fn frame_bytes_max(session: &Session, properties: &Properties, authen
 }
 
 /// Parses a frame if the authentication state allows it. A raw SASL token is treated as the body of a SaslAuthenticate request.
-pub(super) fn admit(session: &Session, frame: Bytes) -> Result<RequestFrame, Close> {
+pub(super) fn admit(broker: &Broker, origin: &Origin, frame: Bytes) -> Result<RequestFrame, Close> {
+    let session = &origin.session;
     let auth_state = session.auth_state();
     if auth_state == AuthState::AwaitingRawToken {
         let key = SaslAuthenticateRequest::KEY;
@@ -54,7 +56,8 @@ pub(super) fn admit(session: &Session, frame: Bytes) -> Result<RequestFrame, Clo
         let no_sasl = || format!("the client does not use SASL: its first request has API key {key}");
         return Err(Close::with_reason(session.pending_rejection().unwrap_or_else(no_sasl)));
     }
-    if session.is_expired() && request.key != SaslHandshakeRequest::KEY && auth_state == AuthState::Ready {
+    let is_expired = session.is_expired(|| broker.image_at(&origin.listener));
+    if is_expired && request.key != SaslHandshakeRequest::KEY && auth_state == AuthState::Ready {
         return Err(Close::with_reason(
             "the SASL session or the certificate of the client has expired".to_owned(),
         ));
