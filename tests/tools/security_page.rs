@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 const SECTION: &str = "## A closed broker in two minutes";
 const BROKER: &str = "milena broker ";
-const PORTS: [&str; 3] = ["9092", "9093", "9094"];
+const PORTS: [&str; 4] = ["9092", "9093", "9094", "9644"];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Builds a shell command that has `milena` on its PATH.
