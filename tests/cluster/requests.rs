@@ -11,8 +11,8 @@ use milena_protocol::messages::{
     AlterPartitionReassignmentsRequest, CreateAclsRequest, CreatePartitionsRequest, DeleteAclsRequest,
     DescribeClusterRequest, InitProducerIdRequest, ListPartitionReassignmentsRequest,
 };
-use milena_tests::cluster::Node;
-use milena_tests::{TestCluster, eventually, frame, request};
+use milena_tests::cluster::{Node, Role};
+use milena_tests::{Flavor, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -197,5 +197,22 @@ fn metadata_is_current_once_no_reassignment_is_listed() {
         for partition in &frame::exchange(&mut stream, 12, &request).unwrap().topics[0].partitions {
             assert_eq!(partition.replica_nodes, [target], "round {round}: {partition:?}");
         }
+    }
+}
+
+#[test]
+fn automatic_topics_have_the_brokers_defaults_or_else_the_controllers() {
+    let nodes = [Role::Controller, Role::Broker, Role::Broker].map(|role| (role, Flavor::Milena));
+    let mut cluster = TestCluster::prepare(&nodes, &[("auto.create.topics.enable", "true")]).unwrap();
+    cluster.configure(1, &[("num.partitions", "5")]).unwrap();
+    cluster.configure(2, &[("num.partitions", "3"), ("default.replication.factor", "2")]).unwrap();
+    cluster.start_all().unwrap();
+    for (id, expected) in [(2, (3, 2)), (3, (5, 1))] {
+        let request = request::metadata(&format!("by-{id}"), true);
+        let created = eventually("the topic", TIMEOUT, || {
+            let partitions = cluster.node(id).send(12, &request).unwrap().topics.remove(0).partitions;
+            Some((partitions.len(), partitions.first()?.replica_nodes.len()))
+        });
+        assert_eq!(created, expected, "broker {id}");
     }
 }

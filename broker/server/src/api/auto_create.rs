@@ -1,8 +1,8 @@
 //! Settings of automatically created topics. Internal topics have dedicated settings; other topics use the broker's defaults.
 
 use bytestring::ByteString;
-use milena_core::config::Properties;
-use milena_core::config::broker::coordinators as keys;
+use milena_core::config::broker::{coordinators as keys, server};
+use milena_core::config::{Key, Properties};
 use milena_core::metadata::topic_name;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
@@ -25,10 +25,13 @@ pub(crate) fn topic_definition(properties: &Properties, name: ByteString) -> Cre
             &keys::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES,
         ),
         _ => {
+            // -1 selects the controller's value.
+            let own = |key: &'static Key| properties.explicit(key).map_or(-1, |_| properties.int(key));
             return CreatableTopic {
                 name,
-                num_partitions: -1,
-                replication_factor: -1,
+                num_partitions: own(&server::NUM_PARTITIONS),
+                replication_factor: i16::try_from(own(&server::DEFAULT_REPLICATION_FACTOR))
+                    .unwrap_or(i16::MAX),
                 ..CreatableTopic::default()
             };
         }
