@@ -216,3 +216,16 @@ fn automatic_topics_have_the_brokers_defaults_or_else_the_controllers() {
         assert_eq!(created, expected, "broker {id}");
     }
 }
+
+#[test]
+fn topics_of_coordinators_keep_their_partition_count() {
+    let cluster = TestCluster::start(1, &[]).unwrap();
+    let node = cluster.node(1);
+    for name in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
+        assert_eq!(create(node, name, 2, 1), ErrorCode::None);
+        let topics = vec![CreatePartitionsTopic { name: name.into(), count: 3, assignments: None }];
+        let request = CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false };
+        let code = ErrorCode::from(node.send(3, &request).unwrap().results[0].error_code);
+        assert_eq!((code, partitions(node, name)), (ErrorCode::InvalidPartitions, 2), "{name}");
+    }
+}

@@ -10,7 +10,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use super::mirrors::check_new_partitions;
 use super::topics::repeated;
 use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
-use crate::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use crate::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage, topic_name};
 use crate::placement::{self, Candidate};
 
 impl Controller {
@@ -67,6 +67,13 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, Rejection> {
         let topic = self.image.topic(&requested.name).ok_or(ErrorCode::UnknownTopicOrPartition)?.clone();
         let additional = additional(&topic, requested.count)?;
+        if topic_name::is_internal(&topic.name) {
+            let message = format!(
+                "Cannot add partitions to {}: its coordinators would no longer find their state.",
+                topic.name
+            );
+            return Err(Rejection::new(ErrorCode::InvalidPartitions, message));
+        }
         check_new_partitions(&self.image, &topic.name)?;
         let replicas = match &requested.assignments {
             None => self.place(additional, usize::from(topic.replication_factor().unsigned_abs()))?,
