@@ -73,6 +73,21 @@ fn requests_before_authentication_are_rejected() {
 }
 
 #[test]
+fn a_replaced_password_stays_replaced_after_a_restart() {
+    let (mut broker, address) = start(&[]);
+    let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"new\";";
+    let request = request::set_config(4, "1", "listener.name.login.plain.sasl.jaas.config", jaas);
+    let response = frame::exchange(&mut frame::connect(&broker.bootstrap()).unwrap(), 1, &request).unwrap();
+    assert_eq!(response.responses[0].error_code, 0);
+    broker.restart().unwrap();
+    for (login, code) in [(ALICE, SASL_AUTHENTICATION_FAILED), (&b"\0alice\0new"[..], 0)] {
+        let mut stream = frame::connect(&address).unwrap();
+        handshake(&mut stream, 1, "PLAIN").unwrap();
+        assert_eq!(authenticate(&mut stream, login).unwrap().error_code, code);
+    }
+}
+
+#[test]
 fn an_unauthenticated_client_gets_little_memory_and_one_log_line() {
     const CLIENTS: usize = 20;
     let (mut broker, address) = start(&[]);

@@ -69,6 +69,13 @@ fn a_store_that_the_listener_cannot_use_is_not_stored() {
     assert!(!configs(&format!("{node} --describe")).unwrap().contains(key));
     configs(&format!("{node} --alter --add-config {key}={}", store("next", "broker", "localhost"))).unwrap();
     broker.process().line_with("reloaded keys and certificates", TIMEOUT);
+
+    // A start must not fall back to the store that was replaced.
+    broker.stop();
+    fs::remove_file(store("next", "broker", "localhost")).unwrap();
+    broker.launch().unwrap();
+    broker.process().line_with("cannot apply the TLS or SASL settings of listener SAFE", TIMEOUT);
+    assert!(!eventually("the exit", TIMEOUT, || broker.process().ended()).success());
 }
 
 #[test]

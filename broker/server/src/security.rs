@@ -18,6 +18,7 @@ use milena_core::config::broker::security;
 use milena_core::config::{ConfigError, Properties, SecurityProtocol};
 use milena_core::java_regex::RegexError;
 use milena_core::principal::Principal;
+use milena_sync::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
@@ -79,6 +80,8 @@ struct Inner {
     sections: Sections,
     /// `None` if delegation tokens are disabled.
     tokens: Option<TokenSecrets>,
+    /// Held during a reload, so that older properties cannot replace newer ones.
+    reloading: Mutex<()>,
 }
 
 /// A listener's certificates, for the metrics.
@@ -136,7 +139,12 @@ impl Security {
         }
         ConfigError::check_all(&errors)?;
         let key = properties.text(&security::DELEGATION_TOKEN_SECRET_KEY).filter(|key| !key.is_empty());
-        Ok(Self(Arc::new(Inner { listeners, sections, tokens: key.map(TokenSecrets::new) })))
+        Ok(Self(Arc::new(Inner {
+            listeners,
+            sections,
+            tokens: key.map(TokenSecrets::new),
+            reloading: Mutex::default(),
+        })))
     }
 
     fn tls(&self, listener: &str) -> Option<&ListenerTls> {
@@ -233,31 +241,56 @@ impl Security {
         Ok(())
     }
 
+    /// Applies the dynamic configs, and fails if a listener cannot load them. Call this before clients can connect.
+    pub(crate) async fn apply(&self, properties: watch::Receiver<Arc<Properties>>) -> anyhow::Result<()> {
+        if self.0.listeners.is_empty() {
+            return Ok(());
+        }
+        let security = self.clone();
+        let stale = task::spawn_blocking(move || security.reload_if_changed(&properties, true)).await?;
+        anyhow::ensure!(
+            stale.is_empty(),
+            "cannot apply the TLS or SASL settings of listener {}: correct the cause in the log above. To delete a dynamic config, \
+             use kafka-configs with --bootstrap-controller, or start the node without this listener",
+            stale.join(", ")
+        );
+        Ok(())
+    }
+
     /// Reloads the settings whenever the configuration or the files change. Runs until the process exits.
     pub(crate) async fn watch_for_changes(self, mut properties: watch::Receiver<Arc<Properties>>) {
         if self.0.listeners.is_empty() {
             return;
         }
+        // The listeners were loaded without the dynamic configs.
+        properties.mark_changed();
         loop {
             for sasl in self.0.listeners.values().filter_map(|listener| listener.sasl.as_ref()) {
                 sasl.load().refresh_keys_if_due();
             }
             // The sender lives as long as the process.
             let is_changed = tokio::time::timeout(CHECK_INTERVAL, properties.changed()).await.is_ok();
-            let (security, properties) = (self.clone(), properties.borrow_and_update().clone());
+            let (security, properties) = (self.clone(), properties.clone());
             let reload = move || security.reload_if_changed(&properties, is_changed);
             task::spawn_blocking(reload).await.ok();
         }
     }
 
-    fn reload_if_changed(&self, properties: &Properties, is_changed: bool) {
+    /// Returns the listeners that have kept their previous settings after an error.
+    fn reload_if_changed(
+        &self,
+        properties: &watch::Receiver<Arc<Properties>>,
+        is_changed: bool,
+    ) -> Vec<String> {
+        let _reloading = self.0.reloading.lock();
+        let (properties, mut stale) = (properties.borrow().clone(), Vec::new());
         for settings in self.0.listeners.values() {
-            if let Some(tls) = &settings.tls {
-                tls.reload_if_changed(properties, is_changed);
+            if settings.tls.as_ref().is_some_and(|tls| !tls.reload_if_changed(&properties, is_changed)) {
+                stale.push(settings.spec.name.clone());
             }
             let Some(sasl) = settings.sasl.as_ref().filter(|_| is_changed) else { continue };
             let previous = sasl.load();
-            match SaslConfig::read(properties, &settings.spec, &self.0.sections, Some(&previous)) {
+            match SaslConfig::read(&properties, &settings.spec, &self.0.sections, Some(&previous)) {
                 Ok(next) => sasl.store(Arc::new(next)),
                 Err(error) => {
                     let (listener, error) = (&settings.spec.name, format!("{error:#}"));
@@ -266,9 +299,11 @@ impl Security {
                         error,
                         "cannot reload SASL settings; keeping the previous ones"
                     );
+                    stale.push(listener.clone());
                 }
             }
         }
+        stale
     }
 }
 

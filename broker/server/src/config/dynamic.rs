@@ -1,6 +1,6 @@
 //! The broker's current properties: the static configuration, overridden by dynamic configs (KIP-226).
 //!
-//! [`LiveProperties::apply`] is called once for each new metadata image, before handlers see the image. The response to
+//! [`LiveProperties::apply`] is called for each change in the metadata, before handlers see the image. The response to
 //! IncrementalAlterConfigs is therefore sent after the change has taken effect. There are two ways to use a dynamic key:
 //!
 //! - Read it on each use: `broker.live.current().int(&server::MAX_CONNECTIONS)`. This suits occasional decisions, such as
@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use milena_core::config::Properties;
-use milena_core::metadata::{ConfigResource, MetadataDelta, MetadataImage, ResourceType};
+use milena_core::metadata::{ConfigResource, MetadataImage, ResourceType};
 use milena_protocol::NodeId;
 use tokio::sync::watch;
 
@@ -51,10 +51,7 @@ impl LiveProperties {
     }
 
     /// Applies the dynamic configs that `image` sets for this broker or for all brokers.
-    pub(crate) fn apply(&self, delta: &MetadataDelta, image: &MetadataImage) {
-        if !delta.broker_configs_changed() {
-            return;
-        }
+    pub(crate) fn apply(&self, image: &MetadataImage) {
         let next = effective(&self.0.file, self.0.node_id, image);
         let differs = |current: &mut Arc<Properties>| {
             let differs = **current != next;

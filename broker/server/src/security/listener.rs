@@ -136,14 +136,15 @@ impl ListenerTls {
         check_names(properties, &self.spec.name, &current.tls, &next.tls)
     }
 
-    /// Reloads the settings if a config or a file has changed, or if the last reload failed.
-    pub(super) fn reload_if_changed(&self, properties: &Properties, is_changed: bool) {
+    /// Reloads the settings if a config or a file has changed, or if the last reload failed. Returns false on failure.
+    pub(super) fn reload_if_changed(&self, properties: &Properties, is_changed: bool) -> bool {
         let next = files(properties, &self.spec.name);
         let mut files = self.files.lock();
         if is_changed || *files != next || self.is_stale.load(Ordering::Relaxed) {
             *files = next;
             self.reload(properties);
         }
+        !self.is_stale.load(Ordering::Relaxed)
     }
 
     /// Applies the changed settings. On failure, keeps the current settings and sets `is_stale`, so that the next check retries.

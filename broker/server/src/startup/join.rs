@@ -65,6 +65,8 @@ impl Broker {
         if self.config.roles.is_broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
+            self.live.apply(&image);
+            self.config.security.apply(self.live.subscribe()).await?;
             let (partitions, joined) = (self.partitions.clone(), image.clone());
             task::spawn_blocking(move || partitions.join_history(&joined)).await??;
             let image = seed::seed(&self.partitions, self.remote.as_deref(), quorum, image).await?;
@@ -127,8 +129,12 @@ impl Broker {
         task::spawn_essential("reopened replicas", async move {
             stopped.run_until_cancelled(reopened).await;
         });
+        // The first delta begins at an empty image, so it lacks the configs that were deleted since `live` was computed.
+        let mut is_first = true;
         let follow = self.quorum.clone().follow(move |delta, image| {
-            follower.live.apply(delta, image);
+            if std::mem::take(&mut is_first) || delta.broker_configs_changed() {
+                follower.live.apply(image);
+            }
             follower.quotas.apply(delta, image);
             if follower.config.roles.is_broker {
                 follower.metrics.changes.apply(follower.node_id, delta);
