@@ -28,6 +28,7 @@ mod metrics;
 mod modern_groups;
 mod names;
 mod never_reads;
+mod pipelines;
 mod pitfalls;
 mod principals;
 mod quotas;

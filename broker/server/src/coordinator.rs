@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-use crate::runtime::{mailbox, order};
+use crate::runtime::mailbox;
 pub(crate) use context::CoordinatorContext;
 use context::Term;
 pub(crate) use kind::Kind;
@@ -168,12 +168,8 @@ impl<K: Kind> Coordinators<K> {
         partition: PartitionIndex,
         request: Q,
     ) -> Result<Q::Response, ErrorCode> {
-        let reserve = || async move {
-            self.ready(partition).await?.reserve_owned().await.map_err(|_| ErrorCode::NotCoordinator)
-        };
-        let (slot, request) = (order::acquire(reserve).await?, request.into_request());
-        let reply = mailbox::call_reserved(slot, |reply_sender| Call { request, reply_sender }).await;
-        Q::from_reply(reply.ok_or(ErrorCode::NotCoordinator)??).ok_or(ErrorCode::UnknownServerError)
+        let reply = send_request(&self.ready(partition).await?, request.into_request()).await?;
+        Q::from_reply(reply).ok_or(ErrorCode::UnknownServerError)
     }
 
     /// Sends a request to every coordinator on this broker.

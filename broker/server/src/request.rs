@@ -25,7 +25,7 @@ pub(crate) mod quotas;
 pub(crate) mod session;
 
 pub(crate) use meter::Meter;
-pub(crate) use pipeline::{Pipeline, PipelinePosition};
+pub(crate) use pipeline::{Overlap, PipelinePosition};
 
 /// The peer, listener and state of the connection on which a request arrived.
 #[derive(Clone)]
@@ -188,7 +188,7 @@ pub(crate) trait Handler: Send + Sync {
     /// Returns the highest supported version of an API.
     fn max_version(&self, key: i16) -> i16;
 
-    /// Starts the handler for `frame`. Work that must happen in request order runs in the first poll of the returned future.
+    /// Starts the handler for `frame`.
     fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<ResponseFuture, Close>;
 }
 

@@ -3,6 +3,5 @@
 pub(crate) mod clock;
 pub(crate) mod mailbox;
 pub(crate) mod net;
-pub(crate) mod order;
 pub(crate) mod task;
 pub(crate) mod turn;

@@ -22,7 +22,7 @@ use crate::api::handlers;
 use crate::broker::Broker;
 use crate::config::Listener;
 use crate::request::{
-    Close, Handler, HandlerResult, Origin, PipelinePosition, RequestContext, ResponseFuture,
+    Close, Handler, HandlerResult, Origin, Overlap, PipelinePosition, RequestContext, ResponseFuture,
 };
 
 /// The request types of the protocol table.
@@ -198,7 +198,15 @@ fn name<R: Request>() -> &'static str {
 }
 
 macro_rules! apis {
-    ($($request:ident, $versions:expr, $scope:ident => $module:ident;)*) => {
+    ($($request:ident, $versions:expr, $scope:ident => $module:ident $(, $overlap:ident)?;)*) => {
+        /// Returns `None` if a request of this API must be alone on its connection.
+        pub(crate) fn overlap(key: i16) -> Option<Overlap> {
+            match key {
+                $($(<messages::$request>::KEY => Some(Overlap::$overlap),)?)*
+                _ => None,
+            }
+        }
+
         /// Returns all APIs of the protocol table.
         pub(crate) fn advertised() -> Vec<AdvertisedApi> {
             vec![$(AdvertisedApi {
@@ -241,7 +249,7 @@ macro_rules! apis {
 }
 
 apis! {
-    ProduceRequest, 0..=13, B => produce;
+    ProduceRequest, 0..=13, B => produce, Ordered;
     FetchRequest, 4..=18, BC => fetch;
     ListOffsetsRequest, 1..=11, B => list_offsets;
     MetadataRequest, 0..=13, B => metadata;
@@ -261,10 +269,10 @@ apis! {
     DeleteRecordsRequest, 0..=2, B => delete_records;
     InitProducerIdRequest, 0..=5, B => init_producer_id;
     OffsetForLeaderEpochRequest, 2..=4, B => offset_for_leader_epoch;
-    AddPartitionsToTxnRequest, 0..=5, B => add_partitions_to_txn;
+    AddPartitionsToTxnRequest, 0..=5, B => add_partitions_to_txn, Independent;
     AddOffsetsToTxnRequest, 0..=4, B => add_offsets_to_txn;
     EndTxnRequest, 0..=5, B => end_txn;
-    WriteTxnMarkersRequest, 1..=2, B => write_txn_markers;
+    WriteTxnMarkersRequest, 1..=2, B => write_txn_markers, Independent;
     TxnOffsetCommitRequest, 0..=6, B => txn_offset_commit;
     DescribeAclsRequest, 1..=3, BC => describe_acls;
     CreateAclsRequest, 1..=3, A => create_acls;
@@ -304,7 +312,7 @@ apis! {
     ElectLeadersRequest, 0..=2, A => elect_leaders;
     ListConfigResourcesRequest, 0..=1, B => list_config_resources;
     DescribeProducersRequest, 0..=0, B => describe_producers;
-    EnvelopeRequest, 0..=0, C => envelope;
+    EnvelopeRequest, 0..=0, C => envelope, Independent;
     DescribeTransactionsRequest, 0..=0, B => describe_transactions;
     ListTransactionsRequest, 0..=2, B => list_transactions;
     AllocateProducerIdsRequest, 0..=0, C => allocate_producer_ids;
@@ -318,11 +326,11 @@ apis! {
     ShareGroupDescribeRequest, 1..=1, B => share_group_describe;
     ShareFetchRequest, 1..=2, B => share_fetch;
     ShareAcknowledgeRequest, 1..=2, B => share_acknowledge;
-    InitializeShareGroupStateRequest, 0..=0, B => share_group_state;
-    ReadShareGroupStateRequest, 0..=0, B => share_group_state;
-    WriteShareGroupStateRequest, 0..=1, B => share_group_state;
-    DeleteShareGroupStateRequest, 0..=0, B => share_group_state;
-    ReadShareGroupStateSummaryRequest, 0..=1, B => share_group_state;
+    InitializeShareGroupStateRequest, 0..=0, B => share_group_state, Independent;
+    ReadShareGroupStateRequest, 0..=0, B => share_group_state, Independent;
+    WriteShareGroupStateRequest, 0..=1, B => share_group_state, Independent;
+    DeleteShareGroupStateRequest, 0..=0, B => share_group_state, Independent;
+    ReadShareGroupStateSummaryRequest, 0..=1, B => share_group_state, Independent;
     StreamsGroupHeartbeatRequest, 0..=1, B => streams_group_heartbeat;
     StreamsGroupDescribeRequest, 0..=1, B => streams_group_describe;
     DescribeShareGroupOffsetsRequest, 0..=1, B => describe_share_group_offsets;
@@ -351,7 +359,7 @@ impl Handler for Broker {
     }
 }
 
-/// Starts the handler for `frame`. Work that must happen in request order runs in the first poll of the returned future.
+/// Starts the handler for `frame`.
 pub(crate) fn dispatch(
     broker: &Arc<Broker>,
     origin: &Origin,

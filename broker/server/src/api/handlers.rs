@@ -1,7 +1,7 @@
 //! Request handlers, one file per API. Each file starts with the API's key, versions and behaviour.
 //!
 //! `handle(broker, context, request)` returns the response. Error codes of `milena_core` are converted to wire codes here and in
-//! `quorum/wire`. Work that must happen in request order runs before the first await.
+//! `quorum/wire`.
 
 pub(crate) mod add_offsets_to_txn;
 pub(crate) mod add_partitions_to_txn;

@@ -5,8 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_protocol::ErrorCode;
 
-use crate::runtime::order;
-
 /// Above this size, a connection starts no further request until its latest append has completed.
 const PIPELINED_BYTES_MAX: usize = 16 << 20;
 /// Above this size, appends are rejected. Batches stay queued when their connection closes, so the first limit is not enough.
@@ -24,12 +22,13 @@ pub(crate) struct Charge {
 }
 
 impl Backlog {
+    pub(crate) fn allows_pipelining(&self) -> bool {
+        self.0.load(Ordering::Relaxed) <= PIPELINED_BYTES_MAX
+    }
+
     pub(crate) fn charge(&self, batch_bytes: usize) -> Result<Charge, ErrorCode> {
         let charge = Charge { total: self.0.clone(), bytes: batch_bytes + JOB_BYTES };
         let before = self.0.fetch_add(charge.bytes, Ordering::Relaxed);
-        if before > PIPELINED_BYTES_MAX {
-            order::block_later_requests();
-        }
         if before > BYTES_MAX { Err(ErrorCode::KafkaStorageError) } else { Ok(charge) }
     }
 }

@@ -1,10 +1,7 @@
 //! One client connection: reads request frames and writes the responses in request order.
 //!
-//! A single task owns the socket. It reads frames and starts each request by polling its handler once. Unfinished requests wait
-//! in a queue, and the front of the queue is the next response to send. Work that must happen in request order (an append, a
-//! message to a coordinator) runs before a handler's first await. Pipelined produce requests are therefore appended in order, and
-//! wait for replication concurrently. If this ordered work fails, the handler can wait for the earlier requests and then retry.
-//! It waits through its [`PipelinePosition`](crate::request::PipelinePosition).
+//! A single task owns the socket. It starts a request when the earlier responses have been sent, unless the API declares an
+//! [`Overlap`]. Pipelined Produce requests are appended in order, and wait for replication concurrently.
 //!
 //! Limits: `socket.request.max.bytes` per frame, and [`REQUESTS_IN_FLIGHT_MAX`] requests per connection. After more than
 //! [`UNACCOUNTED_FRAME_BYTES_MAX`] bytes of a frame have arrived, the frame also counts against the broker's
@@ -26,8 +23,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt as _;
-use milena_protocol::messages::produce::ProduceRequest;
-use milena_protocol::{Request as _, frames};
+use milena_protocol::frames;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, Sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -37,9 +33,8 @@ use crate::broker::Broker;
 use crate::request::connection_limits::Slot;
 use crate::request::memory::RequestPermit;
 use crate::request::session::AuthState;
-use crate::request::{Close, Origin, Pipeline};
+use crate::request::{Close, Origin, Overlap, PipelinePosition};
 use crate::runtime::net::{Stream, TcpStream};
-use crate::runtime::order::RequestOrder;
 
 mod authentication;
 mod handshake;
@@ -131,8 +126,7 @@ async fn serve_open(
         memory: RequestPermit::default(),
         read_at: Instant::now(),
         is_gated: false,
-        pipeline: Pipeline::default(),
-        order: RequestOrder::default(),
+        position: PipelinePosition::default(),
     };
     let meter = connection.origin.meter.clone();
     let end = {
@@ -165,8 +159,7 @@ struct Connection<'a> {
     idle: Option<Duration>,
     /// True if no request may start because the broker's response memory is full.
     is_gated: bool,
-    pipeline: Pipeline,
-    order: RequestOrder,
+    position: PipelinePosition,
 }
 
 /// The next event that the connection handles.
@@ -246,16 +239,16 @@ impl Connection<'_> {
         !(self.requires_authentication && self.origin.session.rejection().is_some())
             && self.in_flight.len() < REQUESTS_IN_FLIGHT_MAX
             && response_bytes < RESPONSE_BYTES_MAX
-            && !self.awaits_appends()
-            && !self.pipeline.is_blocked()
-            && (self.in_flight.is_empty() || !self.order.is_blocked())
+            && self.may_overlap()
             && self.origin.meter.muted_until().is_none()
     }
 
-    /// Appends complete on another thread. Any other kind of request waits for the earlier ones, so that it sees their records.
-    fn awaits_appends(&self) -> bool {
-        self.in_flight.back().is_some_and(|last| last.is_produce)
-            && self.buffer.get(4..6).is_some_and(|key| key != ProduceRequest::KEY.to_be_bytes())
+    /// Returns false if the next request must wait for the earlier ones. Reading continues until its API key has arrived.
+    fn may_overlap(&self) -> bool {
+        let (Some(last), Some(&[high, low])) = (self.in_flight.back(), self.buffer.get(4..6)) else {
+            return true;
+        };
+        last.overlap.is_some() && last.overlap == dispatch::overlap(i16::from_be_bytes([high, low]))
     }
 
     fn idle_end(&self) -> CloseReason {
@@ -381,18 +374,23 @@ impl Connection<'_> {
         };
         let requests = &self.broker.metrics.requests;
         let mut timing = requests.started(request.key, bytes, self.read_at.into_std());
-        let is_produce = request.key == ProduceRequest::KEY;
-        let position = self.pipeline.next(self.in_flight.is_empty());
+        let overlap = dispatch::overlap(request.key);
+        let behind = overlap.filter(|_| !self.in_flight.is_empty());
+        let position = self.position.next(behind == Some(Overlap::Ordered));
         let mut response = match is_raw_token {
             true => dispatch::raw_sasl_token(&self.broker, &self.origin, position, request.body),
             false => dispatch::dispatch(&self.broker, &self.origin, position, request)?,
         };
-        let done = match self.order.start(&mut response).await {
+        let done = match futures::poll!(&mut response) {
             std::task::Poll::Ready(result) => Some(outgoing(result, &self.broker.response_memory)),
             std::task::Poll::Pending => None,
         };
         self.broker.metrics.requests.polled(&mut timing, done.is_some());
-        self.in_flight.push_back(InFlight { timing, is_produce, response, done, _memory: memory });
+        if done.is_none() && behind == Some(Overlap::Independent) {
+            response = in_flight::spawn(response);
+        }
+        let overlap = overlap.filter(|it| *it == Overlap::Independent || self.position.starts_next());
+        self.in_flight.push_back(InFlight { timing, overlap, response, done, _memory: memory });
         Ok(())
     }
 

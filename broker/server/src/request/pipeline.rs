@@ -1,48 +1,49 @@
-//! Keeps pipelined requests in order when one of them would be rejected early.
+//! The order of the requests on one connection.
 //!
-//! A request starts while earlier requests of its connection are still pending. If it is rejected at that point, the cause may be
-//! gone by the time the rejection is sent. The client's later requests would then be accepted, out of order. Apache Kafka avoids
-//! this by processing a request only after the earlier ones have completed. Here, a handler that would reject a request waits for
-//! the earlier requests and then checks again. No later request starts in the meantime.
+//! As in Apache Kafka, a request starts when all earlier responses have been sent. The dispatch table declares the exceptions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The position of a request in its connection's pipeline at the time it started.
+/// Lets a request start while earlier requests with the same value have no response yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overlap {
+    /// The handler is polled once, and again when it is first. The next request starts only if that first poll has called
+    /// [`PipelinePosition::start_next`]. Before the handler waits for a shared resource, it must wait until it is first.
+    Ordered,
+    /// Another node sends unrelated requests on one connection. Their handlers start in order, and then run as separate tasks.
+    Independent,
+}
+
+/// The position of a request on its connection.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum PipelinePosition {
-    /// All earlier requests have completed.
-    #[default]
-    First,
-    /// Earlier requests are still pending. The handler sets the flag while it waits for them.
-    Queued(Arc<AtomicBool>),
+pub(crate) struct PipelinePosition {
+    /// True if the request is [`Overlap::Ordered`], and has started behind others.
+    is_queued: bool,
+    starts_next: Arc<AtomicBool>,
 }
 
 impl PipelinePosition {
-    /// Waits until all earlier requests have completed. Returns true if it had to wait. Must be called in the first poll of a
-    /// handler.
+    /// Returns the position of the next request on the same connection.
+    pub(crate) fn next(&self, is_queued: bool) -> Self {
+        self.starts_next.store(false, Ordering::Relaxed);
+        Self { is_queued, starts_next: self.starts_next.clone() }
+    }
+
+    /// Waits until all earlier requests have completed. Returns true if the request has started behind others.
     pub(crate) async fn wait_until_first(&self) -> bool {
-        let Self::Queued(is_awaited) = self else { return false };
-        is_awaited.store(true, Ordering::Relaxed);
-        // After its first poll, a handler is polled again only when it is at the front of the queue.
-        futures::pending!();
-        is_awaited.store(false, Ordering::Relaxed);
-        true
-    }
-}
-
-/// The request pipeline of a connection.
-#[derive(Debug, Default)]
-pub(crate) struct Pipeline(Arc<AtomicBool>);
-
-impl Pipeline {
-    /// Returns the position of the next request.
-    pub(crate) fn next(&self, is_first: bool) -> PipelinePosition {
-        if is_first { PipelinePosition::First } else { PipelinePosition::Queued(self.0.clone()) }
+        if self.is_queued {
+            tokio::task::yield_now().await;
+        }
+        self.is_queued
     }
 
-    /// Returns true if the most recently started request is waiting for the earlier ones.
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+    /// Reports that later requests can no longer overtake this one.
+    pub(crate) fn start_next(&self) {
+        self.starts_next.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn starts_next(&self) -> bool {
+        self.starts_next.load(Ordering::Relaxed)
     }
 }

@@ -101,8 +101,7 @@ pub(crate) struct ControllerChannel {
     connection: Arc<Mutex<Option<Dial>>>,
 }
 
-/// A connection attempt that any caller can complete. An async lock would deadlock, because the request that holds it is not
-/// polled while it is queued behind another request of its client.
+/// A connection attempt that any caller can complete.
 struct Dial {
     address: String,
     result: Shared<BoxFuture<'static, Result<Connection, ClientError>>>,

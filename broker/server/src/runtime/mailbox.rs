@@ -2,23 +2,14 @@
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::order;
-
 /// Sends a command and waits for its reply. Returns `None` if the receiver stops first.
 pub(crate) async fn call<C, T>(
     mailbox: &mpsc::Sender<C>,
     command: impl FnOnce(oneshot::Sender<T>) -> C,
 ) -> Option<T> {
-    call_reserved(order::acquire(|| mailbox.clone().reserve_owned()).await.ok()?, command).await
-}
-
-/// Like [`call`], with a slot that is already reserved.
-pub(crate) async fn call_reserved<C, T>(
-    slot: mpsc::OwnedPermit<C>,
-    command: impl FnOnce(oneshot::Sender<T>) -> C,
-) -> Option<T> {
     let (sender, reply) = oneshot::channel();
-    await_reply(&slot.send(command(sender)), reply).await
+    mailbox.send(command(sender)).await.ok()?;
+    await_reply(mailbox, reply).await
 }
 
 async fn await_reply<C, T>(mailbox: &mpsc::Sender<C>, mut reply: oneshot::Receiver<T>) -> Option<T> {
@@ -36,35 +27,6 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-
-    #[tokio::test]
-    async fn queued_handler_holds_no_slot_and_is_not_overtaken_by_later_requests() {
-        let (mailbox, mut receiver) = mpsc::channel::<oneshot::Sender<()>>(1);
-        let (connection, only_slot) = (order::RequestOrder::default(), mailbox.try_reserve().unwrap());
-        let mut handler = Box::pin(call(&mailbox, |reply| reply));
-        assert!(connection.start(&mut handler).await.is_pending());
-        drop(only_slot);
-        assert_eq!((mailbox.capacity(), connection.is_blocked()), (1, true));
-
-        assert!(futures::poll!(&mut handler).is_pending());
-        receiver.try_recv().unwrap().send(()).unwrap();
-        assert_eq!(handler.await, Some(()));
-        assert!(connection.start(&mut Box::pin(call(&mailbox, |reply| reply))).await.is_pending());
-        assert!(!connection.is_blocked(), "a call that finds a slot blocks nothing");
-    }
-
-    #[tokio::test]
-    async fn handler_with_more_calls_than_slots_completes() {
-        let (mailbox, mut receiver) = mpsc::channel::<oneshot::Sender<()>>(1);
-        let mut handler = futures::future::join_all((0..100).map(|_| call(&mailbox, |reply| reply)));
-        assert!(order::RequestOrder::default().start(&mut handler).await.is_pending());
-        let serve = async {
-            for _ in 0..100 {
-                receiver.recv().await.unwrap().send(()).unwrap();
-            }
-        };
-        assert_eq!(tokio::join!(handler, serve).0, [Some(()); 100]);
-    }
 
     #[tokio::test]
     async fn command_that_is_queued_while_the_receiver_is_dropped_ends_without_a_reply() {

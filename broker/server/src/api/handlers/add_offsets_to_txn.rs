@@ -32,8 +32,7 @@ async fn add(
     request: AddOffsetsToTxnRequest,
 ) -> Result<(), ErrorCode> {
     let partition =
-        coordinator_topics::partition_for(broker, context, &request.group_id, |broker| &broker.coordinators)
-            .await?;
+        coordinator_topics::partition_for(broker, context, &request.group_id, &broker.coordinators).await?;
     let add = AddPartitions {
         id: request.transactional_id,
         producer: Producer {

@@ -10,27 +10,21 @@ use crate::api::handlers::create_topics::{self, Creator};
 use crate::broker::Broker;
 use crate::coordinator::{Coordinators, Kind};
 use crate::request::RequestContext;
-use crate::runtime::task;
 
 /// Returns the partition that `key` belongs to. Creates the topic if it does not exist.
 pub(super) async fn partition_for<K: Kind>(
     broker: &Arc<Broker>,
     context: &RequestContext,
     key: &str,
-    coordinators: impl Fn(&Broker) -> &Coordinators<K> + Send + 'static,
+    coordinators: &Coordinators<K>,
 ) -> Result<PartitionIndex, ErrorCode> {
     if let Some(partition) = Coordinators::<K>::partition_of(&broker.image(), key) {
         return Ok(partition);
     }
-    // Take the creation lock in a separate task. This handler is not polled while it waits behind earlier requests of its
-    // connection. If the handler held the lock itself, other callers would be blocked for that whole time.
-    let (creator, context) = (broker.clone(), context.clone());
-    let created = task::spawn(async move {
-        let _guard = coordinators(&creator).creation().await;
-        let is_missing = creator.image().topic(K::TOPIC).is_none();
-        if is_missing { create(&creator, &context, K::TOPIC).await } else { Ok(()) }
-    });
-    created.await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))?;
+    let _guard = coordinators.creation().await;
+    if broker.image().topic(K::TOPIC).is_none() {
+        create(broker, context, K::TOPIC).await?;
+    }
     Coordinators::<K>::partition_of(&broker.image(), key).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 

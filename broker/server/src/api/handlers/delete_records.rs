@@ -39,7 +39,6 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: DeleteRecordsRequest,
 ) -> HandlerResult<DeleteRecordsResponse> {
-    // Resolve the offsets before the first await, so that records produced after this request are not deleted.
     let requested: Vec<_> = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).collect();
     let plans: Vec<_> = requested.iter().flat_map(|topic| plan_topic(broker, topic)).collect();
     let planned: Vec<_> = plans.iter().map(|plan| plan.as_ref().ok().cloned()).collect();

@@ -10,13 +10,11 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_core::mirror::mirror_names;
 use milena_core::mirror::sync::cluster_values;
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_mirrors::{DescribeMirrorsRequest, DescribeMirrorsResponse};
 
 use crate::broker::Broker;
 use crate::mirror::sync::reports;
 use crate::request::RequestContext;
-use crate::runtime::task;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -33,11 +31,5 @@ pub(crate) async fn handle(
     if request.local_only || names.is_empty() {
         return DescribeMirrorsResponse { mirrors: reports::local(&context, &names), ..Default::default() };
     }
-    // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
-    match task::spawn(async move { reports::merged(&context, &names).await }).await {
-        Ok(mirrors) => DescribeMirrorsResponse { mirrors, ..Default::default() },
-        Err(_) => {
-            DescribeMirrorsResponse { error_code: ErrorCode::UnknownServerError.code(), ..Default::default() }
-        }
-    }
+    DescribeMirrorsResponse { mirrors: reports::merged(&context, &names).await, ..Default::default() }
 }

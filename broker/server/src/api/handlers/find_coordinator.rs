@@ -53,18 +53,15 @@ pub(crate) async fn handle(
 async fn find(broker: &Arc<Broker>, context: &RequestContext, key_type: i8, key: ByteString) -> Coordinator {
     let found = match key_type {
         GROUP => {
-            let partition =
-                coordinator_topics::partition_for(broker, context, &key, |broker| &broker.coordinators);
+            let partition = coordinator_topics::partition_for(broker, context, &key, &broker.coordinators);
             leader(broker, context, OFFSETS_TOPIC, partition.await)
         }
         TRANSACTION => {
-            let partition =
-                coordinator_topics::partition_for(broker, context, &key, |broker| &broker.transactions);
+            let partition = coordinator_topics::partition_for(broker, context, &key, &broker.transactions);
             leader(broker, context, TRANSACTIONS_TOPIC, partition.await)
         }
         SHARE if context.version >= 6 && ShareKey::parse(&key).is_some() => {
-            let partition =
-                coordinator_topics::partition_for(broker, context, &key, |broker| &broker.share_states);
+            let partition = coordinator_topics::partition_for(broker, context, &key, &broker.share_states);
             leader(broker, context, SHARE_GROUP_STATE, partition.await)
         }
         _ => Err(ErrorCode::InvalidRequest),

@@ -1,8 +1,9 @@
 //! Produce (key 0, versions 0-13): appends one record batch per partition.
 //!
-//! - The appends are queued before the first await, so that the requests of one connection keep their order. `acks=all` then
-//!   waits for the high watermarks of all partitions, at most `timeout_ms` in total. If a batch is rejected while earlier
-//!   requests are still pending, the append is retried after they complete.
+//! - The connection's next Produce request can start once the appends are queued. `acks=all` then waits for the high watermarks
+//!   of all partitions, at most `timeout_ms` in total.
+//! - If a batch is rejected while earlier requests are pending, it is tried again after them, and later requests wait. Otherwise
+//!   the cause could be gone before the client sees the error, and later batches would be accepted out of order.
 //! - `acks=0` has no response. A failure closes the connection, so that the client notices it.
 //! - If a batch is appended but not committed in time, the response contains both an error and the offset of the batch.
 //! - Each partition succeeds or fails independently. A retry by an idempotent producer gets the offset of the first attempt.
@@ -64,6 +65,8 @@ pub(crate) async fn handle(
         if had_to_wait || !verifications.is_empty() {
             retry_rejected(broker, context, &request, &mut attempts, &verifications);
         }
+    } else if allows_pipelining(&attempts) {
+        context.position.start_next();
     }
     drop(request);
     let deadline = Instant::now() + clamp::millis(timeout_ms);
@@ -257,6 +260,11 @@ impl<'a> Target<'a> {
         }
         Ok(partition)
     }
+}
+
+fn allows_pipelining(attempts: &[TopicAttempt]) -> bool {
+    let mut partitions = attempts.iter().flat_map(|topic| &topic.partitions).flat_map(|it| &it.partition);
+    partitions.all(|partition| partition.dir().io.backlog.allows_pipelining())
 }
 
 fn first_error(attempt: &[TopicAttempt]) -> Option<ErrorCode> {

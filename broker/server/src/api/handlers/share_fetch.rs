@@ -84,13 +84,7 @@ async fn share_fetch(
     }
     let acquisition_lock_timeout_ms = fetch.settings.lock_ms;
     let acknowledged = acknowledge(broker, access.as_ref(), &session, acknowledgements, request.is_renew_ack);
-    let fetched = async {
-        // A queued handler is not polled, so it must not hold the lock of a share partition or wait for it.
-        if !partitions.is_empty() {
-            context.position.wait_until_first().await;
-        }
-        broker.shares.fetch(fetch, &partitions).await
-    };
+    let fetched = broker.shares.fetch(fetch, &partitions);
     let (mut results, fetched) = join(acknowledged, fetched).await;
     if epoch == CLOSING_EPOCH {
         broker.shares.close(&session);

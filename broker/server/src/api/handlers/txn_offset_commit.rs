@@ -62,8 +62,6 @@ async fn commit(
     let group = request.group_id.clone();
     let partition = Coordinators::<milena_core::group::Coordinator>::partition_of(&broker.image(), &group);
     let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
-    // A later commit may need no verification, and must not overtake this one.
-    crate::runtime::order::block_later_requests();
     let guard = guard(broker, context, &request, partition).await?;
     let commit = CommitOffsets {
         caller: Caller {

@@ -3,18 +3,20 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use milena_protocol::Encoder;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::metrics::Timing;
-use crate::request::Close;
 use crate::request::memory::{RequestPermit, ResponseMemory, ResponsePermit};
+use crate::request::{Close, Overlap, ResponseFuture};
+use crate::runtime::task;
 
 /// A request whose response has not been sent yet.
 pub(super) struct InFlight {
     pub(super) timing: Timing,
-    pub(super) is_produce: bool,
-    pub(super) response: BoxFuture<'static, Result<Option<Encoder>, Close>>,
+    /// The requests that may start before this one has completed.
+    pub(super) overlap: Option<Overlap>,
+    pub(super) response: ResponseFuture,
     pub(super) done: Option<Result<Option<Outgoing>, Close>>,
     pub(super) _memory: RequestPermit,
 }
@@ -53,6 +55,12 @@ pub(super) fn outgoing(
     memory: &Arc<ResponseMemory>,
 ) -> Result<Option<Outgoing>, Close> {
     result.map(|response| response.map(|response| Outgoing::new(memory, response)))
+}
+
+/// Continues a handler in its own task, which ends with the connection.
+pub(super) fn spawn(response: ResponseFuture) -> ResponseFuture {
+    let task = AbortOnDropHandle::new(task::spawn(response));
+    Box::pin(async { task.await.map_err(|error| Close::with_reason(error.to_string()))? })
 }
 
 /// Waits for the response at the front of the queue. Never completes if the queue is empty. Cancel safe.

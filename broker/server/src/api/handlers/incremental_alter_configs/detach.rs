@@ -21,7 +21,6 @@ use super::DELETE;
 use crate::broker::Broker;
 use crate::mirror::log::MirroredLog;
 use crate::request::RequestContext;
-use crate::runtime::task;
 
 /// The time limit for the confirmation of one broker.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,8 +29,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 enum DetachError {
     #[error("a controller cannot check the replicas; send the request to a broker")]
     OnController,
-    #[error("the check was interrupted")]
-    Interrupted,
     #[error("broker {0} did not respond")]
     Timeout(NodeId),
     #[error("broker {node}: {cause}")]
@@ -68,9 +65,7 @@ pub(super) async fn rejections(
         let checked = if context.listener.is_controller {
             Err(DetachError::OnController)
         } else {
-            // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
-            let checked = task::spawn(check_brokers(broker.clone(), topic.clone())).await;
-            checked.unwrap_or(Err(DetachError::Interrupted))
+            check_brokers(broker.clone(), topic.clone()).await
         };
         if let Err(cause) = checked {
             let message = format!("Cannot delete mirror.name of topic {topic}: {cause}.");

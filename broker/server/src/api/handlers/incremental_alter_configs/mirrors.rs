@@ -21,7 +21,6 @@ use super::DELETE;
 use crate::broker::Broker;
 use crate::mirror::source;
 use crate::request::RequestContext;
-use crate::runtime::task;
 
 /// Maximum length of the cause, which can contain text from the source.
 const CAUSE_CHARS_MAX: usize = 2_000;
@@ -54,12 +53,7 @@ pub(super) async fn probe(
     let Some(result) = result.filter(|it| it.error_code == 0 && !changes.is_empty()) else { return };
     let probes: Vec<_> =
         changed_mirrors(cluster_values(&broker.image()), changes).into_iter().map(probe_one).collect();
-    // A handler is not polled while it waits behind earlier requests, so its own requests would time out.
-    let message = match task::spawn(try_join_all(probes)).await {
-        Ok(Ok(_)) => return,
-        Ok(Err(ConfigError(message))) => message,
-        Err(_) => "The test of the source was interrupted.".to_owned(),
-    };
+    let Err(ConfigError(message)) = try_join_all(probes).await else { return };
     (result.error_code, result.error_message) = (ErrorCode::InvalidConfig.code(), Some(message.into()));
 }
 
