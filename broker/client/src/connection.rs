@@ -9,7 +9,7 @@
 //! which also repeats the DNS lookup.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -27,10 +27,12 @@ mod negotiate;
 mod transport;
 
 pub use negotiate::Versions;
-use transport::{Call, Reply};
+use transport::{Call, PendingCalls, Reply};
 
 /// A connection sends requests only during this fraction of its SASL session's lifetime. After that it counts as closed.
 const SESSION_LIFETIME_FRACTION: f64 = 0.85;
+
+const TIMED_OUT: &str = "a request timed out";
 
 /// Error codes that mean authentication failed.
 const AUTHENTICATION_ERRORS: [ErrorCode; 2] =
@@ -80,6 +82,7 @@ struct Inner {
     options: Options,
     calls: mpsc::Sender<Call>,
     in_flight: Arc<Semaphore>,
+    pending: Weak<PendingCalls>,
     correlation_id: AtomicI32,
     versions: OnceLock<Versions>,
     /// When the SASL session must be renewed. After that time no request is sent, and callers must open a new connection.
@@ -138,10 +141,12 @@ impl Connection {
         let (calls, queue) = mpsc::channel(options.in_flight_max);
         let end = Arc::new(CloseSignal::default());
         let (bytes_max, ended) = (options.response_bytes_max, end.clone());
+        let waiting = Arc::new(PendingCalls::default());
+        let pending = Arc::downgrade(&waiting);
         match &options.security.tls {
             None => {
                 let (reader, writer) = stream.into_split();
-                spawn(transport::run(reader, writer, queue, bytes_max, ended))
+                spawn(transport::run(reader, writer, queue, bytes_max, ended, waiting))
             }
             Some(tls) => {
                 let stream = tls
@@ -149,13 +154,14 @@ impl Connection {
                     .await
                     .map_err(|error| failed(cause::of_handshake(&error)))?;
                 let (reader, writer) = tokio::io::split(stream);
-                spawn(transport::run(reader, writer, queue, bytes_max, ended))
+                spawn(transport::run(reader, writer, queue, bytes_max, ended, waiting))
             }
         };
         let connection = Self {
             inner: Arc::new(Inner {
                 address: address.to_owned(),
                 calls,
+                pending,
                 in_flight: Arc::new(Semaphore::new(options.in_flight_max)),
                 correlation_id: AtomicI32::new(0),
                 versions: OnceLock::new(),
@@ -193,6 +199,9 @@ impl Connection {
 
     /// Whether requests can no longer be sent.
     pub fn is_closed(&self) -> bool {
+        if self.inner.pending.upgrade().is_some_and(|pending| pending.has_expired_call()) {
+            self.inner.end.finish(TIMED_OUT);
+        }
         self.inner.end.reason.get().is_some() || self.inner.calls.is_closed() || self.has_expired()
     }
 
@@ -261,7 +270,7 @@ impl Connection {
         version: i16,
         request: &R,
     ) -> Result<Bytes, ClientError> {
-        match timeout(max_wait, self.call(version, request)).await {
+        match timeout(max_wait, self.call(max_wait, version, request)).await {
             Ok(Some(frame)) => {
                 self.inner.may_need_login.store(false, Ordering::Relaxed);
                 Ok(frame)
@@ -269,7 +278,7 @@ impl Connection {
             Ok(None) => Err(self.closed()),
             Err(_) => {
                 self.inner.may_need_login.store(false, Ordering::Relaxed);
-                self.inner.end.finish("a request timed out");
+                self.inner.end.finish(TIMED_OUT);
                 let timeout_ms = u64::try_from(max_wait.as_millis()).unwrap_or(u64::MAX);
                 Err(ClientError::Timeout { address: self.inner.address.clone(), timeout_ms })
             }
@@ -277,14 +286,15 @@ impl Connection {
     }
 
     /// Queues a request and waits for its response frame. Returns `None` if the connection is closed or has expired.
-    async fn call<R: Request>(&self, version: i16, request: &R) -> Option<Bytes> {
+    async fn call<R: Request>(&self, max_wait: Duration, version: i16, request: &R) -> Option<Bytes> {
+        let deadline = Instant::now().checked_add(max_wait);
         let permit = self.inner.in_flight.clone().acquire_owned().await.ok()?;
         if self.has_expired() {
             return None;
         }
         let (correlation_id, frame) = self.frame(version, request);
         let (sender, mut waiting) = oneshot::channel();
-        let reply = Some(Reply { correlation_id, sender, _permit: permit });
+        let reply = Some(Reply { correlation_id, sender, deadline, _permit: permit });
         self.inner.calls.send(Call { frame, reply }).await.ok()?;
         tokio::select! {
             biased;

@@ -204,3 +204,20 @@ fn formats_ipv4_and_ipv6_addresses() {
         assert_eq!(address(host, 9092), expected);
     }
 }
+
+#[tokio::test]
+async fn timeout_of_a_cancelled_request_closes_the_connection() {
+    let connection = connect_to_script(Options::default(), |mut peer| async move {
+        peer.handshake().await;
+        while peer.next().await.is_some() {}
+    });
+    let (connection, request) = (connection.await.unwrap(), MetadataRequest::default());
+    let sent = connection.send_within(Duration::from_millis(100), &request);
+    assert!(futures::FutureExt::now_or_never(sent).is_none());
+    let closed = async {
+        while !connection.is_closed() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(20), closed).await.unwrap();
+}

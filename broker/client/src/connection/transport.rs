@@ -9,6 +9,7 @@ use milena_protocol::{Segment, frames};
 use milena_sync::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::CloseSignal;
 use crate::security::explain_tls_error;
@@ -28,13 +29,14 @@ pub(super) struct Call {
 pub(super) struct Reply {
     pub(super) correlation_id: i32,
     pub(super) sender: oneshot::Sender<Bytes>,
+    pub(super) deadline: Option<Instant>,
     /// Held until the response arrives, even if the caller has cancelled, because the request is still in flight.
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
 /// A queue of the calls whose requests were sent, oldest first. Each call holds an in-flight permit, which bounds the queue.
 #[derive(Default)]
-struct PendingCalls(Mutex<VecDeque<Reply>>);
+pub(super) struct PendingCalls(Mutex<VecDeque<Reply>>);
 
 impl PendingCalls {
     fn push(&self, reply: Reply) {
@@ -43,6 +45,13 @@ impl PendingCalls {
 
     fn pop(&self) -> Option<Reply> {
         self.0.lock().pop_front()
+    }
+
+    /// Returns true if the oldest call has timed out after its caller has stopped waiting.
+    pub(super) fn has_expired_call(&self) -> bool {
+        let is_expired =
+            |it: &Reply| it.sender.is_closed() && it.deadline.is_some_and(|at| at <= Instant::now());
+        self.0.lock().front().is_some_and(is_expired)
     }
 }
 
@@ -53,8 +62,8 @@ pub(super) async fn run(
     mut queue: mpsc::Receiver<Call>,
     response_bytes_max: usize,
     end: Arc<CloseSignal>,
+    waiting: Arc<PendingCalls>,
 ) {
-    let waiting = PendingCalls::default();
     let reason = tokio::select! {
         () = end.requested.notified() => "close was requested".to_owned(),
         result = write(writer, &mut queue, &waiting) => describe(result, "all handles were dropped"),

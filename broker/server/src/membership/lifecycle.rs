@@ -230,7 +230,7 @@ impl Member {
         let now = || Timestamp(i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX));
         let mut machine = Machine::new(self.settings);
         let mut in_flight: Option<BoxFuture<'_, Input>> = None;
-        let mut addresses = self.addresses.clone();
+        let (mut addresses, mut is_current) = (self.addresses.clone(), false);
         let (mut leader, mut applied) = (self.quorum.leader(), self.quorum.applied_ends());
         while machine.state() != State::ShuttingDown {
             let due = machine.next_deadline().map(|due| Instant::now() + clamp::millis(due.ms_since(now())));
@@ -241,10 +241,16 @@ impl Member {
                     None => continue,
                 },
                 Ok(()) = applied.changed() => {
-                    if !self.quorum.image().brokers().any(is_leaving) {
+                    let image = self.quorum.image();
+                    let was_current = std::mem::replace(&mut is_current, self.has_current_addresses(&image));
+                    // A registration on an abandoned connection can arrive after a newer one.
+                    if was_current && !is_current {
+                        Input::RegistrationChanged
+                    } else if image.brokers().any(is_leaving) {
+                        Input::HeartbeatNeeded
+                    } else {
                         continue;
                     }
-                    Input::HeartbeatNeeded
                 }
                 () = addresses.changed() => Input::RegistrationChanged,
                 response = next_response(&mut in_flight) => response,
@@ -270,6 +276,17 @@ impl Member {
                 Some(Output::Fail) | None => {}
             }
         }
+    }
+
+    /// Returns false if `image` has a registration of this process with other addresses.
+    fn has_current_addresses(&self, image: &MetadataImage) -> bool {
+        let own = image.broker(NodeId(self.registration.broker_id));
+        own.filter(|own| own.incarnation_id == self.registration.incarnation_id).is_none_or(|own| {
+            let is_listed = |it: &Listener| {
+                own.endpoint(&it.name).is_some_and(|at| at.host == it.host && at.port == it.port)
+            };
+            self.addresses.apply(&self.registration.listeners).iter().all(is_listed)
+        })
     }
 
     async fn register(&self, epoch_before: Option<i64>) -> Input {

@@ -176,14 +176,14 @@ impl ControllerChannel {
                 Ok(Ok(response)) if R::error_code(&response) != ErrorCode::NotController.code() => {
                     return Ok(response);
                 }
-                Ok(Ok(_)) => {}
+                // After a timeout, the next request must not wait behind this one on a connection that may be dead.
+                Ok(Ok(_)) | Err(_) => {}
                 Ok(Err(error @ (ClientError::Version { .. } | ClientError::Decode(_)))) => return Err(error),
                 Ok(Err(error)) => failure = error,
-                Err(_) => return Err(failure),
             }
             self.connection.lock().take_if(|dial| dial.result.peek().is_some());
             let pause = tokio::time::timeout(RETRY_PAUSE, changed(&mut leader));
-            if timeout_at(deadline, pause).await.is_err() {
+            if Instant::now() >= deadline || timeout_at(deadline, pause).await.is_err() {
                 return Err(failure);
             }
         }
@@ -374,6 +374,25 @@ mod tests {
         moves.send_replace(controller(2, ErrorCode::None).await);
         assert!(single.now_or_never().unwrap().is_err());
         retried.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn request_after_a_timeout_uses_a_new_connection() {
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let endpoint = Some(("127.0.0.1".into(), socket.local_addr().unwrap().port()));
+        let (_moves, leader) =
+            watch::channel(QuorumLeader { id: Some(NodeId(1)), endpoint, ..QuorumLeader::default() });
+        let channel = channel(leader);
+        let serve = async || respond(socket.accept().await.unwrap().0, ErrorCode::None).await;
+        let (mut first, mut second) = (Box::pin(serve()), Box::pin(serve()));
+        for connection in [&mut first, &mut second] {
+            tokio::select! {
+                () = connection => panic!("the connection has ended"),
+                response = channel.send_within(&REQUEST, Duration::from_secs(10)) => drop(response.unwrap()),
+            }
+            // The connection stays open, but is no longer served.
+            assert!(channel.send_within(&REQUEST, Duration::from_millis(50)).await.is_err());
+        }
     }
 
     #[tokio::test]
