@@ -14,6 +14,7 @@ use milena_storage::Disk;
 use milena_sync::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use crate::logging::LineLimit;
 use crate::metrics::Histogram;
 use crate::runtime::task;
 
@@ -117,6 +118,8 @@ pub(crate) struct DirIo {
     /// The directories of the running calls of [`DirIo::depend_on`].
     dependencies: Mutex<Vec<Weak<Arc<DirIo>>>>,
     pub(crate) backlog: Backlog,
+    /// Limits the errors that can repeat for every partition.
+    pub(crate) error_lines: LineLimit,
     descriptors: Descriptors,
     readers: Arc<Pool>,
     writers: Arc<Pool>,
@@ -133,6 +136,7 @@ impl DirIo {
             call_age: AtomicUsize::new(0),
             dependencies: Mutex::default(),
             backlog: Backlog::default(),
+            error_lines: LineLimit::default(),
             descriptors: Descriptors::default(),
             readers: Pool::new("log reader", READERS_MAX),
             writers: Pool::for_brief_jobs("log writer", WRITERS_MAX),

@@ -17,9 +17,11 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 mod audit_log;
 mod file;
 pub(crate) mod levels;
+mod limits;
 mod output;
 
 pub use audit_log::AuditLog;
+pub(crate) use limits::{LineLimit, truncated};
 use output::Output;
 
 /// Maximum time that the process waits at exit for buffered lines to be written.

@@ -10,7 +10,7 @@ use milena_core::acl::Operation;
 use milena_protocol::error_code::error_name;
 use serde::Serialize;
 
-use crate::logging::AuditLog;
+use crate::logging::{AuditLog, truncated};
 use crate::request::RequestContext;
 
 mod changes;
@@ -52,7 +52,7 @@ impl<'a> Line<'a> {
             principal,
             address: context.peer.ip().to_canonical().to_string(),
             listener: &context.listener.name,
-            client_id: &context.client_id,
+            client_id: truncated(&context.client_id),
             ..Self::default()
         }
     }
@@ -76,7 +76,8 @@ impl AuditLog {
     /// Logs an authentication attempt. `failure` is the reason if the attempt failed.
     pub(crate) fn authentication(&self, context: &RequestContext, principal: &str, failure: Option<&str>) {
         let event = if failure.is_some() { "login failed" } else { "login" };
-        Line { reason: failure, ..Line::new(event, principal, context) }.write_to(self);
+        Line { reason: failure.map(truncated), ..Line::new(event, truncated(principal), context) }
+            .write_to(self);
     }
 
     /// Logs a denied operation.

@@ -13,6 +13,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytestring::ByteString;
 use milena_core::acl::{CLUSTER, Kind, Operation, Verdict};
@@ -22,7 +23,7 @@ use milena_protocol::{ErrorCode, Request, TopicId, Uuid};
 use crate::api::audit::Denial;
 use crate::broker::Broker;
 use crate::config::AccessSettings;
-use crate::logging::AuditLog;
+use crate::logging::{AuditLog, truncated};
 use crate::request::RequestContext;
 
 mod cluster;
@@ -33,6 +34,9 @@ mod streams_groups;
 pub(crate) mod tokens;
 mod topics;
 mod transactions;
+
+/// Maximum number of denials that one guard or handler logs. One more line reports that there were others.
+const LOGGED_DENIALS_MAX: usize = 4;
 
 /// Checks the permissions of the client that sent a request.
 #[derive(Clone)]
@@ -47,6 +51,7 @@ pub(crate) struct Access {
     audit: AuditLog,
     context: RequestContext,
     request: &'static str,
+    denials: Arc<AtomicUsize>,
 }
 
 impl Access {
@@ -72,6 +77,7 @@ impl Access {
             audit: audit.clone(),
             context: context.clone(),
             request,
+            denials: Arc::default(),
         })
     }
 
@@ -80,20 +86,29 @@ impl Access {
         let is_allowed = self.is_allowed(operation, kind, name);
         if !is_allowed {
             self.log_denial(operation, kind, name);
-        } else if kind == Kind::Topic && matches!(operation, Operation::Read | Operation::Write) {
+        } else if kind == Kind::Topic
+            && matches!(operation, Operation::Read | Operation::Write)
+            && self.audit.is_enabled()
+            && self.image.topic(name).is_some()
+        {
             self.audit.topic_used(&self.context, &self.principal, operation, name);
         }
         is_allowed
     }
 
     fn log_denial(&self, operation: Operation, kind: Kind, name: &ByteString) {
+        let shown = match self.denials.fetch_add(1, Ordering::Relaxed) {
+            ..LOGGED_DENIALS_MAX => truncated(name),
+            LOGGED_DENIALS_MAX => "(further resources of this request)",
+            _ => return,
+        };
         if !self.audit.is_enabled() {
             let (principal, address) = (&*self.principal, self.address);
-            tracing::info!(target: "audit", principal, %address, ?operation, ?kind, name = &**name, "denied");
+            tracing::info!(target: "audit", principal, %address, ?operation, ?kind, name = shown, "denied");
             return;
         }
         let rule = self.image.acls().denied_by(&self.principal, self.address, operation, kind, name);
-        let denial = Denial { request: self.request, operation, resource: format!("{kind:?}:{name}"), rule };
+        let denial = Denial { request: self.request, operation, resource: format!("{kind:?}:{shown}"), rule };
         self.audit.denied(&self.context, &self.principal, denial);
     }
 

@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::dispatch;
 use crate::broker::Broker;
+use crate::logging::truncated;
 use crate::request::connection_limits::Slot;
 use crate::request::memory::RequestPermit;
 use crate::request::session::AuthState;
@@ -99,7 +100,7 @@ pub(crate) async fn serve(
     broker.failure_detector.closed(&heartbeat_source);
     broker.shares.disconnected(peer, &listener);
     if let Some(reason) = end {
-        tracing::info!(%peer, reason, "closed connection");
+        tracing::info!(%peer, reason = truncated(&reason), "closed connection");
     }
 }
 

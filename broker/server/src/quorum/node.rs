@@ -125,6 +125,11 @@ impl Node {
         if let Some(controller) = &mut self.controller {
             controller.set_alone(!self.raft.has_followers());
             let outcome = controller.on_deadline(now);
+            for record in &outcome.records {
+                if let MetadataRecord::BrokerRegistrationChangeRecord(change) = record {
+                    tracing::warn!(broker = change.broker_id, "fencing a broker whose session has expired");
+                }
+            }
             self.take_outcome(outcome, now)?;
             self.flush(now)?;
         }

@@ -30,6 +30,7 @@ fn access(is_open: bool) -> Access {
         version: 10,
         is_at_controller: false,
         audit: AuditLog::default(),
+        denials: Arc::default(),
         context: RequestContext::new(&origin, 10, ByteString::new(), PipelinePosition::default()),
         request: "Test",
     }

@@ -128,7 +128,10 @@ impl Partition {
             let is_damage = matches!(error, StorageError::Corrupt { .. });
             return self.close_after_failure(CloseCause { message: error.to_string(), is_damage });
         }
-        if !is_directory_failure && !self.failures.has_logged.swap(true, Ordering::Relaxed) {
+        if !is_directory_failure
+            && !self.failures.has_logged.swap(true, Ordering::Relaxed)
+            && dir.io.error_lines.allows()
+        {
             tracing::error!(topic = %self.topic, partition = self.index.0, %error, "disk call failed; the log is unchanged");
         }
         Failure::Undone

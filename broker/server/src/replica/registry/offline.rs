@@ -96,7 +96,9 @@ impl Inner {
             }
             Err(error) => {
                 let storage_error = error.downcast_ref::<StorageError>();
-                if storage_error.is_none_or(|error| error.is_unreadable() || !log.dir.health.report(error)) {
+                if storage_error.is_none_or(|error| error.is_unreadable() || !log.dir.health.report(error))
+                    && (failures <= 1 || log.dir.io.error_lines.allows())
+                {
                     let error = format!("{error:#}");
                     tracing::error!(
                         topic = key.topic,
