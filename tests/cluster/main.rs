@@ -27,6 +27,7 @@ mod released;
 mod requests;
 mod retried;
 mod secured;
+mod settings;
 mod stalls;
 mod storage;
 mod tiered;

@@ -14,8 +14,8 @@
 //! happen later (see `restore`).
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -104,6 +104,7 @@ struct Shared {
     leader: watch::Receiver<QuorumLeader>,
     replica: watch::Receiver<ReplicaState>,
     failure: watch::Receiver<Option<String>>,
+    loaded: Arc<OnceLock<()>>,
     blocked: watch::Receiver<Option<String>>,
     restore_error: watch::Receiver<Option<RestoreError>>,
     bucket_metrics: Arc<ObjectStorageMetrics>,
@@ -180,6 +181,7 @@ pub(crate) async fn start(
     task::spawn_essential("quorum report", history::report(blocked.clone()));
     let (cluster_id, history) = (identity.cluster_id.clone(), LocalHistory(replica.clone()));
     let transport = Peers::new(&config, cluster_id, history, publisher.blocked.clone()).into_transport();
+    let loaded = publisher.loaded.clone();
     let reader = PeerReader { config, dir: dir.clone(), replica: replica.clone(), publisher, transport };
     task::spawn_essential("peer metadata reader", reader.run());
     let (applied, _) = watch::channel(Offset(0));
@@ -195,6 +197,7 @@ pub(crate) async fn start(
         leader,
         replica,
         failure,
+        loaded,
         blocked,
         restore_error,
         bucket_metrics,
@@ -294,6 +297,16 @@ impl QuorumHandle {
     /// Returns the latest committed image, which this broker may not have applied yet.
     pub(crate) fn committed(&self) -> Arc<MetadataImage> {
         self.0.committed.borrow().clone()
+    }
+
+    /// Returns true once the committed image has caught up with a quorum leader.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.0.loaded.get().is_some() && !self.0.committed.borrow().features().is_empty()
+    }
+
+    /// Returns the committed metadata on this node's disk, which is not published before there is a leader.
+    pub(crate) fn stored(&self) -> Arc<MetadataImage> {
+        Arc::new(self.0.replica.borrow().replayed.loader.published().clone())
     }
 
     /// Waits until the latest committed image satisfies `test`, and returns it.

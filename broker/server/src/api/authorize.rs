@@ -43,6 +43,8 @@ const LOGGED_DENIALS_MAX: usize = 4;
 pub(crate) struct Access {
     /// `None` if this client may do everything. The checks then run only to write the audit log.
     settings: Option<Arc<AccessSettings>>,
+    /// False if the ACLs of `image` may be missing or outdated. Only controller listeners accept connections at that time.
+    is_loaded: bool,
     image: Arc<MetadataImage>,
     principal: ByteString,
     address: IpAddr,
@@ -67,9 +69,11 @@ impl Access {
         }
         let principal = ByteString::from(context.principal.to_string());
         let settings = settings.as_ref().filter(|it| !it.super_users.contains(&*principal)).cloned();
+        let is_loaded = !context.listener.is_controller || broker.quorum.is_loaded();
         (settings.is_some() || audit.is_enabled()).then(|| Self {
             settings,
-            image: broker.image_at(&context.listener),
+            is_loaded,
+            image: if is_loaded { broker.image_at(&context.listener) } else { broker.quorum.stored() },
             principal,
             address: context.peer.ip(),
             version: context.version,
@@ -115,6 +119,10 @@ impl Access {
     /// Like `authorize`, but logs nothing. Used to filter resources out of a response.
     pub(crate) fn is_allowed(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
         let Some(settings) = &self.settings else { return true };
+        // Nodes that are not super users need the stored ACLs to elect a leader.
+        if !self.is_loaded && (operation != Operation::ClusterAction || self.image.features().is_empty()) {
+            return false;
+        }
         match self.image.acls().authorize(&self.principal, self.address, operation, kind, name) {
             Verdict::Allowed => true,
             Verdict::Denied => false,

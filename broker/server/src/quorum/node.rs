@@ -59,6 +59,8 @@ pub(super) enum Action {
     Reply { call_id: CallId, reply: ControllerReply, offset: Offset },
     /// Publish a new image to the broker.
     Publish(Arc<MetadataImage>),
+    /// The published image has all records that the quorum leader has committed.
+    Loaded,
     /// The leader changed, or another field of [`QuorumLeader`] did.
     LeaderChanged,
     /// Search for a backup, and pass the result to [`Node::bootstrap`] with this epoch. `None` ends the search.

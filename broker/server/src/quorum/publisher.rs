@@ -3,7 +3,7 @@
 //! The local replica and the [`PeerReader`](super::peer_reader::PeerReader) both publish, and either can be ahead. The
 //! image's offset and the leader's epoch never decrease.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use milena_core::metadata::MetadataImage;
 use milena_core::raft::Address;
@@ -17,6 +17,8 @@ use super::QuorumLeader;
 #[derive(Clone, Default)]
 pub(super) struct Publisher {
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
+    /// Set when the image has first caught up with a leader.
+    pub(super) loaded: Arc<OnceLock<()>>,
     pub(super) leader: watch::Sender<QuorumLeader>,
     /// The epoch in which this node waits for the search for a backup.
     pub(super) restore_epoch: watch::Sender<Option<LeaderEpoch>>,

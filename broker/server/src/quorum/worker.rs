@@ -241,6 +241,7 @@ impl Worker {
                     self.channels.publisher.publish_image(image);
                     self.channels.state.send_replace(self.node.state());
                 }
+                Action::Loaded => _ = self.channels.publisher.loaded.set(()),
                 Action::Restore(epoch) => {
                     self.channels.publisher.restore_epoch.send_replace(epoch);
                 }

@@ -31,6 +31,7 @@ fn access(is_open: bool) -> Access {
         is_at_controller: false,
         audit: AuditLog::default(),
         denials: Arc::default(),
+        is_loaded: true,
         context: RequestContext::new(&origin, 10, ByteString::new(), PipelinePosition::default()),
         request: "Test",
     }

@@ -6,13 +6,14 @@ use milena_core::metadata::features::{METADATA_VERSION, METADATA_VERSION_LEVEL};
 use milena_core::raft::{Input, PeerResponse};
 use milena_protocol::{MetadataRecord, Offset};
 
-use super::Node;
+use super::{Action, Node};
 use crate::quorum::{registration, snapshot};
 
 impl Node {
     /// Fails if this node cannot be a member of the cluster. The image must have all committed records.
     pub(super) fn on_current_image(&mut self) -> anyhow::Result<()> {
         registration::check_current(self.image())?;
+        self.actions.push(Action::Loaded);
         let level = self.image().metadata_version();
         if level < METADATA_VERSION_LEVEL && self.compared_level != Some(level) {
             self.remove_bootstrap_above(level)?;

@@ -1,0 +1,44 @@
+//! Settings that depend on the role of a node or on the quorum.
+
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::DescribeUserScramCredentialsRequest;
+use milena_tests::{Flavor, Role, TestCluster, eventually, frame};
+
+use crate::TIMEOUT;
+
+fn await_line(cluster: &TestCluster, id: i32, part: &str) {
+    eventually(part, TIMEOUT, || cluster.node(id).lines().into_iter().find(|line| line.contains(part)));
+}
+
+#[test]
+fn controller_without_a_quorum_admits_only_nodes() {
+    let mut cluster = TestCluster::start(2, &[]).unwrap();
+    cluster.kill_all();
+    let settings = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let address = cluster.node(1).controller_address();
+    let describe = || {
+        let request = DescribeUserScramCredentialsRequest::default();
+        Some(ErrorCode::from(
+            frame::exchange(&mut frame::connect(&address).ok()?, 0, &request).ok()?.error_code,
+        ))
+    };
+    cluster.configure(1, &settings).unwrap();
+    cluster.launch(1).unwrap();
+    assert_eq!(eventually("a response", TIMEOUT, describe), ErrorCode::ClusterAuthorizationFailed);
+    cluster.configure(2, &settings).unwrap();
+    cluster.launch(2).unwrap();
+    eventually("a quorum", TIMEOUT, || describe().filter(|code| code.is_none()));
+}
+
+#[test]
+fn controller_logs_a_fencing_by_session_expiry() {
+    let nodes = [Role::Controller, Role::Broker].map(|role| (role, Flavor::Milena));
+    let settings = [("broker.session.timeout.ms", "2000"), ("broker.heartbeat.interval.ms", "200")];
+    let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
+    cluster.start_all().unwrap();
+    cluster.node(2).signal("STOP");
+    await_line(&cluster, 1, "fencing a broker whose session has expired broker=2");
+}
