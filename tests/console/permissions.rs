@@ -123,16 +123,22 @@ fn passwords_and_tokens_work_over_tls_but_client_certificates_do_not() {
         [200, 403, 401]
     );
 
-    let fixture = Fixture::secured("SSL", &[&keys[..], &[("ssl.client.auth", "required")]].concat(), &[]);
-    assert!(
-        fixture
-            .cluster
-            .node(1)
-            .lines()
-            .iter()
-            .any(|line| line.contains("cannot start the console: this broker requires certificates"))
-    );
-    assert!(std::net::TcpStream::connect(&fixture.console.address).is_err());
+    for protocol in ["SSL", "SASL_SSL"] {
+        let fixture = Fixture::secured(
+            protocol,
+            &[&keys[..], &[("listener.name.login.ssl.client.auth", "required")]].concat(),
+            &[],
+        );
+        assert!(
+            fixture
+                .cluster
+                .node(1)
+                .lines()
+                .iter()
+                .any(|line| line.contains("cannot start the console: this broker requires certificates"))
+        );
+        assert!(std::net::TcpStream::connect(&fixture.console.address).is_err());
+    }
 }
 
 #[test]

@@ -67,18 +67,20 @@ fn listener(config: &Config) -> anyhow::Result<&Listener> {
         let named =
             named.with_context(|| format!("MILENA_CONSOLE_LISTENER: there is no client listener {name}"))?;
         ensure!(
-            named.protocol.has_sasl() || !needs_certificate(named),
+            !needs_certificate(named),
             "MILENA_CONSOLE_LISTENER: {name} requires client certificates, which the console cannot forward from a browser"
         );
         return Ok(named);
     }
     // Prefer the inter-broker listener. Its addresses are reachable from this broker, but those of external listeners may not be.
     let inter_broker = client_listeners().find(|listener| *listener.name == *config.inter_broker_listener());
-    let with_sasl =
-        inter_broker.into_iter().chain(client_listeners()).find(|listener| listener.protocol.has_sasl());
+    let with_sasl = inter_broker
+        .into_iter()
+        .chain(client_listeners())
+        .find(|listener| listener.protocol.has_sasl() && !needs_certificate(listener));
     let is_open = config.access.is_none() && !client_listeners().any(needs_certificate);
     with_sasl.or(inter_broker.filter(|_| is_open)).context(
-        "this broker requires certificates or ACLs but has no SASL listener: add one, or name an unauthenticated listener in \
-         MILENA_CONSOLE_LISTENER",
+        "this broker requires certificates or ACLs but has no SASL listener without client certificates: add one, or name an \
+         unauthenticated listener in MILENA_CONSOLE_LISTENER",
     )
 }

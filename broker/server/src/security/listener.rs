@@ -94,14 +94,9 @@ impl ListenerTls {
         self.to_itself.clone()
     }
 
-    /// Returns TLS settings for connections on behalf of a user. This node's certificate is presented only on a SASL listener.
-    /// Without SASL, the certificate would authenticate the connection as this node instead of the user.
+    /// Returns TLS settings for connections on behalf of a user. They never present this node's certificate.
     pub(super) fn for_users(&self) -> Result<Tls, SecurityError> {
-        let current = self.current.lock();
-        Tls::to_peers(
-            &current.tls,
-            self.spec.protocol.has_sasl() && current.client_auth == ClientAuth::Required,
-        )
+        Tls::to_peers(&self.current.lock().tls, false)
     }
 
     pub(super) fn needs_certificate(&self) -> bool {
