@@ -42,3 +42,20 @@ fn controller_logs_a_fencing_by_session_expiry() {
     cluster.node(2).signal("STOP");
     await_line(&cluster, 1, "fencing a broker whose session has expired broker=2");
 }
+
+#[test]
+fn protection_that_would_be_ignored_stops_the_start() {
+    let keys =
+        [("security.providers", "a.B"), ("ssl.trustmanager.algorithm", "Spiffe"), ("ssl.provider", "BCJSSE")];
+    let options = [
+        ("KAFKA_OPTS", "-Dcom.sun.net.ssl.checkRevocation=true"),
+        ("JAVA_TOOL_OPTIONS", "-Djavax.net.ssl.trustStore=own.jks"),
+        ("KAFKA_HEAP_OPTS", "-Djava.security.properties=strict"),
+    ];
+    let settings = [&keys[..], &[("ssl.keystore.type", "PEM")]].concat();
+    let mut cluster = TestCluster::prepare(&[(Role::Both, Flavor::Milena)], &settings).unwrap();
+    cluster.launch_with(1, &options).unwrap();
+    eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
+    keys.iter().for_each(|(key, value)| await_line(&cluster, 1, &format!("{key}={value} is not")));
+    options.iter().for_each(|(name, _)| await_line(&cluster, 1, &format!("in {name} would be ignored")));
+}

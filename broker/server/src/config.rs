@@ -31,6 +31,7 @@ mod environment;
 mod image;
 mod initial_topics;
 mod initial_users;
+mod java_options;
 mod limits;
 mod listeners;
 mod migrate;

@@ -19,8 +19,8 @@ use super::stores::StoreError;
 
 /// Java has the same limit.
 pub(super) const ITERATIONS_MAX: u32 = 5_000_000;
-/// Maximum product of the scrypt parameters N, r and p. It limits the memory to 1 GiB.
-pub(super) const SCRYPT_COST_MAX: u64 = 1 << 23;
+/// Maximum product of the scrypt parameters N, r and p. It limits the memory to 64 MiB.
+pub(super) const SCRYPT_COST_MAX: u64 = 1 << 19;
 const PBES2: &str = "1.2.840.113549.1.5.13";
 const IV_BYTES: usize = 8;
 

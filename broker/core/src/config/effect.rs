@@ -325,7 +325,6 @@ const UNNEEDED: &[&str] = &[
     "queued.max.request.bytes",
     "queued.max.requests",
     "sasl.oauthbearer.jwt.validator.class",
-    "security.providers",
     "share.coordinator.append.linger.ms",
     "share.coordinator.cached.buffer.max.bytes",
     "share.coordinator.cold.partition.snapshot.interval.ms",

@@ -7,8 +7,11 @@ use super::broker;
 use super::effect::{self, Effect};
 use super::{ConfigError, Key, Properties, list, parse};
 
-/// Keys whose value is a Java class name, each with its accepted values: the Kafka classes whose behaviour is built into Milena.
-const CLASSES: [(&str, &[&str]); 5] = [
+/// Keys that name a Java class or algorithm, each with its accepted values: those whose behaviour is built into Milena.
+const CLASSES: [(&str, &[&str]); 8] = [
+    ("ssl.keymanager.algorithm", &["SunX509", "NewSunX509", "PKIX"]),
+    ("ssl.provider", &["SunJSSE"]),
+    ("ssl.trustmanager.algorithm", &["PKIX", "SunPKIX", "SunX509", "X509", "X.509"]),
     ("group.streams.topology.description.plugin.class", &[IN_MEMORY_TOPOLOGY_PLUGIN]),
     // Selects the replica that a consumer reads from: the leader, or a replica in the consumer's rack.
     (
@@ -117,5 +120,7 @@ pub(crate) fn error(name: &str, key: &Key, value: &str) -> Option<String> {
         return Some(format!("{name}={value} is not built yet: remove this line"));
     }
     let (_, known) = CLASSES.iter().find(|(of, _)| *of == key.name)?;
-    (!known.contains(&value)).then(|| format!("{name}={value} is not one of {}", known.join(", ")))
+    let is_same =
+        |it: &&str| *it == value || key.name.ends_with(".algorithm") && it.eq_ignore_ascii_case(value);
+    (!known.iter().any(is_same)).then(|| format!("{name}={value} is not one of {}", known.join(", ")))
 }

@@ -16,7 +16,7 @@
 //! Kafka's images write the variables into a properties file, so the escapes of that format apply to the values of Kafka's keys.
 //!
 //! Many variables have the prefix `KAFKA_` but are not meant for the broker: Kubernetes injects KAFKA_PORT, and applications use
-//! KAFKA_BOOTSTRAP_SERVERS. Such variables are ignored with a warning. Java variables ([`JAVA_PREFIXES`]) are ignored silently. A
+//! KAFKA_BOOTSTRAP_SERVERS. Such variables are ignored with a warning. Java variables ([`JAVA_PREFIXES`]) get no warning. A
 //! misspelled variable for a broker key, such as `KAFKA_NODEID` or `MILENA_LOG_DIRS`, is rejected.
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ use super::source::{
     ADDRESSES, CLUSTER_ID, CREATE_TOPICS, CREATE_USERS, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, TOPIC_NAMES,
     TOPIC_NAMES_WORDS,
 };
-use super::{bitnami, providers, secrets};
+use super::{bitnami, java_options, providers, secrets};
 
 /// Prefixes, after `KAFKA_`, of variables for the JVM, its logging and metrics, or Confluent's extensions.
 const JAVA_PREFIXES: [&str; 10] = [
@@ -92,8 +92,8 @@ pub(super) struct Environment {
     pub(super) keys: BTreeMap<String, EnvValue>,
     /// Settings that are meant for a broker but are not valid broker keys.
     pub(super) removed: BTreeMap<String, EnvValue>,
-    /// The value of `KAFKA_OPTS`.
-    pub(super) jvm_options: String,
+    /// The values of [`java_options::VARIABLES`].
+    pub(super) jvm_options: BTreeMap<String, String>,
     /// The variables that are specific to Bitnami's images.
     pub(super) bitnami: bitnami::Variables,
     /// `MILENA_ALL_INTERFACES`, which the container images set.
@@ -116,8 +116,8 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
         if bitnami::take(&mut environment.bitnami, &variable, &value)? {
             continue;
         }
-        if variable == "KAFKA_OPTS" {
-            environment.jvm_options.clone_from(&value);
+        if java_options::VARIABLES.contains(&&*variable) {
+            environment.jvm_options.insert(variable.clone(), value.clone());
         }
         if variable == "MILENA_ALL_INTERFACES" {
             match value.trim().to_lowercase().as_str() {

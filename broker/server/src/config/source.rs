@@ -19,7 +19,7 @@ use super::environment::{self, Environment};
 use super::providers::{self, ConfigProviders};
 use super::{
     AccessSettings, InitialController, InitialTopic, InitialUser, authorizer, bitnami, image, initial_topics,
-    initial_users, voters,
+    initial_users, java_options, voters,
 };
 
 /// The configuration key for the environment variable `CLUSTER_ID`, used in files and overrides.
@@ -301,7 +301,7 @@ pub(super) fn read(
         errors: std::mem::take(&mut environment.errors),
         ..MergedSettings::default()
     };
-    match jaas::load(&environment.jvm_options) {
+    match jaas::load(environment.jvm_options.get(java_options::APPLIED).map_or("", String::as_str)) {
         Ok(sections) => merged.jaas_sections = sections,
         Err(error) => {
             merged.errors.push(error.to_string());
@@ -340,6 +340,9 @@ pub(super) fn read(
         entries.push(default(("listeners", LOCAL_LISTENERS.to_owned())));
     }
     merged.set_all(&entries);
+    for (variable, value) in &environment.jvm_options {
+        merged.errors.extend(java_options::errors(variable, value, &merged.properties));
+    }
     Ok(merged)
 }
 
