@@ -91,6 +91,8 @@ fn only_supported_keys_are_read_by_the_source() {
 
 /// Keys that the source search gets wrong: they take effect without being named, or are named without taking effect.
 const EXEMPT_KEYS: &[&str] = &[
+    // Only validated.
+    "early.start.listeners",
     // Read within the registry.
     "listener.security.protocol.map",
     "log.dir",

@@ -21,6 +21,7 @@ mod parse;
 pub mod properties;
 mod protocol;
 pub mod reference;
+pub mod role;
 pub mod stall_timeout;
 mod table;
 pub mod topic;

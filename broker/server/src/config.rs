@@ -14,7 +14,8 @@ use bytestring::ByteString;
 use milena_client::security::jaas::Sections;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
-use milena_core::config::{ConfigError, Properties, stall_timeout};
+use milena_core::config::role::Role;
+use milena_core::config::{ConfigError, Properties, stall_timeout, unsupported};
 use milena_core::controller::TopicNames;
 use milena_protocol::NodeId;
 
@@ -178,6 +179,18 @@ impl Config {
             errors.extend(config.security_errors());
         }
         if errors.is_empty() { Ok(config) } else { Err(errors) }
+    }
+
+    /// Warns of each key that only another role reads.
+    pub(crate) fn warn_of_other_roles(&self) {
+        let lacks = |role: &Role| {
+            !if *role == Role::Broker { self.roles.is_broker } else { self.roles.is_controller }
+        };
+        for (name, key, _) in unsupported::changed(&self.properties) {
+            if let Some(role) = Role::reading(key).filter(lacks) {
+                tracing::warn!("{name} has no effect on this node: only {}s read it", role.name());
+            }
+        }
     }
 
     /// Reads the keys and certificates of every listener that this process serves or connects to.

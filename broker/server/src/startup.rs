@@ -47,6 +47,7 @@ pub async fn run(
     mut stop: impl AsyncFnMut(),
 ) -> anyhow::Result<()> {
     let started_at = Instant::now();
+    config.warn_of_other_roles();
     config.load_security()?;
     let bound = listener::bind(&mut config).await?;
     let metrics = Metrics::new(dispatch::advertised().iter().map(|api| (api.key, api.name)));

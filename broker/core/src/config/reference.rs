@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use super::effect::{self, Effect};
+use super::role::Role;
 use super::{Importance, Key, Update, Valid, broker, client_metrics, group, mirror, topic};
 
 const INTRODUCTION: &str = "\
@@ -27,6 +28,7 @@ The column *status* shows the effect of setting a key in Milena:
 | status | meaning |
 |---|---|
 | supported | The key works as described. |
+| supported on brokers, on controllers | Only nodes with that role read the key. Others warn of a value that is not the default. |
 | no effect yet | The value is stored and displayed. The feature is not implemented yet. |
 | not needed | The value is stored and displayed. The part of Apache Kafka that it tunes does not exist in Milena. |
 | rejected | A non-default value is rejected, because ignoring it would be worse. |
@@ -107,6 +109,9 @@ fn table(
     let mut keys: Vec<&Key> = keys.to_vec();
     keys.sort_by_key(|key| key.name);
     for key in keys {
+        let role = Role::reading(key)
+            .filter(|_| broker::key(key.name) == Some(key) && effect(key) == Effect::Supported);
+        let role = role.map(|role| format!(" on {}s", role.name()));
         let cells = [
             format!("`{}`", key.name),
             key.value_type.name().to_lowercase(),
@@ -114,7 +119,7 @@ fn table(
             valid(key),
             extra(key),
             importance(key).to_owned(),
-            effect(key).label().to_owned(),
+            format!("{}{}", effect(key).label(), role.unwrap_or_default()),
             key.documentation.to_owned(),
         ];
         let cells = cells.map(|cell| cell.replace('|', "\\|"));

@@ -98,7 +98,7 @@ pub fn errors(properties: &Properties) -> Vec<String> {
 }
 
 /// Returns the keys that have a non-default value, including per-listener keys.
-fn changed(properties: &Properties) -> Vec<(ByteString, &'static Key, &str)> {
+pub fn changed(properties: &Properties) -> Vec<(ByteString, &'static Key, &str)> {
     let with_key = |(name, value): (ByteString, _)| {
         let listener_key = || broker::listener_key(&name).map(|(_, _, key)| key);
         let key = broker::key(&name).or_else(listener_key)?;

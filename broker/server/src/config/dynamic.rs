@@ -15,6 +15,7 @@
 use std::sync::Arc;
 
 use milena_core::config::Properties;
+use milena_core::config::broker::log::MIN_INSYNC_REPLICAS;
 use milena_core::metadata::{ConfigResource, MetadataImage, ResourceType};
 use milena_protocol::NodeId;
 use tokio::sync::watch;
@@ -48,6 +49,18 @@ impl LiveProperties {
     /// Returns a receiver for the current properties and all later changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Properties>> {
         self.0.current.subscribe()
+    }
+
+    /// The cluster-wide `min.insync.replicas` exists without any user having set it, so a value in the file can mislead.
+    pub(crate) fn warn_of_overridden_min_isr(&self) {
+        let key = &MIN_INSYNC_REPLICAS;
+        let (name, own, current) = (key.name, self.0.file.int(key), self.current().int(key));
+        if self.0.file.explicit(key).is_some() && own != current {
+            tracing::warn!(
+                "{name}={own} has no effect, because the cluster has the dynamic value {current}; to change that, run \
+                 kafka-configs --entity-type brokers --entity-default --alter --add-config {name}={own}"
+            );
+        }
     }
 
     /// Applies the dynamic configs that `image` sets for this broker or for all brokers.

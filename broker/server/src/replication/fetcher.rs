@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
+use milena_core::config::Properties;
 use milena_core::config::broker::server;
 use milena_core::fetcher::{FetcherSettings, Key};
 use milena_core::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
@@ -76,7 +77,7 @@ struct FetcherId {
 
 impl Followers {
     /// Creates an empty set of fetchers.
-    pub(crate) fn new(config: &Config, context: FetcherContext) -> Self {
+    pub(crate) fn new(config: &Config, properties: &Properties, context: FetcherContext) -> Self {
         let FetcherContext {
             quorum,
             lifecycle,
@@ -86,7 +87,6 @@ impl Followers {
             remote,
             stop,
         } = context;
-        let properties = &config.properties;
         let settings = FetcherSettings {
             node_id: config.node_id,
             wait_ms_max: properties.int(&server::REPLICA_FETCH_WAIT_MAX_MS),

@@ -66,6 +66,7 @@ impl Broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
             self.live.apply(&image);
+            self.live.warn_of_overridden_min_isr();
             self.config.security.apply(self.live.subscribe()).await?;
             let (partitions, joined) = (self.partitions.clone(), image.clone());
             task::spawn_blocking(move || partitions.join_history(&joined)).await??;
@@ -113,6 +114,7 @@ impl Broker {
         let follower = self.clone();
         let followers = Followers::new(
             &self.config,
+            &self.live.current(),
             FetcherContext {
                 quorum: self.quorum.clone(),
                 lifecycle: self.lifecycle.clone(),

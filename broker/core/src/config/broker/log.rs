@@ -35,7 +35,7 @@ keys! {
     LOG_CLEANER_MIN_CLEANABLE_RATIO "log.cleaner.min.cleanable.ratio" Double = Some("0.5"), Valid::Ratio(0.0, 1.0), ClusterWide, Medium;
     /// Minimum time a record stays uncompacted.
     LOG_CLEANER_MIN_COMPACTION_LAG_MS "log.cleaner.min.compaction.lag.ms" Long = Some("0"), Valid::AtLeast(0), ClusterWide, Medium;
-    /// Threads that clean logs.
+    /// Threads that clean logs. A dynamic value applies at the next start.
     LOG_CLEANER_THREADS "log.cleaner.threads" Int = Some("1"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Cleanup policy for old segments: `delete`, `compact`, or both.
     LOG_CLEANUP_POLICY "log.cleanup.policy" List = Some("delete"), Valid::Entries(&["compact", "delete"]), ClusterWide, Medium;
@@ -105,7 +105,7 @@ keys! {
     MAX_DECOMPRESSED_MESSAGE_BYTES "max.decompressed.message.bytes" Int = Some("2147483639"), Valid::Between(1, 2147483639), ClusterWide, Medium;
     /// Largest record batch that is accepted.
     MESSAGE_MAX_BYTES "message.max.bytes" Int = Some("1048588"), Valid::AtLeast(0), ClusterWide, High;
-    /// Replicas that must be in sync for a write with `acks=all`.
+    /// Replicas that must be in sync for a write with `acks=all`. A new cluster stores its controller's value as a cluster-wide config, which overrides all files. Change it with `kafka-configs`.
     MIN_INSYNC_REPLICAS "min.insync.replicas" Int = Some("1"), Valid::AtLeast(1), ClusterWide, High;
     /// Threads that recover the logs of one directory.
     NUM_RECOVERY_THREADS_PER_DATA_DIR "num.recovery.threads.per.data.dir" Int = Some("2"), Valid::AtLeast(1), ClusterWide, High;

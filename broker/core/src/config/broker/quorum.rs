@@ -47,7 +47,7 @@ keys! {
     CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS "controller.quota.window.size.seconds" Int = Some("1"), Valid::AtLeast(1), ReadOnly, Low;
     /// Timeout of requests between brokers and controllers.
     CONTROLLER_SOCKET_TIMEOUT_MS "controller.socket.timeout.ms" Int = Some("30000"), Valid::Any, ReadOnly, Medium;
-    /// Listeners that accept connections before the metadata is fully loaded.
+    /// Listeners that accept connections before the metadata is loaded. In Milena, these are always the controller listeners.
     EARLY_START_LISTENERS "early.start.listeners" List = None, Valid::Any, ReadOnly, High;
     /// Time a starting broker tries to register before it gives up.
     INITIAL_BROKER_REGISTRATION_TIMEOUT_MS "initial.broker.registration.timeout.ms" Int = Some("60000"), Valid::Any, ReadOnly, Medium;

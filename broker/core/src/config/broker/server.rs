@@ -79,7 +79,7 @@ keys! {
     NUM_PARTITIONS "num.partitions" Int = Some("1"), Valid::AtLeast(1), ReadOnly, Medium;
     /// Threads that move replicas between log directories.
     NUM_REPLICA_ALTER_LOG_DIRS_THREADS "num.replica.alter.log.dirs.threads" Int = None, Valid::Any, ReadOnly, High;
-    /// Number of replica fetchers per leader broker.
+    /// Number of replica fetchers per leader broker. A dynamic value applies at the next start.
     NUM_REPLICA_FETCHERS "num.replica.fetchers" Int = Some("1"), Valid::AtLeast(1), ClusterWide, High;
     /// Number of requests between purges of completed delayed produce requests.
     PRODUCER_PURGATORY_PURGE_INTERVAL_REQUESTS "producer.purgatory.purge.interval.requests" Int = Some("1000"), Valid::Any, ReadOnly, Medium;

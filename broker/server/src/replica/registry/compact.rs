@@ -27,7 +27,7 @@ impl Partitions {
         if !self.0.properties.boolean(&log::LOG_CLEANER_ENABLE) {
             return;
         }
-        let threads = self.0.properties.int(&log::LOG_CLEANER_THREADS).max(0).unsigned_abs();
+        let threads = self.0.live.current().int(&log::LOG_CLEANER_THREADS).max(0).unsigned_abs();
         for _ in 0..threads {
             let (partitions, tracker, stop) = (self.clone(), tasks.clone(), stop.clone());
             let clean = async move {
