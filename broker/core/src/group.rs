@@ -11,6 +11,7 @@
 //! - Where Kafka's choice depends on hash table order (the next leader, a tied vote), Milena chooses the smallest member id, so
 //!   that the outcome is deterministic.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -73,6 +74,10 @@ pub struct Coordinator {
     offsets: Offsets,
     deadlines: Deadlines,
     topics: Topics,
+    /// The time at which the records that are being replayed were written.
+    log_time: Timestamp,
+    /// The time of the last record of each group that is not classic. These records have no field for it.
+    changed_at: BTreeMap<ByteString, Timestamp>,
 }
 
 /// The context of one step: the current time, shared state, and the outcome being built.
@@ -103,6 +108,8 @@ impl Coordinator {
             offsets: Offsets::default(),
             deadlines: Deadlines::default(),
             topics: Topics::default(),
+            log_time: Timestamp::NONE,
+            changed_at: BTreeMap::new(),
         }
     }
 
@@ -122,13 +129,19 @@ impl Coordinator {
         self.topics.set_image(image);
     }
 
+    /// Sets the timestamp of a batch. Call this before its records are loaded.
+    pub fn set_log_time(&mut self, time: Timestamp) {
+        self.log_time = time;
+    }
+
     /// Runs one step with the fields borrowed separately, so that it can change both groups and timers.
     fn run_step(
         &mut self,
         now: Timestamp,
         step: impl FnOnce(&mut Groups, &Offsets, &mut StepContext<'_>),
     ) -> GroupOutcome {
-        let Self { settings, groups, offsets, deadlines, topics } = self;
+        let Self { settings, groups, offsets, deadlines, topics, log_time, .. } = self;
+        *log_time = now;
         let mut context = StepContext { now, settings, deadlines, topics, out: Outcome::default() };
         step(groups, offsets, &mut context);
         context.out
@@ -138,6 +151,7 @@ impl Coordinator {
 impl Coordinator {
     /// Creates an empty group if committed offsets remain, so that offsets survive a change of the group type.
     fn keep_offsets(&mut self, group: &ByteString) {
+        self.changed_at.remove(group);
         if self.offsets.for_group(group).next().is_some() {
             self.ensure_group(group);
         }
@@ -224,6 +238,11 @@ impl Machine for Coordinator {
     }
 
     fn replay(&mut self, record: &GroupRecord) {
+        if let GroupRecord::Modern(ModernRecord { group, .. })
+        | GroupRecord::Streams(StreamsRecord { group, .. }) = record
+        {
+            self.changed_at.insert(member::owned(group), self.log_time);
+        }
         match record {
             GroupRecord::Offset { key, value: Some(value) } => {
                 self.ensure_group(&key.group);
@@ -277,7 +296,8 @@ impl Machine for Coordinator {
 
     fn on_deadline(&mut self, now: Timestamp) -> GroupOutcome {
         let Some(timer) = self.deadlines.pop_due(now) else { return Outcome::default() };
-        self.run_step(now, |groups, offsets, context| match timer {
+        let mut changed_at = std::mem::take(&mut self.changed_at);
+        let outcome = self.run_step(now, |groups, offsets, context| match timer {
             Timer::Session(group, member) if groups.streams(&group).is_some() => {
                 streams::removal::session_ended(groups, context, &group, &member)
             }
@@ -293,8 +313,10 @@ impl Machine for Coordinator {
             Timer::Session(group, member) => expiry::session(groups, context, &group, &member),
             Timer::Join(group) => expiry::join(groups, context, &group),
             Timer::Sync(group) => expiry::sync(groups, context, &group),
-            Timer::Retention => expiry::retention(groups, offsets, context),
-        })
+            Timer::Retention => expiry::retention(groups, offsets, &mut changed_at, context),
+        });
+        self.changed_at = changed_at;
+        outcome
     }
 }
 

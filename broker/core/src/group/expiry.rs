@@ -1,5 +1,7 @@
 //! Timer handling for groups: session timeouts, rebalance timeouts and offset retention.
 
+use std::collections::BTreeMap;
+
 use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
@@ -100,12 +102,20 @@ pub(super) fn sync(groups: &mut Groups, context: &mut StepContext<'_>, group: &B
     group.prepare_rebalance(context);
 }
 
-/// Removes offsets that were unused for the retention time, and empty groups that have no offsets left.
+/// Removes offsets that were unused for the retention time, and empty groups that have no offsets left. In an empty group,
+/// that time counts from the commit or from the departure of the last member, whichever is later.
 ///
 /// As in Kafka, an offset does not expire while an open transaction has a newer offset for the same partition. The tombstone
 /// would remove the newer offset too. Offsets of mirrored topics have their own rules; see [`mirrored::is_kept`].
-pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut StepContext<'_>) {
+pub(super) fn retention(
+    groups: &mut Groups,
+    offsets: &Offsets,
+    changed_at: &mut BTreeMap<ByteString, Timestamp>,
+    context: &mut StepContext<'_>,
+) {
     groups.prune_transient();
+    changed_at.retain(|id, _| groups.contains(id));
+    let empty_since = |id: &ByteString, is_empty: bool| changed_at.get(id).copied().filter(|_| is_empty);
     let pending_groups = offsets.pending_groups();
     for group in groups.classics() {
         let unused_since =
@@ -119,7 +129,9 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut St
     }
     for group in groups.moderns().filter(|group| group.kind == ModernType::Consumer) {
         let topics = group.topics();
-        let unused_since = |topic: &ByteString, at| (!topics.contains(topic)).then_some(at);
+        let unused_since = |topic: &ByteString, at| {
+            Some(at).max(empty_since(&group.id, group.is_empty())).filter(|_| !topics.contains(topic))
+        };
         if expire_offsets(&group.id, offsets, context, unused_since)
             && group.is_empty()
             && !pending_groups.contains(&group.id)
@@ -128,7 +140,9 @@ pub(super) fn retention(groups: &mut Groups, offsets: &Offsets, context: &mut St
         }
     }
     for group in groups.streams_groups() {
-        let unused_since = |topic: &ByteString, at| (!group.is_subscribed(topic)).then_some(at);
+        let unused_since = |topic: &ByteString, at| {
+            Some(at).max(empty_since(&group.id, group.is_empty())).filter(|_| !group.is_subscribed(topic))
+        };
         if expire_offsets(&group.id, offsets, context, unused_since)
             && group.is_empty()
             && !pending_groups.contains(&group.id)
@@ -180,7 +194,7 @@ fn retention_start(group: &ClassicGroup, committed_at: Timestamp) -> Option<Time
         return Some(committed_at);
     }
     match group.state {
-        State::Empty => Some(group.since.unwrap_or(committed_at)),
+        State::Empty => group.since.max(Some(committed_at)),
         State::Stable if group.is_consumer() && group.knows_subscriptions() => Some(committed_at),
         _ => None,
     }

@@ -45,6 +45,10 @@ impl Kind for Coordinator {
         self.set_clock_ahead(ahead_ms);
     }
 
+    fn follow_log_time(&mut self, time: Timestamp) {
+        self.set_log_time(time);
+    }
+
     fn follow_metadata(&mut self, image: Arc<MetadataImage>) {
         self.set_image(image);
     }

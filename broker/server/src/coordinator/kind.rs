@@ -43,6 +43,9 @@ pub(crate) trait Kind:
     /// Sets how far the wall clock is ahead of the monotonic clock.
     fn follow_clock(&mut self, _ahead_ms: i64) {}
 
+    /// Sets the timestamp of the batch that is loaded next.
+    fn follow_log_time(&mut self, _time: Timestamp) {}
+
     /// Sets the current metadata image. Called before each step.
     fn follow_metadata(&mut self, _image: Arc<MetadataImage>) {}
 

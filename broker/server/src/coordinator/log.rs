@@ -48,6 +48,7 @@ pub(super) fn replay<K: Kind>(bytes: Bytes, machine: &mut K) -> Result<Option<Of
     for batch in batches(bytes) {
         let batch = batch?;
         end = Some(batch.header().last_offset() + 1);
+        machine.follow_log_time(batch.header().max_timestamp);
         K::decode(&batch, &mut |record| machine.replay(record))?;
     }
     Ok(end)

@@ -188,3 +188,17 @@ fn offset_expires_while_a_transaction_holds_another_partition() {
         fetch(&mut fixture).remove(0).partitions.into_iter().map(|found| (found.index, found.offset));
     assert_eq!(offsets.collect::<Vec<_>>(), [(PartitionIndex(1), Offset(9))]);
 }
+
+#[test]
+fn commit_to_an_empty_group_is_kept_for_the_whole_retention() {
+    let mut fixture = Fixture::new();
+    let a = fixture.stable(&["a"]).remove(0);
+    fixture.call(commit(caller(&a, 1), 5));
+    fixture.leave(&a);
+    fixture.pass_ms(6 * DAY_MS);
+    fixture.call(commit(caller(&ByteString::new(), -1), 6));
+    fixture.pass_ms(6 * DAY_MS);
+    assert_eq!(fetch(&mut fixture).len(), 1);
+    fixture.pass_ms(2 * DAY_MS);
+    assert_eq!(fetch(&mut fixture), []);
+}

@@ -267,3 +267,19 @@ fn first_member_of_an_empty_group_does_not_wait_for_the_assignment_interval() {
     fixture.member_heartbeat(ModernType::Consumer, &mut next).unwrap().unwrap();
     assert_eq!((next.epoch, next.owned.len()), (4, 2));
 }
+
+#[test]
+fn retention_of_a_consumer_group_starts_when_its_last_member_is_gone() {
+    let mut fixture = Fixture::with(GroupSettings {
+        offsets_retention_ms: 20_000,
+        offsets_retention_check_interval_ms: 1_000,
+        ..GroupSettings::default()
+    });
+    let mut member = client("a");
+    fixture.consume(&mut member).unwrap();
+    fixture.call(commit(caller(&member.id, member.epoch), 5));
+    fixture.pass_ms(64_000);
+    assert_eq!(fetch(&mut fixture).len(), 1);
+    fixture.pass_ms(3_000);
+    assert_eq!(fetch(&mut fixture), []);
+}
