@@ -39,7 +39,7 @@ fn controller_logs_a_fencing_by_session_expiry() {
     let settings = [("broker.session.timeout.ms", "2000"), ("broker.heartbeat.interval.ms", "200")];
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
     cluster.start_all().unwrap();
-    cluster.node(2).signal("STOP");
+    cluster.node(2).process().unwrap().signal("STOP");
     await_line(&cluster, 1, "fencing a broker whose session has expired broker=2");
 }
 
@@ -53,7 +53,7 @@ fn protection_that_would_be_ignored_stops_the_start() {
         ("KAFKA_HEAP_OPTS", "-Djava.security.properties=strict"),
     ];
     let settings = [&keys[..], &[("ssl.keystore.type", "PEM")]].concat();
-    let mut cluster = TestCluster::prepare(&[(Role::Both, Flavor::Milena)], &settings).unwrap();
+    let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena)], &settings).unwrap();
     cluster.launch_with(1, &options).unwrap();
     eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
     keys.iter().for_each(|(key, value)| await_line(&cluster, 1, &format!("{key}={value} is not")));

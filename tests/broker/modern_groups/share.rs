@@ -360,6 +360,35 @@ fn pipelined_share_fetch_reads_only_after_the_earlier_requests() {
     }
 }
 
+#[test]
+fn reset_applies_while_a_former_member_keeps_its_session() {
+    let fixture = Fixture::start(Flavor::Milena);
+    let member = fixture.member("reset", "a");
+    fixture.produce(1);
+    for _ in 0..2 {
+        fixture.set_start(member.group, ("jobs", 0), 0);
+        assert_eq!(member.fetch(1), [(0, 1)]);
+        member.acknowledge(0, 0, &[ACCEPT]);
+    }
+}
+
+#[test]
+fn records_at_the_offsets_of_a_lost_tail_are_delivered() {
+    let fixture = Fixture::start(Flavor::Milena);
+    let member = fixture.member("beyond", "a");
+    fixture.produce(2);
+    fixture.set_start(member.group, ("jobs", 0), 10);
+    eventually("the reset", TIMEOUT, || {
+        assert_eq!(member.acquire(&member.request(1)), []);
+        let group_id = member.group.into();
+        let groups = vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
+        let described = fixture.call(&DescribeShareGroupOffsetsRequest { groups });
+        (described.groups[0].topics[0].partitions[0].start_offset == 2).then_some(())
+    });
+    fixture.produce(1);
+    assert_eq!(member.fetch(1), [(2, 1)]);
+}
+
 /// In each phase a new member joins and leaves one released record between completed records.
 pub(super) fn run_phase(fixture: &Fixture, phase: usize) {
     let member = fixture.member("sharing", ["a", "b", "c"][phase]);

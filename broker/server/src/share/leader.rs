@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use milena_core::share::{OffsetReset, ShareKey, SharePartition, ShareSettings, Stored, dead_letter};
-use milena_protocol::{ErrorCode, Offset, Timestamp};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_sync::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +23,11 @@ use crate::replica::partition::{Isolation, Partition, Progress};
 
 /// The pause before a failed load is reported. It limits the retry rate, because clients fetch again immediately after an error.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Without a write for this long, the leader asks the coordinator whether an administrator has reset the state.
+const RESET_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// Writes wait for that check, so it is short.
+const RESET_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The availability of records, which fetches wait on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -165,17 +170,17 @@ impl LeaderSharePartition {
         if loaded.is_err() {
             sleep(FAILURE_PAUSE).await;
         }
-        let state_epoch = loaded?;
+        let Stored { state_epoch, start_offset, .. } = loaded?;
         tokio::select! {
             biased;
-            result = self.persist(shares, state_epoch) => result,
+            result = self.persist(shares, state_epoch, start_offset) => result,
             result = Writer::new(shares, self, state_epoch).run() => result,
         }
     }
 
     /// Expires locks and persists changes, until the share partition has no session and no unwritten dead letter.
-    async fn persist(&self, shares: &Shares, state_epoch: i32) -> Result<(), ErrorCode> {
-        let leader_epoch = self.leadership.leader_epoch.0;
+    async fn persist(&self, shares: &Shares, state_epoch: i32, mut start: i64) -> Result<(), ErrorCode> {
+        let (leader_epoch, mut checked_at) = (self.leadership.leader_epoch.0, Instant::now());
         loop {
             let has_session = shares.table.lock().sessions.has_group(&self.key.group);
             let mut is_used = has_session;
@@ -197,29 +202,58 @@ impl LeaderSharePartition {
                 if self.may_be_stale.load(Ordering::Relaxed) && self.was_reset(shares, state_epoch).await? {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
+                (start, checked_at) = (start.max(update.start_offset), Instant::now());
                 shares.persister.write(&self.key, &Stored { state_epoch, leader_epoch, ..update }).await?;
                 self.stored.send_replace((changes, None));
             } else if !is_used || (self.must_reload.swap(false, Ordering::Relaxed) && has_session) {
                 return Ok(());
+            } else if has_session && checked_at.elapsed() >= RESET_CHECK_INTERVAL {
+                // A session can outlive the membership. A failed check is repeated after the next interval.
+                if let Ok(Ok(stored)) =
+                    timeout(RESET_CHECK_TIMEOUT, shares.persister.summary(&self.key)).await
+                    && (stored.state_epoch != state_epoch || stored.start_offset < start)
+                {
+                    return Err(ErrorCode::FencedStateEpoch);
+                }
+                checked_at = Instant::now();
             } else {
                 self.may_be_stale.fetch_or(!has_session, Ordering::Relaxed);
-                let _ = timeout(pause, self.wake.notified()).await;
+                let _ = timeout(pause.min(RESET_CHECK_INTERVAL), self.wake.notified()).await;
             }
         }
     }
 
-    /// Loads the state and returns its epoch. If no start offset is stored yet, chooses one and persists it immediately. Without
+    /// Loads the state and returns it. If no start offset is stored yet, chooses one and persists it immediately. Without
     /// that write, the next leader would choose a later start offset.
-    async fn load(&self, shares: &Shares) -> Result<i32, ErrorCode> {
+    async fn load(&self, shares: &Shares) -> Result<Stored, ErrorCode> {
         let settings = shares.settings(&self.key.group);
-        let mut stored = shares.persister.read(&self.key, self.leadership.leader_epoch).await?;
+        let mut stored = self.read_within_log(shares).await?;
         if stored.start_offset < 0 {
             (stored.start_offset, stored.delivery_complete_count) =
                 (self.first_start(shares, &settings).await?.0, 0);
             shares.persister.write(&self.key, &stored).await?;
         }
         self.set_state(Some(SharePartition::new(&stored, settings)));
-        Ok(stored.state_epoch)
+        Ok(stored)
+    }
+
+    /// Reads the state. If it covers offsets that the log has lost, resets it first, because new records get those offsets.
+    async fn read_within_log(&self, shares: &Shares) -> Result<Stored, ErrorCode> {
+        let read = || shares.persister.read(&self.key, self.leadership.leader_epoch);
+        let last_reader = shares.persister.summary(&self.key).await?.leader_epoch;
+        let stored = read().await?;
+        // An earlier leader has delivered no record of this one. Epoch 0 can also mean that an administrator has set the start.
+        let since = self.leadership.led_since.filter(|since| (1..since.0).contains(&last_reader));
+        let end =
+            since.map(|since| self.log.end_of_epoch(LeaderEpoch(since.0 - 1)).1).filter(|end| end.0 >= 0);
+        let Offset(end) = end.unwrap_or_else(|| self.log.log_end_offset());
+        if stored.start_offset <= end && stored.state_batches.iter().all(|batch| batch.last_offset < end) {
+            return Ok(stored);
+        }
+        let start = Offset(stored.start_offset.min(end));
+        tracing::warn!(key = %self.key, %start, "resetting a share partition whose state is beyond the log");
+        shares.persister.initialize(&self.key, stored.state_epoch, start).await?;
+        read().await
     }
 
     async fn first_start(&self, shares: &Shares, settings: &ShareSettings) -> Result<Offset, ErrorCode> {
