@@ -209,6 +209,15 @@ quotas: kafka binaries ## the accuracy of each client quota: SECONDS=60
 	MILENA_QUOTA_SECONDS=$(or $(SECONDS),60) \
 		$(TEST) --test broker quotas::rates -- --test-threads=1 --nocapture
 
+MEMORY_TEST = cargo build --release --locked -p milena-broker && MILENA_BROKER=$(RELEASE)/milena-broker \
+	MILENA_MEMORY_MIB=$(or $(MIB),128) MILENA_MEMORY_SECONDS=$(or $(SECONDS),1200) MILENA_APIS='$(APIS)' \
+	$(TEST) --test broker -- --test-threads=1 --nocapture
+.PHONY: memory largest-requests
+memory: ## an optimised broker in a small cgroup, under every kind of load; as root: MIB=128 SECONDS=1200
+	$(MEMORY_TEST) memory::slow::
+largest-requests: ## the time and memory of the largest requests of each API: MIB=128 APIS="Fetch Produce"
+	$(MEMORY_TEST) largest::slow::
+
 .PHONY: soak
 soak: kafka binaries ## a long mixed workload with kills, acknowledged records compared at every start: SEED=7 SOAK_SECONDS=600
 	@tests/clients/install.sh

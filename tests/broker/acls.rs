@@ -15,6 +15,7 @@ use milena_tests::{Flavor, Role, TestBroker, TestCluster, request, transactional
 use crate::TIMEOUT;
 
 mod calls;
+mod largest;
 mod mirrors;
 mod modern_groups;
 mod streams_groups;
@@ -90,6 +91,7 @@ struct Call {
     /// For list APIs: a name that the response omits when unauthorized, instead of returning an error.
     listed: Option<&'static str>,
     send: SendFn,
+    encode: Box<dyn Fn(i16) -> bytes::Bytes + Send + Sync>,
 }
 
 impl Call {
@@ -119,6 +121,7 @@ fn call<R: Request + Clone + Send + Sync + 'static>(needs: &[Permission], reques
 where
     R::Response: std::fmt::Debug + Send,
 {
+    let encoded = request.clone();
     let send = move |connection: Connection, max_version| -> BoxFuture<'static, String> {
         let request = request.clone();
         Box::pin(async move {
@@ -139,6 +142,7 @@ where
         is_at_controller: false,
         listed: None,
         send: Box::new(send),
+        encode: Box::new(move |version| encoded.to_bytes(version)),
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use milena_protocol::{Request, frames};
 
 /// Maximum wait for a response.
@@ -57,4 +58,15 @@ pub fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
     let mut frame = vec![0; size];
     stream.read_exact(&mut frame)?;
     Ok(frame.into())
+}
+
+/// Connects and authenticates with SASL/PLAIN.
+pub fn connect_as(address: &str, user: &str, password: &str) -> io::Result<TcpStream> {
+    let mut stream = connect(address)?;
+    exchange(&mut stream, 1, &SaslHandshakeRequest { mechanism: "PLAIN".into() })?;
+    let auth_bytes = format!("\0{user}\0{password}").into();
+    match exchange(&mut stream, 2, &SaslAuthenticateRequest { auth_bytes })?.error_code {
+        0 => Ok(stream),
+        _ => Err(io::ErrorKind::PermissionDenied.into()),
+    }
 }

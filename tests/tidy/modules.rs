@@ -9,10 +9,11 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 27] = [
+const ORDER: [&str; 28] = [
     "runtime",
     "logging",
     "metrics",
+    "memory",
     "disk_io",
     "security",
     "config",

@@ -10,6 +10,7 @@
 use std::fmt;
 
 pub mod broker;
+pub mod budget;
 pub mod client_metrics;
 pub mod constraints;
 pub mod effect;

@@ -21,7 +21,7 @@
 //! An incremental fetch reads only the *active* partitions. A partition becomes idle through [`Outcome::is_idle`]. It becomes
 //! active again when a request lists it, or when the handler reports a change with [`Sessions::activate`].
 //!
-//! The cache is full if it has no free slot or holds [`PARTITIONS_MAX`] partitions. It then evicts, in this order:
+//! The cache is full if it has no free slot or holds its maximum of partitions. It then evicts, in this order:
 //!
 //! 1. A session that was unused for [`EVICTION_MS`].
 //! 2. For a new follower session: the smallest consumer session. If there is none, the smallest old follower session, which must
@@ -164,8 +164,8 @@ pub struct Sessions<W = ()> {
 
 impl<W> Sessions<W> {
     /// Creates a cache for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
-    pub fn new(slots: usize) -> Self {
-        Self { cache: Cache::new(slots) }
+    pub fn new(slots: usize, partitions_max: usize) -> Self {
+        Self { cache: Cache::new(slots, partitions_max) }
     }
 
     /// Returns the number of sessions.
@@ -241,7 +241,7 @@ impl<W> Sessions<W> {
         session.epoch = epoch_after(session.epoch);
         let (epoch_next, partitions) = (session.epoch, session.partitions.targets(name_of));
         self.cache.touch(session_id, now);
-        if !is_bounded || self.cache.partitions() > PARTITIONS_MAX {
+        if !is_bounded || self.cache.partitions() > self.cache.partitions_max {
             self.cache.remove(session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }

@@ -28,6 +28,7 @@ mod expiry;
 mod join;
 mod leave;
 mod member;
+mod memory;
 mod mirrored;
 mod modern;
 mod offsets;
@@ -46,7 +47,7 @@ pub use modern::request::*;
 pub use modern::{
     Assignor, ModernRecord, ModernType, Partitions, TopicPartition, by_topic, topic_partitions,
 };
-pub use re2::{PatternError, compile_pattern};
+pub use re2::{PatternError, compile_pattern, compile_pattern_for};
 pub use record::GroupRecord;
 pub use request::*;
 pub use settings::GroupSettings;

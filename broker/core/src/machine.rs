@@ -9,6 +9,7 @@
 //! by replaying the log. The rebuilt machine then reports again every effect that its state still requires.
 
 use std::convert::Infallible;
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use milena_protocol::Timestamp;
 
@@ -69,6 +70,41 @@ pub trait Machine {
     ///
     /// If an outcome has no records, the caller may drop its effects. A later call must therefore report those effects again.
     fn on_deadline(&mut self, now: Timestamp) -> Outcome<Self::Record, Self::Reply, Self::Effect>;
+}
+
+/// The effect of a record on the memory of a machine. The state is a table with one entry for each key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EntrySize {
+    /// A hash of the key.
+    pub key: u64,
+    /// The estimated size. 0 removes the entry.
+    pub bytes: usize,
+    /// True if the size is added to that of the entry, which belongs to an open transaction.
+    pub is_added: bool,
+}
+
+impl EntrySize {
+    pub(crate) fn new(key: impl Hash, bytes: Option<usize>) -> Self {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        Self { key: hasher.finish(), bytes: bytes.unwrap_or_default(), is_added: false }
+    }
+}
+
+/// Estimates the memory of a machine's state, in bytes.
+pub trait MemoryUse: Machine {
+    /// Appends the entries that `record` changes.
+    fn entry_sizes(record: &Self::Record, sizes: &mut Vec<EntrySize>);
+
+    /// Returns the size of the state of `id` that no entry covers.
+    fn other_bytes(&self, _id: &str) -> usize {
+        0
+    }
+
+    /// Returns by how much `request` can raise [`Self::other_bytes`] without a new entry.
+    fn other_growth(&self, _request: &Self::Request) -> usize {
+        0
+    }
 }
 
 /// A request to a machine with a statically known response type.

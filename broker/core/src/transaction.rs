@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
-use crate::machine::{CallId, Machine, Outcome};
+use crate::machine::{CallId, EntrySize, Machine, MemoryUse, Outcome};
 
 mod commits;
 mod end;
@@ -280,6 +280,15 @@ impl Machine for Transactions {
 
     fn on_deadline(&mut self, now: Timestamp) -> TransactionOutcome {
         if now >= self.next_search { self.find_timed_out(now) } else { self.expire(now) }
+    }
+}
+
+impl MemoryUse for Transactions {
+    fn entry_sizes(TransactionRecord { id, value }: &TransactionRecord, sizes: &mut Vec<EntrySize>) {
+        const ID_BYTES: usize = 512;
+        const PARTITION_BYTES: usize = 128;
+        let bytes = value.as_ref().map(|it| ID_BYTES + id.len() + it.partitions.len() * PARTITION_BYTES);
+        sizes.push(EntrySize::new(id, bytes));
     }
 }
 

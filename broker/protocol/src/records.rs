@@ -42,8 +42,8 @@ pub use filter::{DeleteHorizon, Filtered};
 pub use recompress::TargetCompression;
 pub use record::{Record, RecordHeader, RecordIter};
 pub use validate::{
-    Rejection, TimestampRule, ValidBatch, ValidationRules, check_produced_form, validate_produced,
-    validate_produced_with_limit,
+    CodecBudget, Rejection, TimestampRule, ValidBatch, ValidationRules, check_produced_form,
+    validate_produced, validate_produced_with_limit, validate_produced_within,
 };
 
 use bytes::Bytes;

@@ -21,6 +21,7 @@ use crate::coordinator::Coordinators;
 use crate::disk_io::DiskIo;
 use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
+use crate::memory::Account;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::mirror::sync::SyncContext;
@@ -32,10 +33,9 @@ use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
 use crate::replication::alter_partition::IsrChanges;
 use crate::replication::leader_liveness::LeaderLiveness;
-use crate::request::LocalChannel;
 use crate::request::connection_limits::Connections;
-use crate::request::memory::{RequestMemory, ResponseMemory};
 use crate::request::quotas::Quotas;
+use crate::request::{LocalChannel, RequestContext};
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::rpc::topic_creations::TopicCreations;
@@ -76,8 +76,8 @@ pub(crate) struct Broker {
     pub(crate) failure_detector: FailureDetector,
     pub(crate) leader_liveness: Arc<LeaderLiveness>,
     pub(crate) metrics: Metrics,
-    pub(crate) request_memory: RequestMemory,
-    pub(crate) response_memory: Arc<ResponseMemory>,
+    /// The node's own account.
+    pub(crate) memory: Account,
     pub(crate) connections: ConnectionTables,
     /// Cancelled when the task that applies new metadata images panics.
     pub(crate) follower_panicked: CancellationToken,
@@ -96,6 +96,11 @@ impl Broker {
             channel: self.channel.clone(),
             local: LocalChannel::broker(Arc::<Self>::downgrade(self), &self.config),
         }
+    }
+
+    /// Returns the account that is charged for the memory of a request.
+    pub(crate) fn account(&self, context: &RequestContext) -> Account {
+        context.session.account(&self.memory, context.peer.ip())
     }
 
     /// Returns the connection table whose limits apply to `listener`.

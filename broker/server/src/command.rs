@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
+use milena_core::config::broker::server::MEMORY_LIMIT_BYTES;
 use milena_storage::ReservingDisk;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::memory::cgroup;
 use crate::{AuditLog, Config, ConsoleSettings, HttpListen, LogFormat, install_telemetry};
 
 /// A Kafka broker.
@@ -64,6 +66,12 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
     let mut config = Config::load(arguments.properties.as_deref(), &arguments.overrides, std::env::vars())?;
     if let Some(target) = arguments.audit_log.filter(|target| !target.is_empty()) {
         config.audit = AuditLog::open(&target, &arguments.audit_exclude)?;
+    }
+    if config.properties.explicit(&MEMORY_LIMIT_BYTES).is_none()
+        && let Some(bytes) = cgroup::limit_bytes()
+    {
+        tracing::info!(bytes, "using the memory limit of the cgroup");
+        config.properties.set(MEMORY_LIMIT_BYTES.name, &bytes.to_string())?;
     }
     config.console = arguments.console;
     if config.has_default_console {

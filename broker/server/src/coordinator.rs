@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
+use crate::memory::Account;
 use crate::runtime::mailbox;
 pub(crate) use context::CoordinatorContext;
 use context::Term;
@@ -33,6 +34,8 @@ pub(crate) use kind::Kind;
 use kind::Settings;
 use leader::LeaderLog;
 use log::CoordinatorLog;
+use memory::Payer;
+pub(crate) use task::OVER_BUDGET;
 use task::{CALLS_MAX, Call, Effects, TaskContext};
 
 pub(crate) use groups::end_txn_batch as end_batch;
@@ -42,6 +45,7 @@ mod groups;
 mod kind;
 mod leader;
 mod log;
+mod memory;
 mod shares;
 mod task;
 mod transactions;
@@ -147,12 +151,29 @@ impl<K: Kind> Coordinators<K> {
         self.call_at(partition, request).await
     }
 
+    /// Like [`Self::call`], and charges `account` for new state. Fails with [`OVER_BUDGET`] if there is no room.
+    pub(crate) async fn call_for<Q: TypedRequest<K>>(
+        &self,
+        account: Account,
+        key: &str,
+        request: Q,
+    ) -> Result<Q::Response, ErrorCode> {
+        let partition = Self::partition_of(&self.image(), key).ok_or(ErrorCode::NotCoordinator)?;
+        self.start_if_leader(partition)?;
+        self.call_when_ready(partition, request, Some(Payer { account, id: key.into() })).await
+    }
+
     /// Sends a request to the coordinator of `partition`.
     pub(crate) async fn call_at<Q: TypedRequest<K>>(
         &self,
         partition: PartitionIndex,
         request: Q,
     ) -> Result<Q::Response, ErrorCode> {
+        self.start_if_leader(partition)?;
+        self.call_when_ready(partition, request, None).await
+    }
+
+    fn start_if_leader(&self, partition: PartitionIndex) -> Result<(), ErrorCode> {
         let image = self.image();
         let leader_partition = image
             .partition(K::TOPIC, partition)
@@ -160,16 +181,18 @@ impl<K: Kind> Coordinators<K> {
         leader_partition.ok_or(ErrorCode::NotCoordinator)?;
         drop(image);
         self.ensure_started(partition);
-        self.call_when_ready(partition, request).await
+        Ok(())
     }
 
     async fn call_when_ready<Q: TypedRequest<K>>(
         &self,
         partition: PartitionIndex,
         request: Q,
+        payer: Option<Payer>,
     ) -> Result<Q::Response, ErrorCode> {
-        let reply = send_request(&self.ready(partition).await?, request.into_request()).await?;
-        Q::from_reply(reply).ok_or(ErrorCode::UnknownServerError)
+        let (calls, request) = (self.ready(partition).await?, request.into_request());
+        let reply = mailbox::call(&calls, |reply_sender| Call { request, payer, reply_sender }).await;
+        Q::from_reply(reply.ok_or(ErrorCode::NotCoordinator)??).ok_or(ErrorCode::UnknownServerError)
     }
 
     /// Sends a request to every coordinator on this broker.
@@ -179,7 +202,7 @@ impl<K: Kind> Coordinators<K> {
     ) -> Vec<Result<Q::Response, ErrorCode>> {
         let partitions: Vec<_> = self.running.lock().keys().copied().collect();
         let pending =
-            partitions.into_iter().map(|partition| self.call_when_ready(partition, request.clone()));
+            partitions.into_iter().map(|partition| self.call_when_ready(partition, request.clone(), None));
         futures::future::join_all(pending).await
     }
 
@@ -304,6 +327,7 @@ impl<K: Kind> Coordinators<K> {
             settings: self.settings.clone(),
             effects: self.effects.clone(),
             image: self.context.image.clone(),
+            memory: self.context.memory.clone(),
             epoch: term.first_epoch,
         };
         let span = tracing::info_span!(parent: None, "coordinator", topic = K::TOPIC, partition = index.0);
@@ -398,7 +422,7 @@ async fn send_request<K: Kind>(
     calls: &mpsc::Sender<Call<K>>,
     request: K::Request,
 ) -> Result<K::Reply, ErrorCode> {
-    let reply = mailbox::call(calls, |reply_sender| Call { request, reply_sender }).await;
+    let reply = mailbox::call(calls, |reply_sender| Call { request, payer: None, reply_sender }).await;
     reply.unwrap_or(Err(ErrorCode::NotCoordinator))
 }
 

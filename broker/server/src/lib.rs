@@ -18,6 +18,7 @@ mod initial_topics;
 pub mod inspect;
 mod logging;
 mod membership;
+mod memory;
 mod metrics;
 mod mirror;
 mod network;

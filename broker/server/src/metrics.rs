@@ -17,6 +17,7 @@ pub(crate) mod process;
 mod requests;
 mod storage;
 mod traffic;
+mod usage;
 
 use changes::Changes;
 use connections::Connections;
@@ -25,6 +26,7 @@ pub(crate) use object_storage::{BucketOperation, ObjectStorageMetrics};
 pub(crate) use requests::{Requests, Timing};
 pub(crate) use storage::StorageMetrics;
 pub(crate) use traffic::{Traffic, TrafficByTopic};
+pub(crate) use usage::{Usage, UsageGuard};
 
 pub(crate) use page::{Family, Page, family};
 

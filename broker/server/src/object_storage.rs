@@ -40,6 +40,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::LiveProperties;
+use crate::memory::Budget;
 use crate::metrics::ObjectStorageMetrics;
 use crate::metrics::bucket::metered;
 use crate::quorum::QuorumHandle;
@@ -171,6 +172,10 @@ impl RemoteStorage {
         task::spawn_essential("tiered storage", async move {
             stop.run_until_cancelled(run).await;
         });
+    }
+
+    fn budget(&self) -> Budget {
+        Budget::from(&*self.live.current())
     }
 
     fn intervals(&self, count: u32) -> Duration {

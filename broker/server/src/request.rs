@@ -3,6 +3,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytestring::ByteString;
 use futures::future::BoxFuture;
@@ -18,7 +19,6 @@ use crate::config::{Config, Listener};
 use crate::request::session::Session;
 
 pub(crate) mod connection_limits;
-pub(crate) mod memory;
 mod meter;
 mod pipeline;
 pub(crate) mod quotas;
@@ -26,6 +26,8 @@ pub(crate) mod session;
 
 pub(crate) use meter::Meter;
 pub(crate) use pipeline::{Overlap, PipelinePosition};
+
+const WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The peer, listener and state of the connection on which a request arrived.
 #[derive(Clone)]
@@ -77,6 +79,8 @@ pub(crate) struct RequestContext {
     pub(crate) meter: Meter,
     /// Lets the handler wait until the earlier requests of its connection have completed.
     pub(crate) position: PipelinePosition,
+    /// Upper limit for the time that the request waits for records, regardless of its `max_wait_ms`.
+    pub(crate) wait_max: Duration,
 }
 
 impl RequestContext {
@@ -96,7 +100,13 @@ impl RequestContext {
             heartbeat_source: origin.heartbeat_source.clone(),
             meter: origin.meter.clone(),
             position,
+            wait_max: WAIT_MAX,
         }
+    }
+
+    /// Copies the client id, so that the context does not keep the frame in memory.
+    pub(crate) fn for_frame(origin: &Origin, frame: &RequestFrame, position: PipelinePosition) -> Self {
+        Self::new(origin, frame.version, frame.client_id.as_deref().unwrap_or_default().into(), position)
     }
 
     /// Returns the client's address as `/IP`, which is how Java prints an address without a host name.

@@ -19,6 +19,7 @@ use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
+use crate::memory::{Account, Charge, OverBudget, Purpose};
 use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::Partition;
@@ -41,6 +42,11 @@ pub(crate) use persister::Persister;
 /// Maximum number of share partitions on one broker.
 const SHARE_PARTITIONS_MAX: usize = 100_000;
 
+/// The estimated memory of a share partition with its task, of a session, and of each partition in a session.
+const SHARE_PARTITION_BYTES: usize = 8 << 10;
+const SESSION_BYTES: usize = 1 << 10;
+const SESSION_PARTITION_BYTES: usize = 256;
+
 /// A client's address and the listener port that it connected to.
 type ConnectionId = (SocketAddr, u16);
 
@@ -58,6 +64,7 @@ pub(crate) struct Shares {
 
 struct Table {
     sessions: Sessions<ConnectionId>,
+    charges: BTreeMap<SessionKey, Charge>,
     share_partitions: BTreeMap<ShareKey, Arc<LeaderSharePartition>>,
 }
 
@@ -77,7 +84,11 @@ impl Shares {
                 ControllerChannel::new(local_controller, quorum.leader(), quorum.history(), &config),
             ),
             persister: Persister::new(local, quorum.clone(), &config),
-            table: Mutex::new(Table { sessions: Sessions::new(max), share_partitions: BTreeMap::new() }),
+            table: Mutex::new(Table {
+                sessions: Sessions::new(max),
+                charges: BTreeMap::new(),
+                share_partitions: BTreeMap::new(),
+            }),
             stopped: CancellationToken::new(),
             config,
             quorum,
@@ -112,10 +123,28 @@ impl Shares {
         self.table.lock().sessions.partitions(session, added, forgotten)
     }
 
+    /// Charges an open session for its current number of partitions.
+    pub(crate) fn charge_session(
+        &self,
+        account: &Account,
+        session: &SessionKey,
+        partitions: usize,
+    ) -> Result<(), OverBudget> {
+        let (mut table, bytes) =
+            (self.table.lock(), SESSION_BYTES + session.group.len() + partitions * SESSION_PARTITION_BYTES);
+        let held = table.charges.get(session).map_or(0, Charge::bytes);
+        if bytes != held && table.sessions.contains(session) {
+            account.check(Purpose::ShareSessions, bytes.saturating_sub(held), held == 0)?;
+            table.charges.insert(session.clone(), account.charge(Purpose::ShareSessions, bytes));
+        }
+        Ok(())
+    }
+
     /// Closes a session and releases the records that its member has acquired.
     pub(crate) fn close(&self, session: &SessionKey) {
         let mut table = self.table.lock();
         table.sessions.close(session);
+        table.charges.remove(session);
         let first = ShareKey { group: session.group.clone(), partition: (TopicId::ZERO, PartitionIndex(0)) };
         let group_partitions =
             table.share_partitions.range(first..).take_while(|(key, _)| key.group == session.group);
@@ -175,7 +204,11 @@ impl Shares {
     }
 
     /// Returns the share partition. If it does not exist yet, creates it and starts loading its state.
-    fn share_partition(self: &Arc<Self>, key: ShareKey) -> Result<Arc<LeaderSharePartition>, ErrorCode> {
+    fn share_partition(
+        self: &Arc<Self>,
+        account: &Account,
+        key: ShareKey,
+    ) -> Result<Arc<LeaderSharePartition>, ErrorCode> {
         let log = self.log(key.partition)?;
         let mut table = self.table.lock();
         if let Some(share_partition) = table.share_partitions.get(&key) {
@@ -184,9 +217,12 @@ impl Shares {
         if table.share_partitions.len() >= SHARE_PARTITIONS_MAX {
             return Err(ErrorCode::UnknownServerError);
         }
+        let charge = account
+            .try_charge(Purpose::ShareSessions, SHARE_PARTITION_BYTES)
+            .map_err(|_| ErrorCode::UnknownServerError)?;
         let share_partition = Arc::new(LeaderSharePartition::new(key.clone(), log, self.quorum.clone()));
         table.share_partitions.insert(key, share_partition.clone());
-        task::spawn_essential("share partition", share_partition.clone().run(self.clone()));
+        task::spawn_essential("share partition", share_partition.clone().run(self.clone(), charge));
         Ok(share_partition)
     }
 }

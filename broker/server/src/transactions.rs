@@ -10,10 +10,12 @@ use milena_core::machine::TypedRequest;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::features::TRANSACTION_VERSION;
 use milena_core::transaction::{AddPartitions, Effect, Producer, TimeOut, TopicPartition, Transactions};
-use milena_protocol::{ErrorCode, ProducerId};
+use milena_protocol::{ErrorCode, PartitionIndex, ProducerId};
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
+use crate::coordinator::OVER_BUDGET;
+use crate::memory::Account;
 use crate::runtime::task;
 
 mod markers;
@@ -46,6 +48,7 @@ pub(crate) async fn producer<
     Q: TypedRequest<Transactions, Response = Result<Option<Producer>, ErrorCode>>,
 >(
     broker: &Broker,
+    account: Account,
     id: &str,
     make_request: impl Fn(Option<ProducerId>) -> Q,
 ) -> Result<Producer, ErrorCode> {
@@ -53,12 +56,26 @@ pub(crate) async fn producer<
         return Ok(producer);
     }
     let fresh = Some(fresh_id(broker).await?);
-    call_coordinator(broker, id, make_request(fresh)).await.flatten()?.ok_or(ErrorCode::UnknownServerError)
+    broker
+        .transactions
+        .call_for(account, id, make_request(fresh))
+        .await
+        .flatten()?
+        .ok_or(ErrorCode::UnknownServerError)
 }
 
 /// Adds partitions to a transaction.
-pub(crate) async fn add(broker: &Broker, request: AddPartitions) -> Result<(), ErrorCode> {
-    call_coordinator(broker, &request.id.clone(), request).await.flatten()
+pub(crate) async fn add(broker: &Broker, account: Account, request: AddPartitions) -> Result<(), ErrorCode> {
+    if request.id.is_empty() {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    // The marker adds the producer to each partition, even without a batch. A leader has already charged its client.
+    for (topic, index) in request.partitions.iter().filter(|_| !account.is_node()) {
+        if let Ok(partition) = broker.partitions.by_name(topic, PartitionIndex(*index)) {
+            partition.admit_producer(request.producer.id, || account.clone()).map_err(|_| OVER_BUDGET)?;
+        }
+    }
+    broker.transactions.call_for(account, &request.id.clone(), request).await.flatten()
 }
 
 /// Allocates an unused producer id.

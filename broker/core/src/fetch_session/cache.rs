@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use milena_protocol::Timestamp;
 
-use super::{PARTITIONS_MAX, Session};
+use super::Session;
 
 /// The time after which a session can be evicted. If a session was unused for this long, any new session may evict it. If it was
 /// created this long ago but is still in use, a new session with more partitions may evict it.
@@ -18,6 +18,7 @@ type EvictionRank = (bool, usize, i32);
 #[derive(Debug)]
 pub(super) struct Cache<W> {
     slots: usize,
+    pub(super) partitions_max: usize,
     entries: HashMap<i32, Entry<W>>,
     partitions: usize,
     by_last_use: BTreeSet<(Timestamp, i32)>,
@@ -43,9 +44,10 @@ impl<W> Entry<W> {
 }
 
 impl<W> Cache<W> {
-    pub(super) fn new(slots: usize) -> Self {
+    pub(super) fn new(slots: usize, partitions_max: usize) -> Self {
         Self {
             slots,
+            partitions_max,
             entries: HashMap::new(),
             partitions: 0,
             by_last_use: BTreeSet::new(),
@@ -83,7 +85,7 @@ impl<W> Cache<W> {
         let lesser = evictable.iter().take_while(|rank| **rank <= (is_follower, size, 0));
         let mut candidates = unused.chain(lesser.map(|rank| rank.2));
         let (mut evicted, mut partitions) = (BTreeSet::new(), self.partitions.saturating_add(size));
-        while self.entries.len() - evicted.len() >= self.slots || partitions > PARTITIONS_MAX {
+        while self.entries.len() - evicted.len() >= self.slots || partitions > self.partitions_max {
             let Some(id) = candidates.next() else { return false };
             if evicted.insert(id) {
                 partitions -= self.entries[&id].size;

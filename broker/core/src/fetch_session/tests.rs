@@ -63,7 +63,7 @@ struct Broker {
 
 impl Broker {
     fn new(slots: usize) -> Self {
-        Self { sessions: Sessions::new(slots), now: START }
+        Self { sessions: Sessions::new(slots, PARTITIONS_MAX), now: START }
     }
 
     fn begin(&mut self, request: SessionRequest) -> Result<SessionFetch, ErrorCode> {
@@ -420,7 +420,7 @@ fn abandoned_sessions_expire_in_a_cache_that_is_not_full() {
 #[test]
 fn ids_are_positive_and_free() {
     for (random, id) in [(0, 1), (1, 1), (2, 1), (7, 3), (u32::MAX, i32::MAX)] {
-        let mut sessions: Sessions = Sessions::new(10);
+        let mut sessions: Sessions = Sessions::new(10, PARTITIONS_MAX);
         let fetch = sessions.begin(START, mk_request(0, 0, &[mk_key("t", 0)]), nameless).unwrap();
         let ids = [0; 2].map(|_| sessions.finish(START, random, &fetch, &[mk_outcome(0, HW)]).session_id);
         assert_eq!(ids, [id, epoch_after(id)], "{random}");

@@ -121,6 +121,10 @@ impl Offsets {
         }
     }
 
+    pub(super) fn topic_count(&self, group: &str) -> usize {
+        self.groups.get(group).map_or(0, BTreeMap::len)
+    }
+
     fn pending_keys(&self) -> impl Iterator<Item = &Key> {
         self.pending.values().flat_map(BTreeMap::keys)
     }

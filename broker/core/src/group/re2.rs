@@ -10,6 +10,8 @@ use regex::{Regex, RegexBuilder};
 const REPETITIONS_MAX: u32 = 1_000;
 /// The maximum size of a compiled expression.
 const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The maximum product of that size and the length of a name. The time of one match can be proportional to it.
+const MATCH_COST_MAX: usize = 256 * COMPILED_BYTES_MAX;
 /// The maximum number of `\p`, `\P`, `\W` and `\D` classes. The parser allocates kilobytes for each class, and
 /// [`COMPILED_BYTES_MAX`] is checked only after parsing.
 const UNICODE_CLASSES_MAX: usize = 256;
@@ -45,7 +47,16 @@ pub enum PatternError {
 /// # Errors
 /// Returns the reason if the pattern is invalid.
 pub fn compile_pattern(pattern: &str) -> Result<Regex, PatternError> {
-    let build = |pattern: &str| RegexBuilder::new(pattern).octal(true).size_limit(COMPILED_BYTES_MAX).build();
+    compile_pattern_for(pattern, 0)
+}
+
+/// Like [`compile_pattern`], with a lower size limit if the names are longer than those of topics.
+///
+/// # Errors
+/// Returns the reason if the pattern is invalid.
+pub fn compile_pattern_for(pattern: &str, name_bytes_max: usize) -> Result<Regex, PatternError> {
+    let bytes_max = COMPILED_BYTES_MAX.min(MATCH_COST_MAX / name_bytes_max.max(1));
+    let build = |pattern: &str| RegexBuilder::new(pattern).octal(true).size_limit(bytes_max).build();
     let translated = translate(pattern)?;
     let classes = pattern.split('\\').skip(1).filter(|escaped| escaped.starts_with(['p', 'P', 'W', 'D']));
     let classes = classes.count();

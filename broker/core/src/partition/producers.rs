@@ -182,6 +182,12 @@ impl Producers {
         self.by_id.is_empty()
     }
 
+    /// Returns true if the producer has state or a verification guard.
+    pub fn contains(&self, id: ProducerId) -> bool {
+        let epochs = (id, ProducerEpoch(i16::MIN))..=(id, ProducerEpoch(i16::MAX));
+        self.by_id.contains_key(&id) || self.guards.range(epochs).next().is_some()
+    }
+
     /// Iterates over the snapshot entries of all producers.
     pub fn iter(&self) -> impl Iterator<Item = ProducerSnapshotEntry> {
         self.by_id.iter().map(|(producer_id, producer)| ProducerSnapshotEntry {

@@ -61,6 +61,9 @@ impl Kind {
     }
 }
 
+/// Client ids that begin with the same bytes up to this length share their usage. This limits the memory of the keys.
+const CLIENT_ID_BYTES_MAX: usize = 256;
+
 /// Identifies the connections that share a quota: those of a user, of a client id, or of both.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaKey {
@@ -147,7 +150,9 @@ impl Limits {
     pub fn for_client(&self, user: &ByteString, client_id: &ByteString) -> Option<(f64, QuotaKey)> {
         let key = |by_user: bool, by_client: bool| QuotaKey {
             user: by_user.then(|| user.clone()),
-            client_id: by_client.then(|| client_id.clone()),
+            client_id: by_client.then(|| {
+                client_id.slice_ref(&client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)])
+            }),
         };
         let user_limit = |limits: &UserLimits| {
             let alone = limits.clients.get(client_id).map(|rate| (rate, key(true, true)));

@@ -19,7 +19,7 @@ use super::record::{ACKNOWLEDGED, ARCHIVING, state_batch};
 use super::{ShareKey, ShareRecord, Stored};
 use crate::config::topic::CLEANUP_POLICY;
 use crate::group::TopicPartition;
-use crate::machine::{CallId, Machine, Outcome, typed_requests};
+use crate::machine::{CallId, EntrySize, Machine, MemoryUse, Outcome, typed_requests};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 
 /// The maximum number of share partitions per coordinator.
@@ -298,6 +298,11 @@ impl ShareStates {
         let policy = self.image.config(&topic).and_then(|values| values.get(CLEANUP_POLICY.name));
         policy.is_some_and(|policy| policy.contains("compact"))
     }
+}
+
+/// The states count with the share group that initializes them.
+impl MemoryUse for ShareStates {
+    fn entry_sizes(_: &ShareRecord, _: &mut Vec<EntrySize>) {}
 }
 
 impl Machine for ShareStates {

@@ -12,13 +12,10 @@ impl Transactions {
         now: Timestamp,
         filter: &ListFilter,
     ) -> Vec<(ByteString, ProducerId, &'static str)> {
-        let passes = |id: &str, transaction: &Transaction| {
-            (filter.states.is_empty() || filter.states.iter().any(|state| *state == transaction.state.name()))
-                && (filter.producers.is_empty() || filter.producers.contains(&transaction.producer_id))
-                && (filter.longer_than_ms < 0 || now.ms_since(transaction.started_at) > filter.longer_than_ms)
-                && filter.pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
+        let passes = |it: &Transaction| {
+            filter.longer_than_ms < 0 || now.ms_since(it.started_at) > filter.longer_than_ms
         };
-        let ids = self.ids.iter().filter(|(id, transaction)| passes(id, transaction));
+        let ids = self.ids.iter().filter(|(_, transaction)| passes(transaction));
         ids.map(|(id, transaction)| (id.clone(), transaction.producer_id, transaction.state.name())).collect()
     }
 }

@@ -6,7 +6,6 @@ use bytestring::ByteString;
 use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
 use super::{CommitReport, ReportCommits, Transaction, Transactions};
-use crate::group::{PatternError, compile_pattern};
 use crate::machine::typed_requests;
 
 /// A topic name and a partition index.
@@ -179,35 +178,9 @@ pub struct TimeOut {
     pub level: i16,
 }
 
-/// The filter of a ListTransactions request.
-#[derive(Debug, Clone, Default)]
+/// The filter of a ListTransactions request that needs the time. The handler applies the others.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListFilter {
-    /// The state names to match. Empty matches all.
-    pub states: Vec<ByteString>,
-    /// The producer ids to match. Empty matches all.
-    pub producers: Vec<ProducerId>,
     /// Matches only transactions that began more than this long ago. A negative value matches all.
     pub longer_than_ms: i64,
-    /// A pattern that must match the whole transactional id.
-    pub pattern: Option<regex::Regex>,
-}
-
-impl ListFilter {
-    /// Sets the pattern that must match the whole transactional id. A missing or empty pattern matches all ids.
-    ///
-    /// # Errors
-    /// Fails if the pattern is not a valid regular expression, or is too large.
-    pub fn matching(self, pattern: Option<&str>) -> Result<Self, PatternError> {
-        let pattern = pattern.filter(|pattern| !pattern.is_empty());
-        let pattern = pattern.map(compile_pattern).transpose()?;
-        Ok(Self { pattern, ..self })
-    }
-}
-
-impl PartialEq for ListFilter {
-    fn eq(&self, other: &Self) -> bool {
-        let pattern = |filter: &Self| filter.pattern.as_ref().map(|pattern| pattern.as_str().to_owned());
-        (&self.states, &self.producers, self.longer_than_ms, pattern(self))
-            == (&other.states, &other.producers, other.longer_than_ms, pattern(other))
-    }
 }

@@ -314,8 +314,7 @@ fn expiry_pauses_when_the_log_rejects_its_tombstones() {
 
 #[test]
 fn list_pattern_has_the_syntax_and_the_limits_of_a_subscription() {
-    let pattern =
-        |text: &str| ListFilter::default().matching(Some(text)).map(|filter| filter.pattern.unwrap());
+    let pattern = |text: &str| crate::group::compile_pattern_for(text, 1_000);
     assert!(pattern(&r"\w".repeat(1_000)).unwrap().is_match(&"a".repeat(1_000)));
     assert!(pattern("a)(b").is_err());
 }

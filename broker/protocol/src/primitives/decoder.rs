@@ -12,6 +12,12 @@ pub const DECODED_BYTES_PER_BYTE_MAX: usize = 16;
 /// Memory that a message's collections may always use, regardless of the frame size.
 const DECODED_BYTES_FREE: usize = 1024 * 1024;
 
+/// The estimates of [`Decoder::cost`]. A server keeps an array element in several structures, and returns a result for it.
+const ELEMENT_COST: usize = 256;
+const ELEMENT_COPIES: usize = 8;
+const STRING_COPIES: usize = 4;
+const TAG_COST: usize = 64;
+
 /// An error while decoding a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{reason} at byte {position}")]
@@ -72,6 +78,10 @@ pub struct Decoder {
     flexible: bool,
     /// Memory that collections may still take.
     memory_left: usize,
+    cost: usize,
+    cost_max: usize,
+    longest_string: usize,
+    copies_strings: bool,
 }
 
 macro_rules! fixed {
@@ -90,7 +100,39 @@ impl Decoder {
     pub fn new(bytes: Bytes) -> Self {
         let memory_left =
             DECODED_BYTES_FREE.saturating_add(bytes.len().saturating_mul(DECODED_BYTES_PER_BYTE_MAX));
-        Self { end: bytes.len(), bytes, position: 0, flexible: false, memory_left }
+        Self {
+            end: bytes.len(),
+            bytes,
+            position: 0,
+            flexible: false,
+            memory_left,
+            cost: 0,
+            cost_max: usize::MAX,
+            longest_string: 0,
+            copies_strings: false,
+        }
+    }
+
+    /// Makes decoding fail with [`DecodeReason::Memory`] when [`Decoder::cost`] exceeds `cost_max`.
+    #[must_use]
+    pub fn with_cost_max(self, cost_max: usize) -> Self {
+        Self { cost_max, ..self }
+    }
+
+    /// Makes the decoder copy strings, so that a stored name does not keep the whole frame in memory.
+    #[must_use]
+    pub fn with_copied_strings(self) -> Self {
+        Self { copies_strings: true, ..self }
+    }
+
+    /// Estimates the bytes that a server needs to handle the strings and arrays read so far, and to respond to them.
+    pub fn cost(&self) -> usize {
+        self.cost
+    }
+
+    fn add_cost(&mut self, count: usize, each: usize) -> Result<(), DecodeError> {
+        self.cost = self.cost.saturating_add(count.saturating_mul(each));
+        if self.cost > self.cost_max { Err(self.error(DecodeReason::Memory)) } else { Ok(()) }
     }
 
     /// Whether lengths are compact and structs carry tagged fields.
@@ -201,6 +243,9 @@ impl Decoder {
             return Err(self.error(DecodeReason::LongString(length)));
         }
         let Some(bytes) = self.bytes_or_null(length)? else { return Ok(None) };
+        self.longest_string = self.longest_string.max(bytes.len());
+        self.add_cost(STRING_COPIES, bytes.len())?;
+        let bytes = if self.copies_strings { Bytes::copy_from_slice(&bytes) } else { bytes };
         ByteString::try_from(bytes).map(Some).map_err(|_| self.error(DecodeReason::Utf8))
     }
 
@@ -217,6 +262,10 @@ impl Decoder {
         // Every element takes at least one byte. A count above the number of remaining bytes is therefore invalid, and is
         // rejected before memory is reserved.
         self.check(count)?;
+        // The key or the error message of each element can repeat an earlier name, such as that of its topic.
+        let each =
+            element_bytes.saturating_mul(ELEMENT_COPIES).saturating_add(ELEMENT_COST + self.longest_string);
+        self.add_cost(count, each)?;
         let memory = count.saturating_mul(element_bytes);
         self.memory_left = self.memory_left.checked_sub(memory).ok_or(self.error(DecodeReason::Memory))?;
         Ok(Some(count))
@@ -232,6 +281,7 @@ impl Decoder {
             return Ok(());
         }
         for _ in 0..self.uvarint()? {
+            self.add_cost(1, TAG_COST)?;
             let tag = self.uvarint()?;
             let size = self.uvarint()? as usize;
             self.check(size)?;

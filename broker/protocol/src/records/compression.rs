@@ -83,11 +83,20 @@ impl Compression {
 
     /// Returns a streaming reader over the decompressed block. The caller must enforce the size limit.
     pub(super) fn reader(self, block: Bytes) -> Result<Box<dyn BufRead + Send>, BatchError> {
+        self.reader_within(block, DECOMPRESSED_BYTES_MAX)
+    }
+
+    /// Like `reader`. A raw snappy block is not streamed, so one above `bytes_max` is an error.
+    pub(super) fn reader_within(
+        self,
+        block: Bytes,
+        bytes_max: usize,
+    ) -> Result<Box<dyn BufRead + Send>, BatchError> {
         let block = Cursor::new(block);
         Ok(match self {
             Self::None => Box::new(block),
             Self::Gzip => Box::new(io::BufReader::new(flate2::bufread::MultiGzDecoder::new(block))),
-            Self::Snappy => Box::new(SnappyReader::new(block.into_inner())),
+            Self::Snappy => Box::new(SnappyReader::new(block.into_inner(), bytes_max)),
             Self::Lz4 => lz4::reader(block.into_inner()).map_err(|error| self.decompress_error(&error))?,
             Self::Zstd => {
                 let reader =
@@ -136,6 +145,9 @@ impl Compression {
     }
 
     pub(super) fn decompress_error(self, error: &io::Error) -> BatchError {
+        if error.kind() == io::ErrorKind::FileTooLarge {
+            return BatchError::TooLarge;
+        }
         BatchError::Compressed { codec: self.name(), reason: error.to_string() }
     }
 }
@@ -158,14 +170,15 @@ fn encode_xerial(block: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
 struct SnappyReader {
     rest: Bytes,
     is_xerial: bool,
+    bytes_max: usize,
     block: Cursor<Vec<u8>>,
 }
 
 impl SnappyReader {
-    fn new(block: Bytes) -> Self {
+    fn new(block: Bytes, bytes_max: usize) -> Self {
         let is_xerial = block.starts_with(&XERIAL_MAGIC) && block.len() >= XERIAL_HEADER_BYTES;
         let rest = if is_xerial { block.slice(XERIAL_HEADER_BYTES..) } else { block };
-        Self { rest, is_xerial, block: Cursor::default() }
+        Self { rest, is_xerial, bytes_max, block: Cursor::default() }
     }
 
     fn next_raw(&mut self) -> io::Result<Bytes> {
@@ -196,6 +209,9 @@ impl SnappyReader {
                     io::ErrorKind::InvalidData,
                     "declared size is too large for the block",
                 ));
+            }
+            if length > self.bytes_max {
+                return Err(io::ErrorKind::FileTooLarge.into());
             }
             self.block = Cursor::new(snap::raw::Decoder::new().decompress_vec(&raw)?);
         }

@@ -8,6 +8,8 @@
 //! One deliberate difference from Kafka: Milena rejects a batch whose offset deltas are not 0, 1, 2 and so on. Kafka's
 //! `LogValidator` rewrites such a batch if it is compressed, and stores it unchanged otherwise.
 
+use std::io::Read as _;
+
 use bytes::Bytes;
 
 use super::recompress::{TargetCompression, recompress};
@@ -46,6 +48,36 @@ pub struct ValidationRules {
     pub batch_bytes_max: usize,
     /// Whether the request's version supports zstd (Produce 7, KIP-110).
     pub zstd_allowed: bool,
+}
+
+/// Limits the bytes that are decompressed or compressed for the batches of one request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CodecBudget {
+    /// The limit for one batch.
+    pub batch_bytes_max: usize,
+    /// The limit for all further batches. It becomes 0 when a batch exceeds it.
+    pub bytes_left: usize,
+}
+
+impl CodecBudget {
+    /// Adds no limit to [`DECOMPRESSED_BYTES_MAX`](super::DECOMPRESSED_BYTES_MAX).
+    pub const UNLIMITED: Self = Self { batch_bytes_max: usize::MAX, bytes_left: usize::MAX };
+
+    fn bytes_max(self) -> usize {
+        self.batch_bytes_max.min(self.bytes_left)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), Rejection> {
+        let bytes_max = self.bytes_max();
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        let message = format!(
+            "the uncompressed records exceed the {bytes_max} bytes that the memory budget leaves for them"
+        );
+        Err(Rejection::new(ErrorCode::MessageTooLarge, message))
+    }
 }
 
 /// A batch that may be appended. Only this module and the broker's coordinators create one.
@@ -122,6 +154,20 @@ pub fn validate_produced_with_limit(
     record_bytes_max: usize,
     now: Timestamp,
 ) -> Result<ValidBatch, Rejection> {
+    validate_produced_within(records, rules, record_bytes_max, &mut { CodecBudget::UNLIMITED }, now)
+}
+
+/// Like [`validate_produced_with_limit`], and subtracts the work of the codecs from `budget`.
+///
+/// # Errors
+/// The same as [`validate_produced`].
+pub fn validate_produced_within(
+    records: Bytes,
+    rules: &ValidationRules,
+    record_bytes_max: usize,
+    budget: &mut CodecBudget,
+    now: Timestamp,
+) -> Result<ValidBatch, Rejection> {
     let (batch, source) = sole_batch(records, rules.zstd_allowed)?;
     let header = batch.header();
     if header.base_offset.0 != 0 {
@@ -137,7 +183,7 @@ pub fn validate_produced_with_limit(
     }
     batch.check_crc()?;
     check_header(header)?;
-    let max_timestamp = check_records(&batch, source, rules, record_bytes_max, now)?;
+    let max_timestamp = check_records(&batch, source, rules, record_bytes_max, budget, now)?;
     apply_topic_settings(batch, source, rules, max_timestamp, now)
 }
 
@@ -200,6 +246,7 @@ fn check_records(
     source: Compression,
     rules: &ValidationRules,
     record_bytes_max: usize,
+    budget: &mut CodecBudget,
     now: Timestamp,
 ) -> Result<Timestamp, Rejection> {
     let header = batch.header();
@@ -214,9 +261,21 @@ fn check_records(
     };
     let visit = |record: &ScannedRecord| validator.record(record);
     if source == Compression::None {
+        if rules.compression.is_some_and(|target| target.codec != source) {
+            budget.spend(batch.size_bytes())?;
+        }
         scan(&batch.payload()[..], header.count, source, usize::MAX, visit)?;
     } else {
-        scan(source.reader(batch.payload())?, header.count, source, record_bytes_max, visit)?;
+        // An empty budget fails before the codec allocates its buffers.
+        if budget.bytes_left == 0 {
+            budget.spend(1)?;
+        }
+        let excessive = budget.bytes_max().saturating_add(1);
+        let mut reader = source.reader_within(batch.payload(), excessive)?.take(excessive as u64);
+        let scanned = scan(&mut reader, header.count, source, record_bytes_max, visit);
+        let unread = if matches!(scanned, Err(BatchError::TooLarge)) { 0 } else { reader.limit() as usize };
+        budget.spend(excessive - unread)?;
+        scanned?;
     }
     validator.finish()
 }

@@ -4,8 +4,9 @@
 //! log line. Only ApiVersions responds to an unknown version (KIP-511), because clients use it to discover the supported
 //! versions.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -13,7 +14,7 @@ use milena_protocol::frames::{self, RequestFrame};
 use milena_protocol::messages::{
     ApiVersionsRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
-use milena_protocol::{Encoder, Message, Request};
+use milena_protocol::{Decoder, Encoder, Message, Request};
 
 use crate::api::audit::PendingAudit;
 use crate::api::authorize::{Access, Guard, GuardOutcome};
@@ -104,17 +105,21 @@ fn serve<R: ServedApi>(
     frame: RequestFrame,
 ) -> Result<ResponseFuture, Close> {
     let request: R = decode(&frame)?;
+    let size_bytes = HEADER_BYTES + context.client_id.len() + frame.body.len();
+    let frame = RequestFrame { client_id: None, body: Bytes::new(), ..frame };
     let pending_audit = broker.config.audit.begin_change(&context, name::<R>(), &request);
-    let is_exempt = R::SCOPE == ListenerScope::C || SASL_API_KEYS.contains(&R::KEY) || request.is_from_node();
+    let is_from_node = R::SCOPE == ListenerScope::C
+        || R::KEY == messages::DescribeHistoryRequest::KEY
+        || request.is_from_node();
+    let is_exempt = is_from_node || SASL_API_KEYS.contains(&R::KEY);
     let processing = async move {
-        let produced_pause_ms = match R::KEY == ProduceRequest::KEY {
-            true => {
-                broker.quotas.produced(&context, HEADER_BYTES + context.client_id.len() + frame.body.len())
-            }
-            false => 0,
-        };
+        let produced_pause_ms =
+            if R::KEY == ProduceRequest::KEY { broker.quotas.produced(&context, size_bytes) } else { 0 };
         let mut is_denied = false;
         let mut reply = execute(&broker, &context, request, &mut is_denied).await?;
+        if is_from_node && !is_denied {
+            context.session.mark_as_node(&broker.memory);
+        }
         // Inter-node requests are exempt from quotas, but any client can send one. As in Kafka, a denied inter-node request
         // therefore counts against the client's quota.
         match is_exempt && !is_denied {
@@ -204,6 +209,14 @@ macro_rules! apis {
             match key {
                 $($(<messages::$request>::KEY => Some(Overlap::$overlap),)?)*
                 _ => None,
+            }
+        }
+
+        /// Decodes and drops a request, so that `decoder` has its cost. [`dispatch`] reports the errors.
+        pub(super) fn measure(frame: &RequestFrame, decoder: &mut Decoder) {
+            match frame.key {
+                $(<messages::$request>::KEY => _ = <messages::$request>::decode(decoder, frame.version),)*
+                _ => {}
             }
         }
 
@@ -349,30 +362,41 @@ pub(crate) fn is_forwarded(key: i16) -> bool {
     advertised().iter().any(|api| api.key == key && api.scope.is_forwarded())
 }
 
+/// Returns true if the size of the response depends on the state of the cluster, and the request does not wait for records.
+pub(super) fn is_query(key: i16) -> bool {
+    static KEYS: LazyLock<BTreeSet<i16>> = LazyLock::new(|| {
+        let is_query =
+            |name: &str| ["Describe", "List", "OffsetFetch"].iter().any(|word| name.contains(word));
+        let others = [messages::ListOffsetsRequest::KEY, messages::DescribeHistoryRequest::KEY];
+        let local =
+            advertised().into_iter().filter(|api| !api.scope.is_forwarded() && !others.contains(&api.key));
+        local.filter(|api| is_query(api.name)).map(|api| api.key).collect()
+    });
+    KEYS.contains(&key)
+}
+
 impl Handler for Broker {
     fn max_version(&self, key: i16) -> i16 {
         newest(key)
     }
 
     fn start(self: Arc<Self>, origin: &Origin, frame: RequestFrame) -> Result<ResponseFuture, Close> {
-        dispatch(&self, origin, PipelinePosition::default(), frame)
+        dispatch(self, RequestContext::for_frame(origin, &frame, PipelinePosition::default()), frame)
     }
 }
 
 /// Starts the handler for `frame`.
 pub(crate) fn dispatch(
-    broker: &Arc<Broker>,
-    origin: &Origin,
-    position: PipelinePosition,
+    broker: Arc<Broker>,
+    context: RequestContext,
     frame: RequestFrame,
 ) -> Result<ResponseFuture, Close> {
     if frame.key == ApiVersionsRequest::KEY && !(0..=newest(frame.key)).contains(&frame.version) {
         let frame = RequestFrame { version: 0, ..frame };
-        let response = respond(&frame, HandlerResult::Send(handlers::api_versions::unknown_version(origin)));
+        let response = respond(&frame, HandlerResult::Send(handlers::api_versions::unknown_version()));
         return Ok(Box::pin(std::future::ready(response)));
     }
-    let client_id = frame.client_id.clone().unwrap_or_default();
-    start(broker.clone(), RequestContext::new(origin, frame.version, client_id, position), frame)
+    start(broker, context, frame)
 }
 
 /// Handles a raw SASL token, which the client sends without a Kafka request header.
@@ -387,7 +411,7 @@ pub(crate) fn raw_sasl_token(
 }
 
 fn decode<R: Request>(frame: &RequestFrame) -> Result<R, Close> {
-    frames::decode_request(frame)
+    R::decode(&mut Decoder::new(frame.body.clone()).with_copied_strings(), frame.version)
         .map_err(|error| Close::with_reason(format!("{} version {}: {error}", R::NAME, frame.version)))
 }
 

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::leader::LeaderLog;
 use super::task::Images;
+use crate::memory::Account;
 use crate::replica::registry::Partitions;
 
 /// A term is a period in which this broker leads a partition without interruption. Its first leader epoch identifies it. A
@@ -28,6 +29,7 @@ pub(crate) struct CoordinatorContext {
     /// Updated after each change of `image`.
     pub(crate) applied: watch::Receiver<Offset>,
     pub(crate) partitions: Partitions,
+    pub(crate) memory: Account,
 }
 
 impl CoordinatorContext {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use milena_core::machine::{Machine, Outcome};
+use milena_core::machine::{Machine, MemoryUse, Outcome};
 use milena_core::metadata::MetadataImage;
 use milena_core::partition::AppendOrigin;
 use milena_protocol::records::{BatchBuilder, BatchError, Compression, NewRecord, RecordBatch};
@@ -25,6 +25,7 @@ pub(super) type Encoded = (RecordBatch, AppendOrigin);
 /// A kind of coordinator.
 pub(crate) trait Kind:
     Machine<Request: Clone + Send, Reply: Send, Record: Send + Sync, Effect: Send + 'static>
+    + MemoryUse
     + Send
     + Sized
     + 'static

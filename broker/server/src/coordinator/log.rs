@@ -11,6 +11,7 @@ use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{ErrorCode, Offset};
 
 use super::kind::Kind;
+use super::memory::StateMemory;
 
 /// A partition of a coordinator topic that this broker leads.
 pub(crate) trait CoordinatorLog: Clone + Send + Sync + 'static {
@@ -43,13 +44,20 @@ pub(crate) trait CoordinatorLog: Clone + Send + Sync + 'static {
 }
 
 /// Replays every record of `bytes` into `machine`. Returns the offset after the last batch.
-pub(super) fn replay<K: Kind>(bytes: Bytes, machine: &mut K) -> Result<Option<Offset>, BatchError> {
+pub(super) fn replay<K: Kind>(
+    bytes: Bytes,
+    machine: &mut K,
+    memory: &mut StateMemory,
+) -> Result<Option<Offset>, BatchError> {
     let mut end = None;
     for batch in batches(bytes) {
         let batch = batch?;
         end = Some(batch.header().last_offset() + 1);
         machine.follow_log_time(batch.header().max_timestamp);
-        K::decode(&batch, &mut |record| machine.replay(record))?;
+        K::decode(&batch, &mut |record| {
+            machine.replay(record);
+            memory.apply::<K>(std::slice::from_ref(record), None);
+        })?;
     }
     Ok(end)
 }

@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::kind::{Kind, OutcomeOf, Settings};
 use super::log::{self, CoordinatorLog};
+use super::memory::{Payer, StateMemory};
+use crate::memory::Account;
 use crate::runtime::clock::now;
 use crate::runtime::task::spawn_blocking;
 
@@ -29,9 +31,14 @@ const PENDING_REPLIES_MAX: usize = 10_000;
 /// Limits the number of logs that are loaded at the same time.
 static LOADS: Semaphore = Semaphore::const_new(4);
 
+/// The error for a request whose state would exceed the memory budget.
+pub(crate) const OVER_BUDGET: ErrorCode = ErrorCode::PolicyViolation;
+
 /// A request and the channel for its response.
 pub(crate) struct Call<K: Machine> {
     pub(super) request: K::Request,
+    /// `None` if the memory budget must not reject the request.
+    pub(super) payer: Option<Payer>,
     pub(super) reply_sender: oneshot::Sender<Result<K::Reply, ErrorCode>>,
 }
 
@@ -62,6 +69,7 @@ pub(super) struct TaskContext<K: Kind> {
     pub(super) settings: Settings<K::Settings>,
     pub(super) effects: Effects<K>,
     pub(super) image: Images,
+    pub(super) memory: Account,
     /// The first epoch of the leadership.
     pub(super) epoch: LeaderEpoch,
 }
@@ -76,16 +84,18 @@ pub(super) async fn run<K: Kind, J: CoordinatorLog>(
 ) {
     let _ends_effects = stop.clone().drop_guard();
     let loaded = tokio::select! {
-        loaded = load::<K, J>(coordinator_log.clone(), context.settings.machine.clone()) => loaded,
+        loaded = load::<K, J>(coordinator_log.clone(), context.settings.machine.clone(), context.memory) => loaded,
         () = stop.cancelled() => return,
     };
-    let machine = match loaded {
-        Ok(machine) => machine,
+    let (machine, memory) = match loaded {
+        Ok(loaded) => loaded,
         Err(error) => return tracing::error!(%error, topic = K::TOPIC, "cannot load coordinator log"),
     };
     let mut coordinator = ActiveCoordinator {
         log: coordinator_log,
         machine,
+        memory,
+        payer: None,
         waiting: HashMap::new(),
         pending_replies: VecDeque::new(),
         pending_effects: VecDeque::new(),
@@ -119,7 +129,11 @@ pub(super) async fn run<K: Kind, J: CoordinatorLog>(
     }
 }
 
-async fn load<K: Kind, J: CoordinatorLog>(coordinator_log: J, settings: K::Settings) -> anyhow::Result<K> {
+async fn load<K: Kind, J: CoordinatorLog>(
+    coordinator_log: J,
+    settings: K::Settings,
+    node: Account,
+) -> anyhow::Result<(K, StateMemory)> {
     let (mut offset, end) = coordinator_log.range().await.map_err(anyhow::Error::msg)?;
     // The previous leader may have left uncommitted records. Wait until they are committed.
     coordinator_log
@@ -130,15 +144,15 @@ async fn load<K: Kind, J: CoordinatorLog>(coordinator_log: J, settings: K::Setti
     let _permit = LOADS.acquire().await?;
     let reader = coordinator_log.clone();
     let loaded = spawn_blocking(move || {
-        let mut machine = K::empty(settings);
+        let (mut machine, mut memory) = (K::empty(settings), StateMemory::new(node));
         while offset < end {
             let bytes = reader.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
-            match log::replay(bytes, &mut machine)? {
+            match log::replay(bytes, &mut machine, &mut memory)? {
                 Some(next) if next > offset => offset = next,
                 _ => break,
             }
         }
-        Ok(machine)
+        Ok((machine, memory))
     });
     coordinator_log.unless_stalled(loaded).await.map_err(anyhow::Error::msg)??
 }
@@ -149,6 +163,9 @@ struct Resigned;
 struct ActiveCoordinator<K: Kind, J> {
     log: J,
     machine: K,
+    memory: StateMemory,
+    /// The payer of the request that is being handled.
+    payer: Option<Payer>,
     settings: Settings<K::Settings>,
     effects: Effects<K>,
     image: Images,
@@ -172,7 +189,13 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
             let front = self.pending_replies.front().map(|pending| (pending.end, pending.until));
             let due = self.pending_effects.front().map(|due| due.end);
             let now = self.now();
-            let alarm = self.machine.next_deadline().map(|at| instant(at, now));
+            let alarm = self
+                .machine
+                .next_deadline()
+                .map(|at| instant(at, now))
+                .into_iter()
+                .chain(self.memory.recount_at)
+                .min();
             let result = tokio::select! {
                 biased;
                 committed = until_committed(&coordinator_log, front) => self.release(committed),
@@ -202,6 +225,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
     /// Handles an expired deadline. If this broker was stalled, a request that extends the deadline may still be unread. This
     /// function therefore first lets the connection tasks run, and handles the queued requests.
     async fn on_deadline(&mut self, calls: &mut mpsc::Receiver<Call<K>>) -> Result<(), Resigned> {
+        self.memory.recount_if_due(&self.machine);
         tokio::task::yield_now().await;
         let room = PENDING_REPLIES_MAX.saturating_sub(self.pending_replies.len());
         for _ in 0..calls.len().min(room) {
@@ -225,8 +249,26 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
         let replaced = self.waiting.insert(call_id, call.reply_sender);
         debug_assert!(replaced.is_none(), "call ids are unique");
         let now = self.now();
+        let payer = call.payer.as_ref();
+        if payer.is_some_and(|payer| self.memory.check_request(&self.machine, &call.request, payer).is_err())
+        {
+            self.respond(call_id, Err(OVER_BUDGET));
+            return Ok(());
+        }
         let outcome = self.machine.handle(now, call_id, call.request);
-        self.step(outcome).await
+        let is_rejected =
+            payer.is_some_and(|payer| self.memory.check_records::<K>(&outcome.records, payer).is_err());
+        self.payer = call.payer;
+        if is_rejected {
+            // For the state machine, this is a failed append.
+            outcome.replies.into_iter().for_each(|(call_id, _)| self.respond(call_id, Err(OVER_BUDGET)));
+        } else {
+            self.step(outcome).await?;
+        }
+        if let Some(payer) = self.payer.take() {
+            self.memory.finish_request(&self.machine, payer);
+        }
+        Ok(())
     }
 
     /// Appends the records of a step, then sends its responses or queues them until the commit.
@@ -274,6 +316,7 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
                     debug_assert!(end > self.end, "the log only grows during a term");
                     self.end = end;
                     batched.iter().for_each(|record| self.machine.replay(record));
+                    self.memory.apply::<K>(batched, self.payer.as_ref());
                 }
             }
         }

@@ -129,6 +129,7 @@ fn begin(
     };
     let settings = Settings { machine: groups, commit_timeout, compression: Compression::None };
     let context = TaskContext {
+        memory: Account::default(),
         settings,
         effects: Arc::new(|never, _| match never {}),
         image: Arc::new(Arc::default),

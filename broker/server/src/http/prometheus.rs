@@ -21,6 +21,7 @@ mod disk_call;
 mod end_offsets;
 mod exporter;
 mod groups;
+mod memory;
 mod mirrors;
 mod partitions;
 mod quotas;
@@ -116,6 +117,7 @@ impl Collector for Scrape {
         let is_broker = self.broker.as_deref().is_some_and(|broker| broker.config.roles.is_broker);
         let lag_seconds = remote.and_then(|remote| remote.backup_lag_seconds(is_broker));
         ObjectStorageMetrics::write(remote.map(|remote| &*remote.metrics), lag_seconds, &mut page)?;
+        memory::write(self.broker.as_deref(), &mut page)?;
         state::write(self.broker.as_deref(), &mut page)?;
         self.metrics.process.write(&mut page)
     }

@@ -51,7 +51,11 @@ impl Metered {
 impl Bucket for Metered {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> Reply<()> {
         let size_bytes: usize = parts.iter().map(Bytes::len).sum();
-        self.record(BucketOperation::Put, self.bucket.put(key, parts), move |_| size_bytes)
+        let uploading = self.metrics.uploading_bytes.add(size_bytes);
+        self.record(BucketOperation::Put, self.bucket.put(key, parts), move |_| {
+            drop(uploading);
+            size_bytes
+        })
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes> {

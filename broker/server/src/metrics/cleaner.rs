@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::Histogram;
 use super::page::{Family, Page, family};
+use super::{Histogram, Usage};
 
 const TIME: Family = family("milena_cleaner_time_seconds", "Time to clean a compacted log once");
 const READ: Family = family("milena_cleaner_read_bytes", "Bytes of segments that were cleaned");
@@ -15,6 +15,8 @@ const WRITTEN: Family =
 /// Totals of completed cleaner runs. Clones of [`super::StorageMetrics`] share them.
 #[derive(Debug)]
 pub(crate) struct Cleaner {
+    /// The memory that the running cleanings may use.
+    pub(crate) reserved_bytes: Usage,
     time: Histogram,
     read: AtomicU64,
     written: AtomicU64,
@@ -22,7 +24,12 @@ pub(crate) struct Cleaner {
 
 impl Default for Cleaner {
     fn default() -> Self {
-        Self { time: Histogram::for_times(), read: AtomicU64::new(0), written: AtomicU64::new(0) }
+        Self {
+            reserved_bytes: Usage::default(),
+            time: Histogram::for_times(),
+            read: AtomicU64::new(0),
+            written: AtomicU64::new(0),
+        }
     }
 }
 

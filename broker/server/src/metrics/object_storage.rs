@@ -42,6 +42,7 @@ pub(crate) enum BucketOperation {
 pub(crate) struct ObjectStorageMetrics {
     pub(crate) pending_bytes: AtomicU64,
     pub(crate) cache_bytes: AtomicU64,
+    pub(crate) uploading_bytes: super::Usage,
     calls: [Calls; OPERATIONS.len()],
     pub(crate) failed_checks: Counter,
 }

@@ -3,38 +3,31 @@
 //! A single task owns the socket. It starts a request when the earlier responses have been sent, unless the API declares an
 //! [`Overlap`]. Pipelined Produce requests are appended in order, and wait for replication concurrently.
 //!
-//! Limits: `socket.request.max.bytes` per frame, and [`REQUESTS_IN_FLIGHT_MAX`] requests per connection. After more than
-//! [`UNACCOUNTED_FRAME_BYTES_MAX`] bytes of a frame have arrived, the frame also counts against the broker's
-//! [`RequestMemory`](crate::request::memory::RequestMemory). A length prefix does not reserve memory. The buffer grows with the
-//! bytes that arrive. It can also grow in advance to the size of the previous frame, up to [`READ_AHEAD_BYTES_MAX`]. An idle
-//! connection holds no buffer.
-//!
 //! Nothing is read while a response is being written. A client that never reads therefore holds at most [`RESPONSE_BYTES_MAX`]
-//! plus one response and one buffer. Its connection is closed after `connections.max.idle.ms`, or sooner if the broker's
-//! [`ResponseMemory`](crate::request::memory::ResponseMemory) is full.
+//! plus one response and one buffer. Its connection is closed after `connections.max.idle.ms`, or sooner if other requests wait
+//! for that memory.
 //!
 //! Source: the Kafka protocol guide, "Network". The conditions that close a connection follow `SocketServer` and `Processor` of
 //! Apache Kafka.
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::FutureExt as _;
-use milena_protocol::frames;
-use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, Sleep, timeout};
+use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::dispatch;
+use crate::api::{admission, dispatch};
 use crate::broker::Broker;
 use crate::logging::truncated;
+use crate::memory::{Account, Charge, Purpose};
 use crate::request::connection_limits::Slot;
-use crate::request::memory::RequestPermit;
-use crate::request::session::AuthState;
-use crate::request::{Close, Origin, Overlap, PipelinePosition};
+use crate::request::session::{AuthState, Session};
+use crate::request::{Close, Origin, Overlap, PipelinePosition, RequestContext};
 use crate::runtime::net::{Stream, TcpStream};
 
 mod authentication;
@@ -42,30 +35,22 @@ mod handshake;
 mod in_flight;
 mod io_budget;
 mod muting;
+mod read;
 mod write;
 
-use in_flight::{Completed, InFlight, Outgoing, front, front_if_any, outgoing};
-use io_budget::{ARRIVAL, IoLimits, IoTimeBudget, UNDER_PRESSURE};
-use write::WriteTimeouts;
+use in_flight::{Completed, InFlight, Outgoing, front, outgoing};
+use io_budget::IoLimits;
+use read::ReadBuffer;
 
 /// Maximum number of requests in flight on one connection. Further frames stay in the socket.
 const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 /// The connection starts no further request once the finished responses in its queue reach this size. The last response can
 /// exceed the limit.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
-/// Number of bytes by which the read buffer grows at a time, until the client has sent a larger frame.
-const READ_CHUNK_BYTES: usize = 16 * 1024;
-/// If the previous frame was larger than [`READ_CHUNK_BYTES`], the read buffer grows by the size of that frame, up to this limit.
-/// A client's frames have similar sizes, so most arrive in one read, in a buffer that is just large enough.
-const READ_AHEAD_BYTES_MAX: usize = 128 * 1024;
-/// A frame is charged to [`RequestMemory`](crate::request::memory::RequestMemory) only after more than this many of its bytes
-/// have arrived.
-const UNACCOUNTED_FRAME_BYTES_MAX: usize = 64 * 1024;
-/// Frames up to this size are copied, so that a waiting request does not keep the whole read buffer alive.
-const COPIED_FRAME_BYTES_MAX: usize = READ_CHUNK_BYTES / 8;
-
-/// The first bytes of a TLS handshake.
-const TLS_HANDSHAKE: [u8; 2] = [0x16, 3];
+/// The estimated memory of a connection with its socket, without and with TLS.
+const CONNECTION_BYTES: [usize; 2] = [5 * 1024 + 512, 32 * 1024];
+/// A new connection is charged to its address for this long, and then to its principal or to the node.
+const NEW_CONNECTION_TIME: Duration = Duration::from_secs(3);
 
 /// The reason why a connection was closed, for the log. `None` is a normal close.
 type CloseReason = Option<String>;
@@ -84,11 +69,13 @@ pub(crate) async fn serve(
     // Every check of a token takes its lock, which the connections would otherwise share.
     let stop = stop.child_token();
     let served = async {
-        let opened = stop.run_until_cancelled(handshake::open(&broker, &origin.listener, stream));
+        let charge = charge_address(&broker, &origin)?;
+        // The box frees the memory of the handshake.
+        let opened = stop.run_until_cancelled(Box::pin(handshake::open(&broker, &origin.listener, stream)));
         let opened = opened.await?;
         match opened {
             Ok((stream, session)) => {
-                serve_open(&broker, Origin { session, ..origin }, stream, slot, &stop).await
+                serve_open(&broker, Origin { session, ..origin }, stream, slot, charge, &stop).await
             }
             Err(end) => end,
         }
@@ -104,14 +91,33 @@ pub(crate) async fn serve(
     }
 }
 
+/// Without room, a connection still gets a short time to show that it belongs to another principal or to a node.
+fn charge_address(broker: &Broker, origin: &Origin) -> Option<Charge> {
+    let account = origin.session.account(&broker.memory, origin.peer.ip());
+    let bytes = CONNECTION_BYTES[usize::from(origin.listener.protocol.has_tls())];
+    let has_room = account.has_room(Purpose::Connections, bytes);
+    account.try_charge(if has_room { Purpose::Connections } else { Purpose::Logins }, bytes).ok()
+}
+
+/// Holds the memory of a connection. Completes if its account has no room.
+async fn over_budget(broker: &Broker, session: &Session, address: IpAddr, first: Charge) {
+    Box::pin(tokio::time::sleep(NEW_CONNECTION_TIME)).await;
+    let bytes = first.bytes();
+    drop(first);
+    if let Ok(_charge) = session.account(&broker.memory, address).try_charge(Purpose::Connections, bytes) {
+        std::future::pending().await
+    }
+}
+
 async fn serve_open(
     broker: &Arc<Broker>,
     origin: Origin,
     stream: Stream,
     slot: &Slot,
+    charge: Charge,
     stop: &CancellationToken,
 ) -> CloseReason {
-    let session = origin.session.clone();
+    let (session, address) = (origin.session.clone(), origin.peer.ip());
     let requires_authentication = broker.config.security.is_secured(&origin.listener.name);
     let mut connection = Connection {
         requires_authentication,
@@ -121,12 +127,10 @@ async fn serve_open(
         broker: broker.clone(),
         origin,
         stream,
-        buffer: BytesMut::new(),
+        buffer: ReadBuffer::default(),
         in_flight: VecDeque::new(),
-        last_frame_bytes: 0,
-        memory: RequestPermit::default(),
+        account: session.account(&broker.memory, address),
         read_at: Instant::now(),
-        is_gated: false,
         position: PipelinePosition::default(),
     };
     let meter = connection.origin.meter.clone();
@@ -135,9 +139,17 @@ async fn serve_open(
         tokio::select! {
             end = meter.run(|| broker.quotas.has_time_quota(), running) => end,
             reason = authentication::timed_out(&session), if requires_authentication => Some(reason),
+            () = over_budget(broker, &session, address, charge) => None,
         }
     };
     connection.stream.close().await;
+    drop(connection.stream);
+    // Queued batches keep their frames in memory, so their charges must stay. With `acks=0`, the client may also have closed
+    // the connection while its last request waited for memory.
+    connection.in_flight.retain(|request| request.is_produce && request.done.is_none());
+    for request in connection.in_flight {
+        stop.run_until_cancelled(request.response).await;
+    }
     end
 }
 
@@ -148,18 +160,14 @@ struct Connection<'a> {
     broker: Arc<Broker>,
     origin: Origin,
     stream: Stream,
-    buffer: BytesMut,
+    buffer: ReadBuffer,
     in_flight: VecDeque<InFlight>,
-    /// Size of the last whole frame, its prefix included.
-    last_frame_bytes: usize,
-    /// The memory permit for the frame that is currently arriving.
-    memory: RequestPermit,
+    /// The session's account at the last response.
+    account: Account,
     /// The time of the last read.
     read_at: Instant,
     frame_bytes_max: usize,
     idle: Option<Duration>,
-    /// True if no request may start because the broker's response memory is full.
-    is_gated: bool,
     position: PipelinePosition,
 }
 
@@ -167,7 +175,7 @@ struct Connection<'a> {
 enum Step {
     Read(usize),
     Respond(Completed),
-    /// Response memory was freed, or the connection was unmuted.
+    /// The connection was unmuted.
     Resume,
     Stop,
     Idle,
@@ -212,26 +220,18 @@ impl Connection<'_> {
         if let Some(until) = self.origin.meter.muted_until().filter(|_| !stop.is_cancelled()) {
             return Ok(self.step_muted(until, stop).await);
         }
-        let memory = &self.broker.response_memory;
-        let (may_read, is_gated) = (self.may_start() && !stop.is_cancelled(), self.is_gated);
+        let may_read = self.may_start() && !stop.is_cancelled();
         let idle = if self.in_flight.is_empty() { self.idle } else { None };
-        let room = self.read_ahead_bytes();
         // `stop` may have been cancelled since `run` checked it.
         let awaits_stop = may_read || self.in_flight.is_empty();
-        let Self { stream, buffer, in_flight, .. } = self;
+        let Self { stream, buffer, in_flight, account, .. } = self;
         tokio::select! {
             biased;
-            response = front(in_flight, memory) => Ok(Step::Respond(response)),
+            response = front(in_flight, account) => Ok(Step::Respond(response)),
             () = stopped, if awaits_stop => Ok(Step::Stop),
-            () = memory.room(), if may_read && is_gated => Ok(Step::Resume),
-            read = read(stream, buffer, room), if may_read && !is_gated => read.map(Step::Read),
+            read = buffer.read(stream, account), if may_read => read.map(Step::Read),
             () = idle_for(idle, idle_check), if idle.is_some() => Ok(Step::Idle),
         }
-    }
-
-    /// Returns the buffer space to reserve for a frame that is not charged to the request memory.
-    fn read_ahead_bytes(&self) -> usize {
-        self.last_frame_bytes.clamp(READ_CHUNK_BYTES, READ_AHEAD_BYTES_MAX)
     }
 
     fn may_start(&self) -> bool {
@@ -246,7 +246,7 @@ impl Connection<'_> {
 
     /// Returns false if the next request must wait for the earlier ones. Reading continues until its API key has arrived.
     fn may_overlap(&self) -> bool {
-        let (Some(last), Some(&[high, low])) = (self.in_flight.back(), self.buffer.get(4..6)) else {
+        let (Some(last), Some(&[high, low])) = (self.in_flight.back(), self.buffer.bytes.get(4..6)) else {
             return true;
         };
         last.overlap.is_some() && last.overlap == dispatch::overlap(i16::from_be_bytes([high, low]))
@@ -258,120 +258,28 @@ impl Connection<'_> {
     }
 
     fn end_of_stream(&self) -> CloseReason {
-        let is_whole = self.buffer.is_empty();
-        let partial = (!is_whole).then(|| format!("stream ended {} bytes into a frame", self.buffer.len()));
+        let is_whole = self.buffer.bytes.is_empty();
+        let partial =
+            (!is_whole).then(|| format!("stream ended {} bytes into a frame", self.buffer.bytes.len()));
         partial.or_else(|| self.origin.session.pending_rejection().filter(|_| self.requires_authentication))
     }
 
     /// Starts a request for every complete frame in the buffer, and reserves space for the next read.
     async fn start_buffered_requests(&mut self) -> Result<(), Close> {
         while self.may_start() {
-            self.is_gated = self.broker.response_memory.is_full();
-            if self.is_gated {
-                break;
-            }
-            let Some(frame) = self.next_frame().await? else { break };
-            let memory = std::mem::take(&mut self.memory);
-            self.start(frame, memory).await?;
+            let Some((frame, charge)) = self.next_frame().await? else { break };
+            self.start(frame, charge).await?;
         }
         Ok(())
     }
 
-    /// Removes a complete frame from the buffer. If there is none, reserves space for the next read.
-    async fn next_frame(&mut self) -> Result<Option<Bytes>, Close> {
-        let Some(prefix) = self.buffer.first_chunk::<4>() else {
-            if self.buffer.is_empty() {
-                self.buffer = BytesMut::new();
-            }
-            return Ok(None);
-        };
-        let declared = i32::from_be_bytes(*prefix);
-        let bytes_max = match self.requires_authentication {
-            true => authentication::frame_bytes_max(
-                &self.origin.session,
-                &self.broker.config.properties,
-                self.frame_bytes_max,
-            ),
-            false => self.frame_bytes_max,
-        };
-        let length =
-            usize::try_from(declared).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
-                let is_tls = prefix.starts_with(&TLS_HANDSHAKE) && matches!(self.stream, Stream::Plain(_));
-                Close::with_reason(if is_tls {
-                    "the client uses TLS, but this listener is plaintext".to_owned()
-                } else {
-                    format!("request of {declared} bytes is outside the allowed range of 0 to {bytes_max}")
-                })
-            })?;
-        if self.buffer.len() < 4 + length && self.buffer.len() > UNACCOUNTED_FRAME_BYTES_MAX {
-            self.receive_charged(length).await?;
-        }
-        if self.buffer.len() < 4 + length {
-            self.buffer.reserve((4 + length - self.buffer.len()).min(self.read_ahead_bytes()));
-            return Ok(None);
-        }
-        self.last_frame_bytes = 4 + length;
-        self.slot.active();
-        self.buffer.advance(4);
-        let frame = self.buffer.split_to(length);
-        let is_small = frame.len() <= COPIED_FRAME_BYTES_MAX;
-        Ok(Some(if is_small { Bytes::copy_from_slice(&frame) } else { frame.freeze() }))
-    }
-
-    /// Receives the rest of a large frame and charges the buffer growth to the request memory. Requests in flight are completed
-    /// first, because this frame may need the memory that they hold.
-    async fn receive_charged(&mut self, length: usize) -> Result<(), Close> {
-        while let Some(completed) = front_if_any(&mut self.in_flight, &self.broker.response_memory).await {
-            self.respond(completed).await?;
-        }
-        let mut budget = IoTimeBudget::new(ARRIVAL);
-        while self.buffer.len() < 4 + length {
-            let missing = 4 + length - self.buffer.len();
-            if self.buffer.capacity() == self.buffer.len() {
-                // At most double the buffer in each step. A client that stops sending then holds at most twice the bytes that it
-                // has sent.
-                let room = missing.min(self.buffer.len().max(self.read_ahead_bytes()));
-                self.broker.request_memory.grow(&mut self.memory, room).await;
-                self.buffer.reserve(room);
-            }
-            if self.receive(length, &mut budget).await? == 0 {
-                return Err(Close::with_reason(format!(
-                    "stream ended with {missing} bytes of a frame missing"
-                )));
-            }
-            self.read_at = Instant::now();
-        }
-        Ok(())
-    }
-
-    /// Reads once, and never past the end of the frame. If the buffer also held a byte of the next frame, the large buffer could
-    /// not be freed after this request. Only the time spent waiting for the client counts against the budget, not the wait for
-    /// memory.
-    async fn receive(&mut self, length: usize, budget: &mut IoTimeBudget) -> Result<usize, Close> {
-        loop {
-            let limits = if self.broker.request_memory.has_waiters() { UNDER_PRESSURE } else { ARRIVAL };
-            let Some(wait) = budget.wait(limits) else {
-                return Err(Close::with_reason(format!("frame of {length} bytes took too long to arrive")));
-            };
-            let started = Instant::now();
-            let missing = 4 + length - self.buffer.len();
-            let mut rest = (&mut self.buffer).limit(missing);
-            let read = timeout(wait, self.stream.read_buf(&mut rest)).await;
-            let bytes = read.as_ref().map_or(0, |read| *read.as_ref().unwrap_or(&0));
-            budget.record_transfer(started.elapsed(), bytes, limits);
-            if let Ok(read) = read {
-                return read.map_err(Close::from_io);
-            }
-        }
-    }
-
-    async fn start(&mut self, frame: Bytes, memory: RequestPermit) -> Result<(), Close> {
+    async fn start(&mut self, frame: Bytes, charge: Option<Charge>) -> Result<(), Close> {
         let bytes = frame.len() + 4;
         let is_raw_token =
             self.requires_authentication && self.origin.session.auth_state() == AuthState::AwaitingRawToken;
         let request = match self.requires_authentication {
             true => authentication::admit(&self.broker, &self.origin, frame)?,
-            false => frames::parse_request(frame).map_err(|error| Close::with_reason(error.to_string()))?,
+            false => read::parse_request(&frame).map_err(|error| Close::with_reason(error.to_string()))?,
         };
         let requests = &self.broker.metrics.requests;
         let mut timing = requests.started(request.key, bytes, self.read_at.into_std());
@@ -379,24 +287,36 @@ impl Connection<'_> {
         let behind = overlap.filter(|_| !self.in_flight.is_empty());
         let position = self.position.next(behind == Some(Overlap::Ordered));
         let mut response = match is_raw_token {
-            true => dispatch::raw_sasl_token(&self.broker, &self.origin, position, request.body),
-            false => dispatch::dispatch(&self.broker, &self.origin, position, request)?,
+            true => {
+                let response = dispatch::raw_sasl_token(&self.broker, &self.origin, position, request.body);
+                response.inspect(move |_| drop(charge)).boxed()
+            }
+            false => {
+                let context = RequestContext::for_frame(&self.origin, &request, position);
+                admission::serve(self.broker.clone(), context, request, charge).boxed()
+            }
         };
         let done = match futures::poll!(&mut response) {
-            std::task::Poll::Ready(result) => Some(outgoing(result, &self.broker.response_memory)),
+            std::task::Poll::Ready(result) => Some(outgoing(result, &self.account)),
             std::task::Poll::Pending => None,
         };
         self.broker.metrics.requests.polled(&mut timing, done.is_some());
         if done.is_none() && behind == Some(Overlap::Independent) {
             response = in_flight::spawn(response);
         }
-        let overlap = overlap.filter(|it| *it == Overlap::Independent || self.position.starts_next());
-        self.in_flight.push_back(InFlight { timing, overlap, response, done, _memory: memory });
+        let is_produce = overlap == Some(Overlap::Ordered);
+        let has_failed = matches!(done, Some(Err(_)));
+        let overlap = overlap.filter(|it| match it {
+            Overlap::Ordered => self.position.starts_next() && !has_failed,
+            Overlap::Independent => self.account.is_node() && !has_failed,
+        });
+        self.in_flight.push_back(InFlight { timing, is_produce, overlap, response, done });
         Ok(())
     }
 
     async fn respond(&mut self, completed: Completed) -> Result<(), Close> {
         let Completed { result, timing } = completed;
+        self.account = self.origin.session.account(&self.broker.memory, self.origin.peer.ip());
         let bytes = match result? {
             Some(outgoing) => {
                 self.broker.metrics.requests.record_errors(&timing, outgoing.response.errors());
@@ -412,27 +332,14 @@ impl Connection<'_> {
     }
 
     async fn write(&mut self, outgoing: Outgoing) -> Result<usize, CloseReason> {
-        let Outgoing { response, charge } = outgoing;
-        let pause_max = self.idle.unwrap_or(Duration::MAX);
-        let waiting = self.in_flight.iter().filter_map(InFlight::finished);
-        let held_bytes = charge.bytes() + waiting.map(|waiting| waiting.charge.bytes()).sum::<usize>();
-        let limits = IoLimits { pause_max, bytes_per_second_min: 1 };
-        let timeouts = WriteTimeouts::new(limits, &self.broker.response_memory, held_bytes);
-        let bytes = write::response(&mut self.stream, response, &self.broker.disk_io, timeouts)
+        let limits = IoLimits { pause_max: self.idle.unwrap_or(Duration::MAX), bytes_per_second_min: 1 };
+        // The box keeps the task of an idle connection small.
+        let bytes = Box::pin(write::response(&mut self.stream, outgoing, &self.broker.disk_io, limits))
             .await
             .map_err(close_reason)?;
         self.slot.active();
         Ok(bytes)
     }
-}
-
-/// Reads into `buffer`, and reserves space only when the stream is readable. Cancel safe.
-async fn read(stream: &mut Stream, buffer: &mut BytesMut, room: usize) -> std::io::Result<usize> {
-    if buffer.capacity() == buffer.len() {
-        stream.readable().await?;
-        buffer.reserve(room);
-    }
-    stream.read_buf(buffer).await
 }
 
 /// Waits for `duration`. `check` expires no later than that, and is set again only when it expires.

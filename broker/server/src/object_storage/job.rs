@@ -38,8 +38,6 @@ mod backup;
 mod replace;
 mod upload;
 
-/// Limit for the chunks that are in memory for an upload.
-const UPLOADS_MAX: usize = 4;
 /// Limit for the blocking calls of all jobs. Fetches need the same reader threads.
 const DISK_CALLS_MAX: usize = 4;
 /// The shortest and the longest pause between a leader's full listings, in task intervals.
@@ -118,7 +116,7 @@ pub(super) struct Job {
 impl Resources {
     pub(super) fn new(remote: &RemoteStorage) -> Arc<Self> {
         Arc::new(Self {
-            uploads: Semaphore::new(UPLOADS_MAX),
+            uploads: Semaphore::new(remote.budget().chunk_uploads()),
             disk_calls: Semaphore::new(DISK_CALLS_MAX),
             throttle: Throttle::for_uploads(&remote.live),
         })

@@ -45,6 +45,7 @@ mod injected_bug;
 mod mirror;
 mod moving;
 mod open;
+mod producer_memory;
 mod producers;
 mod queue;
 mod read;
@@ -141,6 +142,7 @@ pub(crate) struct Partition {
     compaction: compact::Compaction,
     retention_limit: OnceLock<Box<Mutex<retention_limit::State>>>,
     failures: failure::Failures,
+    producer_charges: producer_memory::ProducerCharges,
     next_change: watchers::NextChange,
     subscriptions: Mutex<watchers::Subscriptions>,
 }

@@ -20,6 +20,7 @@ use tracing::Instrument as _;
 
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
+use crate::memory::Budget;
 use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::Partition;
@@ -91,7 +92,7 @@ impl Followers {
             node_id: config.node_id,
             wait_ms_max: properties.int(&server::REPLICA_FETCH_WAIT_MAX_MS),
             bytes_min: properties.int(&server::REPLICA_FETCH_MIN_BYTES),
-            response_bytes_max: properties.int(&server::REPLICA_FETCH_RESPONSE_MAX_BYTES),
+            response_bytes_max: i32::try_from(Budget::replica_fetch(properties)).unwrap_or(i32::MAX),
             partition_bytes_max: properties.int(&server::REPLICA_FETCH_MAX_BYTES),
             backoff_ms: properties.int(&server::REPLICA_FETCH_BACKOFF_MS).into(),
         };

@@ -1,5 +1,6 @@
 //! The authentication state of a connection: its principal, the SASL exchange and the expiry time.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -12,6 +13,7 @@ use milena_protocol::ErrorCode;
 use milena_sync::Mutex;
 use tokio::time::Instant;
 
+use crate::memory::Account;
 use crate::runtime::clock;
 use crate::security::{Accounts, AuthFailure, SaslConfig, SaslServer, Step};
 
@@ -58,6 +60,8 @@ struct State {
     /// The delegation token of the last authentication. A user can expire it before `expires_at`.
     token_id: Option<String>,
     sasl: SaslState,
+    /// Set at the first use.
+    account: Option<Account>,
 }
 
 /// The progress of SASL authentication on a connection.
@@ -131,12 +135,30 @@ impl Session {
     }
 
     fn with(principal: Principal, expires_at: Option<Instant>, sasl: SaslState) -> Self {
-        let state = State { principal: Arc::new(principal), expires_at, token_id: None, sasl };
+        let state = State { principal: Arc::new(principal), expires_at, token_id: None, sasl, account: None };
         Self { state: Arc::new(Mutex::new(state)), identity: ClientIdentity::Client }
     }
 
     pub(crate) fn principal(&self) -> Arc<Principal> {
         self.state.lock().principal.clone()
+    }
+
+    /// Returns the account of the principal, or that of `address` for an anonymous client.
+    pub(crate) fn account(&self, node: &Account, address: IpAddr) -> Account {
+        let State { account, principal, .. } = &mut *self.state.lock();
+        let find = || match self.identity {
+            ClientIdentity::Client if **principal == *Principal::anonymous() => {
+                node.of_client(address.to_canonical().to_string())
+            }
+            ClientIdentity::Client => node.of_client(principal.to_string()),
+            ClientIdentity::Forwarded | ClientIdentity::Local => node.clone(),
+        };
+        account.get_or_insert_with(find).clone()
+    }
+
+    /// Moves the connection to the node's account, after it was authorized to send a request of a node.
+    pub(crate) fn mark_as_node(&self, node: &Account) {
+        self.state.lock().account = Some(node.clone());
     }
 
     /// Returns true if the client's credentials have expired.
@@ -250,6 +272,7 @@ impl Session {
                     state.sasl = SaslState::Done { mechanism, at: now };
                     state.expires_at = lifetime.and_then(|lifetime| now.checked_add(lifetime));
                     state.principal = Arc::new(principal);
+                    state.account.take_if(|_| previous.is_none());
                     return Ok(SaslReply { message, lifetime });
                 }
                 let Principal { kind, name, .. } = &*state.principal;

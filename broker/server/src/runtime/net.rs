@@ -17,7 +17,7 @@ mod stream;
 pub(crate) use kernel::{TcpStream, first_byte, lookup_host, peer_closed, poll_send_file, prepare};
 #[cfg(not(feature = "simulation"))]
 pub(crate) use listener::{TcpListener, listen};
-pub(crate) use options::{SocketOptions, replica_receive_buffer_bytes};
+pub(crate) use options::{SocketOptions, UNSENT_BYTES_MAX, replica_receive_buffer_bytes};
 #[cfg(feature = "simulation")]
 pub(crate) use simulated::{
     TcpListener, TcpStream, first_byte, listen, lookup_host, peer_closed, poll_send_file, prepare,

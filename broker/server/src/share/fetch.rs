@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Shares;
 use super::leader::LeaderSharePartition;
+use crate::memory::Account;
 use crate::object_storage::tiering::{Loading, RemoteRead};
 use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
 
@@ -31,6 +32,7 @@ const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The parameters of a share fetch.
 pub(crate) struct Fetch {
     pub(crate) session: SessionKey,
+    pub(crate) account: Account,
     pub(crate) settings: ShareSettings,
     pub(crate) demand: AcquireRequest,
     pub(crate) bytes_min: usize,
@@ -50,11 +52,12 @@ type Results = Vec<(TopicPartition, Result<Delivery, ErrorCode>)>;
 impl Shares {
     /// Waits until a partition has records or an error, or until the deadline. Returns the results of those partitions.
     /// A load of tiered records can extend the wait to `remote.fetch.max.wait.ms`.
-    /// The caller must keep polling the future, because it holds a lock during each read.
     pub(crate) async fn fetch(self: &Arc<Self>, mut fetch: Fetch, partitions: &[TopicPartition]) -> Results {
         let (mut results, mut sources) = (Results::new(), Vec::new());
         for &partition in partitions {
-            match self.share_partition(ShareKey { group: fetch.session.group.clone(), partition }) {
+            match self
+                .share_partition(&fetch.account, ShareKey { group: fetch.session.group.clone(), partition })
+            {
                 Ok(share_partition) => sources.push(share_partition),
                 Err(code) => results.push((partition, Err(code))),
             }

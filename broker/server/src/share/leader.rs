@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Shares;
 use super::dead_letters::Writer;
+use crate::memory::Charge;
 use crate::object_storage::tiering::{Goal, Lookup, Lookups};
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::{Isolation, Partition, Progress};
@@ -142,7 +143,7 @@ impl LeaderSharePartition {
         now.led_since.is_some() && now.led_since == self.leadership.led_since && !now.has_failed
     }
 
-    pub(super) async fn run(self: Arc<Self>, shares: Arc<Shares>) {
+    pub(super) async fn run(self: Arc<Self>, shares: Arc<Shares>, _charge: Charge) {
         let mut progress = self.log.watch();
         let served = tokio::select! {
             biased;

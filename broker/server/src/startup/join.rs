@@ -13,12 +13,14 @@ use tokio_util::task::TaskTracker;
 
 use crate::broker::Broker;
 use crate::membership::controller_registration;
+use crate::memory::Purpose;
 use crate::object_storage::check_logs_are_local;
 use crate::object_storage::restore::seed;
 use crate::replica::partition::Watcher;
 use crate::replica::registry::wake_fetches_on_stalls;
 use crate::replication::fetcher::{FetcherContext, Followers};
 use crate::runtime::task;
+use crate::runtime::turn::Turn;
 
 impl Broker {
     /// Joins the cluster: registers the broker, recovers the partitions and waits until the broker is unfenced. Afterwards the
@@ -97,6 +99,8 @@ impl Broker {
     }
 
     fn maintain_coordinators(self: &Arc<Self>, stop: &CancellationToken) {
+        let count = stop.clone().run_until_cancelled_owned(count_producers(self.clone()));
+        task::spawn_essential("producer memory", async { _ = count.await });
         let (broker, stopped) = (self.clone(), stop.clone());
         task::spawn_essential("logs of share coordinators", async move {
             stopped.run_until_cancelled(broker.share_states.keep_pruning(&broker.config.properties)).await;
@@ -213,6 +217,21 @@ async fn expire_sessions(sessions: &Mutex<Sessions<Watcher>>) {
         while expire_one() {
             tokio::task::yield_now().await;
         }
+    }
+}
+
+/// Periodically releases the memory of expired producers, and charges the node for those that no client has caused here.
+async fn count_producers(broker: Arc<Broker>) {
+    const INTERVAL: Duration = Duration::from_secs(30);
+    let mut stored = broker.memory.charge(Purpose::Producers, 0);
+    loop {
+        let (mut bytes, mut turn) = (0, Turn::default());
+        for partition in broker.partitions.all() {
+            turn.step().await;
+            bytes += partition.recount_producers();
+        }
+        stored.resize(bytes);
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 

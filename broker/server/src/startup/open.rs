@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use anyhow::anyhow;
 use milena_core::clamp;
 use milena_core::config::broker::server;
+use milena_core::config::budget::ENTRY_BYTES;
 use milena_core::fetch_session::Sessions;
 use milena_storage::{Disk, LogDirLock};
 use milena_sync::Mutex;
@@ -17,6 +18,7 @@ use crate::coordinator::{self, Coordinators};
 use crate::disk_io::{DiskIo, limit_open_files};
 use crate::membership::failure_detector::FailureDetector;
 use crate::membership::lifecycle::Lifecycle;
+use crate::memory::{Account, Budget};
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::object_storage::RemoteStorage;
@@ -25,7 +27,6 @@ use crate::replica::registry::Partitions;
 use crate::replica::throttle::Throttles;
 use crate::replication::alter_partition::IsrChanges;
 use crate::request::LocalChannel;
-use crate::request::memory::{RequestMemory, ResponseMemory};
 use crate::request::quotas::Quotas;
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
@@ -33,12 +34,6 @@ use crate::rpc::topic_creations::TopicCreations;
 use crate::runtime::task;
 use crate::share::Shares;
 use crate::{quorum, transactions};
-
-/// Total memory limit for large in-flight requests.
-const REQUEST_MEMORY_BYTES: usize = 32 * 1024 * 1024;
-
-/// Total memory limit for unsent responses. Above it, the broker starts no further request.
-const RESPONSE_MEMORY_BYTES: usize = 64 * 1024 * 1024;
 
 impl Broker {
     /// Locks the log directories and starts the quorum. Afterwards the controller listeners can accept requests.
@@ -48,7 +43,7 @@ impl Broker {
         metrics: Metrics,
     ) -> anyhow::Result<Arc<Self>> {
         let bucket = config.open_bucket()?;
-        let disk_io = DiskIo::new(config.log_dirs.iter().chain([&config.metadata_dir]));
+        let (memory, disk_io) = (Account::for_node(Budget::from(&config.properties)), disk_io(&config));
         let disk = limit_open_files(disk_io.monitor(disk, config.stall_timeout, metrics.sync_time.clone()));
         let log_dirs = lock_directories(&config, &*disk)?;
         let quorum = quorum::start(config.clone(), disk.clone(), disk_io.dir(&config.metadata_dir)).await?;
@@ -64,7 +59,7 @@ impl Broker {
             let channel = || BrokerChannel::new(local_broker(), quorum.clone(), &config);
             let controller =
                 ControllerChannel::new(local_controller(), quorum.leader(), quorum.history(), &config);
-            let context = coordinator_context(&config, &quorum, &partitions);
+            let context = coordinator_context(&config, &quorum, &partitions, &memory);
             Self {
                 forwarding: controller.with_separate_connection(),
                 controller,
@@ -102,10 +97,9 @@ impl Broker {
                 topic_creations: TopicCreations::default(),
                 quorum,
                 metrics,
-                request_memory: RequestMemory::new(REQUEST_MEMORY_BYTES),
-                response_memory: ResponseMemory::new(RESPONSE_MEMORY_BYTES),
                 connections: task::block_in_place(|| ConnectionTables::new(&config)),
-                fetch_sessions: Mutex::new(Sessions::new(session_slots(&config))),
+                fetch_sessions: Mutex::new(fetch_sessions(&config)),
+                memory,
                 config,
                 follower_panicked: CancellationToken::new(),
                 _log_dirs: log_dirs,
@@ -118,6 +112,7 @@ fn coordinator_context(
     config: &Config,
     quorum: &quorum::QuorumHandle,
     partitions: &Partitions,
+    memory: &Account,
 ) -> coordinator::CoordinatorContext {
     let images = quorum.clone();
     coordinator::CoordinatorContext {
@@ -125,6 +120,7 @@ fn coordinator_context(
         image: Arc::new(move || images.image()),
         applied: quorum.applied_ends(),
         partitions: partitions.clone(),
+        memory: memory.clone(),
     }
 }
 
@@ -154,7 +150,15 @@ fn lock_directories(config: &Config, disk: &dyn Disk) -> anyhow::Result<Vec<LogD
     Ok(locks?.into_iter().flatten().collect())
 }
 
-fn session_slots(config: &Config) -> usize {
+fn disk_io(config: &Config) -> DiskIo {
+    let disk_io = DiskIo::new(config.log_dirs.iter().chain([&config.metadata_dir]));
+    for dir in disk_io.all() {
+        dir.backlog.budget.get_or_init(|| Budget::from(&config.properties));
+    }
+    disk_io
+}
+
+fn fetch_sessions<W>(config: &Config) -> Sessions<W> {
     let slots = config.properties.int(&server::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
-    clamp::count(slots)
+    Sessions::new(clamp::count(slots), Budget::from(&config.properties).fetch_sessions() / ENTRY_BYTES)
 }

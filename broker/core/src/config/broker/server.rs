@@ -63,6 +63,8 @@ keys! {
     MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS "max.incremental.fetch.session.cache.slots" Int = Some("1000"), Valid::AtLeast(0), ReadOnly, Medium;
     /// Maximum number of partitions in a DescribeTopicPartitions response.
     MAX_REQUEST_PARTITION_SIZE_LIMIT "max.request.partition.size.limit" Int = Some("2000"), Valid::AtLeast(1), ReadOnly, Medium;
+    /// Memory of this process, from which it derives all its budgets. The default is the limit of its cgroup; -1 ignores that limit.
+    MEMORY_LIMIT_BYTES "memory.limit.bytes" Long = None, Valid::AtLeastOneOrNoLimit, ReadOnly, Medium internal;
     /// Java classes that report metrics.
     METRIC_REPORTERS "metric.reporters" List = Some("org.apache.kafka.common.metrics.JmxReporter"), Valid::Any, ClusterWide, Low;
     /// Samples kept for a metric.

@@ -59,6 +59,10 @@ pub(super) enum Change {
 }
 
 impl ModernRecord {
+    pub(in crate::group) fn lists_share_partitions(&self) -> bool {
+        matches!(self.change, Change::Shared(_))
+    }
+
     pub(in crate::group) fn is_tombstone(&self) -> bool {
         use Change::{Current, Epoch, OldMetadata, Pattern, Shared, Subscription, Target, TargetEpoch};
         matches!(self.change, Epoch(None) | OldMetadata(None) | TargetEpoch(None) | Shared(None))

@@ -46,6 +46,10 @@ pub(in crate::group) struct TopologyDescriptions {
 }
 
 impl TopologyDescriptions {
+    pub(in crate::group) fn size_bytes(&self, group: &str) -> usize {
+        self.by_group.get(group).map_or(0, Bytes::len)
+    }
+
     /// Returns true if the group has no description, and the member runs the group's topology.
     pub(super) fn needs_description(&self, group: &StreamsGroup, member: &Member) -> bool {
         (0..=member.metadata.topology_epoch).contains(&topology_epoch(group))

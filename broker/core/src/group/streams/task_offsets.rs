@@ -12,10 +12,11 @@ use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest as Request, TaskOffset,
 };
 
-use super::StreamsGroup;
 use super::tasks::TaskId;
+use super::{StreamsGroup, TransientState};
 use crate::controller::Rejection;
 use crate::group::member::owned;
+use crate::group::memory::TASK_OFFSET_BYTES;
 use crate::group::settings::{SUBTOPOLOGY_ID_BYTES_MAX, TASK_OFFSETS_MAX, TASKS_MAX};
 
 /// Sorted by task, without duplicates.
@@ -39,6 +40,14 @@ pub(super) struct TaskOffsets {
     by_member: OrdMap<ByteString, MemberOffsets>,
     /// The total length of all lists.
     count: usize,
+}
+
+impl TransientState {
+    /// Estimates the memory of the task offsets of one member, or of all.
+    pub(in crate::group) fn memory_bytes(&self, member: Option<&ByteString>) -> usize {
+        member.map_or(self.task_offsets.count, |member| self.task_offsets.of(member).count())
+            * TASK_OFFSET_BYTES
+    }
 }
 
 impl TaskOffsets {

@@ -200,13 +200,9 @@ impl Guard for DescribeTransactionsRequest {
     }
 }
 
+/// The handler omits the hidden ids, before it applies the pattern.
 impl Guard for ListTransactionsRequest {
-    fn guard(&mut self, access: &Access) -> GuardOutcome<ListTransactionsResponse> {
-        let access = access.clone();
-        GuardOutcome::then(move |response: &mut ListTransactionsResponse| {
-            response.transaction_states.retain(|state| {
-                access.is_allowed(Operation::Describe, Kind::TransactionalId, &state.transactional_id)
-            });
-        })
+    fn guard(&mut self, _: &Access) -> GuardOutcome<ListTransactionsResponse> {
+        GuardOutcome::Proceed(None)
     }
 }

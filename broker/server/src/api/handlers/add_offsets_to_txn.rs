@@ -42,5 +42,5 @@ async fn add(
         partitions: [(OFFSETS_TOPIC.into(), partition.0)].into(),
         version: 0,
     };
-    transactions::add(broker, add).await
+    transactions::add(broker, broker.account(context), add).await
 }

@@ -118,7 +118,7 @@ async fn add_or_verify(
             Err(code) => code,
         }
     } else {
-        transactions::add(broker, request).await.err().unwrap_or_default()
+        transactions::add(broker, broker.account(context), request).await.err().unwrap_or_default()
     };
     let code = if context.version < 2 { transactions::for_older_clients(code) } else { code };
     partitions.into_iter().map(|partition| (partition, code)).collect()

@@ -12,11 +12,13 @@ use milena_protocol::messages::alter_share_group_offsets::{
 };
 use milena_protocol::{ErrorCode, Offset, PartitionIndex};
 
-use crate::api::handlers::modern_groups::{UNKNOWN_PARTITION, call_coordinator, initialize, rejected};
+use crate::api::handlers::modern_groups::{
+    UNKNOWN_PARTITION, call_coordinator, check_enabled, initialize, rejected,
+};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
+pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     let (image, group, mut starts, mut responses) =
         (broker.image(), request.group_id, Vec::new(), Vec::new());
     for requested in request.topics {
@@ -43,8 +45,8 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
         });
     }
     let altered = async {
-        let work =
-            call_coordinator(broker, ModernType::Share, &group, AlterStarts(group.clone(), starts)).await?;
+        check_enabled(broker, ModernType::Share)?;
+        let work = call_coordinator(broker, context, &group, AlterStarts(group.clone(), starts)).await?;
         initialize(broker, &group, work).await
     };
     match altered.await {

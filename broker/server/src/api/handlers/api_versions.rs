@@ -27,8 +27,8 @@ use milena_protocol::{ErrorCode, NodeId, Request};
 
 use crate::api::dispatch;
 use crate::broker::Broker;
+use crate::request::RequestContext;
 use crate::request::session::AuthState;
-use crate::request::{Origin, RequestContext};
 
 /// Maximum length of the client software name and version.
 const SOFTWARE_NAME_CHARS_MAX: usize = 1024;
@@ -98,7 +98,7 @@ fn check(broker: &Broker, context: &RequestContext, request: &ApiVersionsRequest
 }
 
 /// Returns the response to an unsupported version. The caller must encode it as version 0.
-pub(crate) fn unknown_version(_origin: &Origin) -> ApiVersionsResponse {
+pub(crate) fn unknown_version() -> ApiVersionsResponse {
     let api_versions = dispatch::advertised().into_iter().find(|api| api.key == ApiVersionsRequest::KEY);
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -19,9 +19,10 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use crate::api::authorize::Access;
 use crate::api::handlers::modern_groups::{self, rejected};
+use crate::api::patterns;
 use crate::broker::Broker;
+use crate::logging::truncated;
 use crate::request::RequestContext;
-use crate::runtime::task::spawn_blocking;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     heartbeat(broker, context, request).await.unwrap_or_else(|rejection| rejected!(Response, rejection))
@@ -36,7 +37,7 @@ async fn heartbeat(
         request.member_id = base64(Uuid::new_v4()).into();
     }
     if let Some(pattern) = request.subscribed_topic_regex.as_ref().filter(|pattern| !pattern.is_empty()) {
-        compile_pattern(pattern).map_err(|reason| {
+        broker.account(context).run_expensive(|| compile_pattern(pattern)).await.map_err(|reason| {
             let message =
                 format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {reason}.");
             Rejection::new(ErrorCode::InvalidRegularExpression, message)
@@ -63,20 +64,28 @@ async fn heartbeat(
 /// as unresolved, so a later heartbeat tries again.
 async fn resolve(broker: &Broker, context: &RequestContext, group: ByteString, pattern: ByteString) {
     let (image, access) = (broker.image(), Access::for_request(broker, context, "ConsumerGroupHeartbeat"));
-    let resolved = spawn_blocking(move || {
-        let expression = compile_pattern(&pattern);
-        let is_match = |name: &ByteString| {
-            expression.as_ref().is_ok_and(|expression| expression.is_match(name))
-                && access
-                    .as_ref()
-                    .is_none_or(|access| access.is_allowed(Operation::Describe, Kind::Topic, name))
-        };
-        let topics = image.topics().map(|topic| topic.name.clone()).filter(is_match).collect();
-        ResolvedPattern { group, pattern, topics, version: image.next_offset() }
-    });
-    if let Ok(resolved) = resolved.await
-        && let Err(code) = broker.coordinators.call(&resolved.group.clone(), resolved).await
-    {
+    let may_describe = |name: &&ByteString| {
+        access.as_ref().is_none_or(|it| it.is_allowed(Operation::Describe, Kind::Topic, name))
+    };
+    let find = || {
+        let names = image.topics().map(|topic| &topic.name).filter(may_describe).collect();
+        // A stored pattern that this version rejects matches no topic.
+        patterns::matching(&pattern, names).or_else(|| compile_pattern(&pattern).err().map(|_| [].into()))
+    };
+    let account = broker.account(context);
+    let Some(topics) = account.run_expensive(find).await else {
+        return tracing::warn!(
+            group = truncated(&group),
+            "the regular expression of a subscription is too slow"
+        );
+    };
+    let resolved = ResolvedPattern {
+        group: group.clone(),
+        pattern,
+        topics: topics.into_iter().collect(),
+        version: image.next_offset(),
+    };
+    if let Err(code) = broker.coordinators.call_for(account, &group, resolved).await {
         tracing::debug!(%code, "cannot store the topics that match a regular expression");
     }
 }

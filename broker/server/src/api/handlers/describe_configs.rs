@@ -8,7 +8,7 @@
 //! - Passwords are marked as sensitive, and their values are null.
 //! - Mirror keys are listed only for the resource that has them. Those of a topic are marked as read-only, so that tools such as
 //!   MirrorMaker do not copy them to other topics.
-//! - A response contains at most [`ENTRIES_MAX`] configs. Further resources get POLICY_VIOLATION. This is a deliberate
+//! - The memory budget limits the configs of a response. Further resources get POLICY_VIOLATION. This is a deliberate
 //!   difference: Apache Kafka has no limit, although a response can be a hundred times larger than its request.
 //! - A broker logger resource lists the effective level of each logger of this node.
 
@@ -31,8 +31,6 @@ use crate::broker::Broker;
 use crate::logging::levels;
 use crate::request::RequestContext;
 
-/// Maximum number of configs in one response. This is enough for 10,000 topics.
-const ENTRIES_MAX: usize = 400_000;
 /// The config source of a log level.
 const LOGGER_SOURCE: i8 = 6;
 /// Describes a mirror key that another version has stored. Its value may be a credential.
@@ -53,10 +51,11 @@ pub(crate) async fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = broker.image_at(&context.listener);
-    let mut entries_left = ENTRIES_MAX;
+    let entries_max = broker.memory.budget().described_configs();
+    let mut entries_left = entries_max;
     let describe = |resource: &DescribeConfigsResource| {
         let described = describe(broker, &image, &request, resource).and_then(|described| {
-            entries_left = entries_left.checked_sub(described.len()).ok_or_else(too_many)?;
+            entries_left = entries_left.checked_sub(described.len()).ok_or_else(|| too_many(entries_max))?;
             Ok(described)
         });
         let (configs, rejection) = match described {
@@ -94,8 +93,8 @@ fn reject_all(request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     DescribeConfigsResponse { results, ..Default::default() }
 }
 
-fn too_many() -> Rejection {
-    let message = format!("More than {ENTRIES_MAX} configurations in one response: request fewer resources.");
+fn too_many(max: usize) -> Rejection {
+    let message = format!("More than {max} configurations in one response: request fewer resources.");
     Rejection::new(ErrorCode::PolicyViolation, message)
 }
 

@@ -32,7 +32,7 @@ pub(crate) async fn handle(
         version: if context.version >= 5 { VERSION_WITH_EPOCHS } else { 0 },
         fresh: fresh_id,
     };
-    match transactions::producer(broker, &request.transactional_id, end).await {
+    match transactions::producer(broker, broker.account(context), &request.transactional_id, end).await {
         Ok(next) => EndTxnResponse {
             producer_id: next.id.0,
             producer_epoch: next.epoch.0,

@@ -18,7 +18,7 @@ use milena_protocol::{ErrorCode, Message as _, frames};
 use crate::api::dispatch;
 use crate::broker::Broker;
 use crate::request::session::Session;
-use crate::request::{Meter, Origin, PipelinePosition, RequestContext};
+use crate::request::{Handler as _, Meter, Origin, RequestContext};
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -55,8 +55,7 @@ async fn handle_inner_request(
     // client's connection instead.
     let meter = Meter::default();
     let origin = Origin { peer: SocketAddr::new(address, 0), listener, session, heartbeat_source, meter };
-    let response = dispatch::dispatch(broker, &origin, PipelinePosition::default(), frame)
-        .map_err(|_| ErrorCode::UnsupportedVersion)?;
+    let response = broker.clone().start(&origin, frame).map_err(|_| ErrorCode::UnsupportedVersion)?;
     let response = response.await.ok().flatten().ok_or(ErrorCode::UnknownServerError)?;
     let framed = response.into_bytes().map_err(|_| ErrorCode::UnknownServerError)?;
     Ok(framed.slice(size_of::<i32>()..))

@@ -2,7 +2,7 @@
 //!
 //! - The response is immediate in four cases: (1) `min_bytes` of records are available; (2) a known partition has an error; (3) a
 //!   read stops at the end of a segment, and more records follow; (4) `max_wait_ms` is zero. Otherwise the request waits for
-//!   appends, at most `max_wait_ms` and [`MAX_WAIT`]. An unknown partition does not affect the wait if the request also lists a
+//!   appends, at most `max_wait_ms` and five minutes. An unknown partition does not affect the wait if the request also lists a
 //!   known partition.
 //! - Only whole batches are returned. The first batch of the response may exceed `max_bytes` and `partition_max_bytes`, so that a
 //!   reader always makes progress. Records are never null. The broker's `fetch.max.bytes` also limits the response.
@@ -28,7 +28,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_core::acl::Operation;
 use milena_core::clamp;
@@ -58,8 +57,6 @@ mod wait;
 
 use preferred::Selector;
 
-/// Upper limit for the time that a request waits for records, regardless of `max_wait_ms`.
-pub(super) const MAX_WAIT: Duration = Duration::from_secs(5 * 60);
 const READ_COMMITTED: i8 = 1;
 const CONSUMER: i32 = -1;
 /// From this version on consumers may read from followers (KIP-392).
@@ -77,7 +74,7 @@ pub(crate) async fn handle(
         Ok(fetch) => fetch,
         Err(code) => return FetchResponse { error_code: code.code(), ..FetchResponse::default() },
     };
-    let wait = clamp::millis(request.max_wait_ms).min(MAX_WAIT);
+    let wait = clamp::millis(request.max_wait_ms).min(context.wait_max);
     let results = fetch.wait_for_records(wait).await;
     if let Err(throttle_time_ms) = broker.quotas.fetched(context, fetch.consumed_bytes(&results)) {
         let SessionResponse { error, session_id, .. } = fetch.postpone();
@@ -170,7 +167,8 @@ impl<'a> Fetch<'a> {
         let limit = match is_follower {
             true => usize::MAX,
             false => clamp::count(broker.config.properties.int(&server::FETCH_MAX_BYTES))
-                .min(broker.quotas.fetch_bytes_max(context)),
+                .min(broker.quotas.fetch_bytes_max(context))
+                .min(broker.memory.budget().fetch()),
         };
         let bytes_max = clamp::count(request.max_bytes).min(limit);
         let session::Started { mut session, watcher, has_idle } =

@@ -27,7 +27,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    match init(broker, request).await {
+    match init(broker, context, request).await {
         Ok(producer) => InitProducerIdResponse {
             producer_id: producer.id.0,
             producer_epoch: producer.epoch.0,
@@ -44,7 +44,11 @@ pub(crate) async fn handle(
     }
 }
 
-async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+async fn init(
+    broker: &Broker,
+    context: &RequestContext,
+    request: InitProducerIdRequest,
+) -> Result<Producer, ErrorCode> {
     if request.transactional_id.as_ref().is_some_and(|id| id.is_empty()) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -53,13 +57,14 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
         return Err(ErrorCode::InvalidRequest);
     }
     match request.transactional_id.clone() {
-        Some(id) => init_transactional(broker, id, &request).await,
+        Some(id) => init_transactional(broker, context, id, &request).await,
         None => Ok(Producer { id: transactions::fresh_id(broker).await?, epoch: ProducerEpoch(0) }),
     }
 }
 
 async fn init_transactional(
     broker: &Broker,
+    context: &RequestContext,
     id: ByteString,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
@@ -73,5 +78,5 @@ async fn init_transactional(
         fresh: fresh_id,
         level,
     };
-    transactions::producer(broker, &id, init).await
+    transactions::producer(broker, broker.account(context), &id, init).await
 }

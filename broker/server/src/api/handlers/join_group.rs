@@ -27,13 +27,14 @@ pub(crate) async fn handle(
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
     let (group, member) = (request.group_id.clone(), request.member_id.clone());
-    let result = match broker.coordinators.call(&group, join(context, request)).await {
-        Ok(result) => result,
-        Err(ErrorCode::CoordinatorLoadInProgress) => {
-            Err(JoinRejection { error: ErrorCode::NotCoordinator, member })
-        }
-        Err(error) => Err(JoinRejection { error, member }),
-    };
+    let result =
+        match broker.coordinators.call_for(broker.account(context), &group, join(context, request)).await {
+            Ok(result) => result,
+            Err(ErrorCode::CoordinatorLoadInProgress) => {
+                Err(JoinRejection { error: ErrorCode::NotCoordinator, member })
+            }
+            Err(error) => Err(JoinRejection { error, member }),
+        };
     match result {
         Ok(joined) => respond(joined),
         Err(JoinRejection { error, member }) => JoinGroupResponse {

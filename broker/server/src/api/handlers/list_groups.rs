@@ -15,11 +15,17 @@ use milena_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsRespon
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
+/// Maximum number of states and types in a request. Each is compared with every group.
+const FILTERS_MAX: usize = 64;
+
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
+    if request.states_filter.len() + request.types_filter.len() > FILTERS_MAX {
+        return ListGroupsResponse { error_code: ErrorCode::InvalidRequest.code(), ..Default::default() };
+    }
     let filter = ListFilter { states: request.states_filter, types: request.types_filter };
     let mut groups = Vec::new();
     for listed in broker.coordinators.call_all(&filter).await {

@@ -20,6 +20,8 @@ use milena_protocol::{ErrorCode, TopicId};
 
 use crate::api::handlers::authorized_operations;
 use crate::broker::Broker;
+use crate::coordinator::OVER_BUDGET;
+use crate::memory::{OverBudget, Purpose};
 use crate::request::RequestContext;
 
 /// Maximum number of concurrent share coordinator requests for one client request.
@@ -52,14 +54,17 @@ fn check_protocol(broker: &Broker, name: &str, feature: &str) -> Result<(), Reje
     Err(Rejection::new(ErrorCode::UnsupportedVersion, message))
 }
 
+/// Sends a request that can add state to a group.
 pub(super) async fn call_coordinator<T>(
     broker: &Broker,
-    kind: ModernType,
+    context: &RequestContext,
     group: &str,
     command: impl TypedRequest<Coordinator, Response = Result<T, Rejection>>,
 ) -> Result<T, Rejection> {
-    check_enabled(broker, kind)?;
-    broker.coordinators.call(group, command).await?
+    match broker.coordinators.call_for(broker.account(context), group, command).await {
+        Err(OVER_BUDGET) => Err(Rejection::new(OVER_BUDGET, OverBudget(Purpose::Coordinators).to_string())),
+        result => result?,
+    }
 }
 
 pub(super) async fn heartbeat(
@@ -70,7 +75,8 @@ pub(super) async fn heartbeat(
 ) -> Result<Membership, Rejection> {
     let (group, client_id, client_host) =
         (request.group_id.clone(), context.client_id.clone(), context.client_host());
-    call_coordinator(broker, kind, &group, MemberHeartbeat { kind, request, client_id, client_host }).await
+    check_enabled(broker, kind)?;
+    call_coordinator(broker, context, &group, MemberHeartbeat { kind, request, client_id, client_host }).await
 }
 
 /// Describes the groups. A group that is listed twice gets one result.
@@ -82,9 +88,14 @@ pub(super) async fn describe(
 ) -> Vec<DescribedGroup> {
     let (mut visited, mut groups) = (BTreeSet::new(), Vec::new());
     for group_id in ids.into_iter().filter(|id| visited.insert(id.clone())) {
-        let described = match group_id.is_empty() {
-            true => Err(ErrorCode::InvalidGroupId.into()),
-            false => call_coordinator(broker, kind, &group_id, DescribeModern(kind, group_id.clone())).await,
+        let described = match check_enabled(broker, kind) {
+            _ if group_id.is_empty() => Err(ErrorCode::InvalidGroupId.into()),
+            Ok(()) => {
+                let described =
+                    broker.coordinators.call(&group_id, DescribeModern(kind, group_id.clone())).await;
+                described.map_err(Rejection::from).flatten()
+            }
+            Err(rejection) => Err(rejection),
         };
         groups.push(match described {
             Ok(group) if with_operations => {

@@ -48,7 +48,8 @@ pub(crate) async fn handle(
         topics: known.clone(),
         transaction: None,
     };
-    let committed = broker.coordinators.call(&request.group_id, commit).await.flatten();
+    let committed =
+        broker.coordinators.call_for(broker.account(context), &request.group_id, commit).await.flatten();
     results.add_committed(&known, committed);
     results.into_response()
 }

@@ -10,7 +10,7 @@
 //! - From version 13, topics are identified by id (KIP-516). Version 8 reports the invalid records (KIP-467), and version 10
 //!   reports the new leader (KIP-951).
 //! - As in Kafka, only coordinators and the client id `__admin_client` may write to internal topics.
-//! - A mirrored topic returns POLICY_VIOLATION until it is promoted.
+//! - A mirrored topic returns POLICY_VIOLATION until it is promoted. So does a new producer that exceeds the memory budget.
 //! - The first batch of a transaction in a partition waits until the coordinator has verified it (see `verification`).
 //!   Transactional records without a transactional id get TRANSACTIONAL_ID_AUTHORIZATION_FAILED. All transactional batches of a
 //!   request must belong to one producer; otherwise the error is INVALID_PRODUCER_ID_MAPPING.
@@ -30,7 +30,9 @@ use milena_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
 };
-use milena_protocol::records::{BatchError, BatchHeader, Rejection, check_produced_form};
+use milena_protocol::records::{
+    BatchError, BatchHeader, CodecBudget, DECOMPRESSED_BYTES_MAX, Rejection, check_produced_form,
+};
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, Records, TopicId};
 use tokio::time::{Instant, timeout_at};
 
@@ -51,6 +53,8 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 const MISSING_TRANSACTIONAL_ID: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
 /// The first version that supports zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
+/// The codecs may process this many bytes of a request on an async worker. Further batches are validated as expensive work.
+const CHEAP_CODEC_BYTES_MAX: usize = 2 << 20;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -58,13 +62,11 @@ pub(crate) async fn handle(
     request: ProduceRequest,
 ) -> HandlerResult<ProduceResponse> {
     let (acks, timeout_ms) = (request.acks, request.timeout_ms);
-    let mut attempts = append_all(broker, context, &request);
+    let mut budget =
+        CodecBudget { batch_bytes_max: broker.memory.budget().frame(), bytes_left: CHEAP_CODEC_BYTES_MAX };
+    let mut attempts = append_all(broker, context, &request, &mut budget);
     if first_error(&attempts).is_some() {
-        let had_to_wait = context.position.wait_until_first().await;
-        let verifications = verification::verify_rejected(broker, context, &request, &attempts).await;
-        if had_to_wait || !verifications.is_empty() {
-            retry_rejected(broker, context, &request, &mut attempts, &verifications);
-        }
+        Box::pin(retry(broker, context, &request, &mut attempts, budget)).await;
     } else if allows_pipelining(&attempts) {
         context.position.start_next();
     }
@@ -99,30 +101,56 @@ struct TopicAttempt {
     partitions: Vec<PartitionAttempt>,
 }
 
-fn append_all(broker: &Broker, context: &RequestContext, request: &ProduceRequest) -> Vec<TopicAttempt> {
+fn append_all(
+    broker: &Broker,
+    context: &RequestContext,
+    request: &ProduceRequest,
+    budget: &mut CodecBudget,
+) -> Vec<TopicAttempt> {
     let (rejection, none) = (request_error(request), Verifications::new());
     let append_topic = |topic: &TopicProduceData| {
         let target = Target::new(topic, request.acks, broker, context, &none);
-        let partitions = topic.partition_data.iter().map(|data| target.append(data, rejection)).collect();
+        let partitions =
+            topic.partition_data.iter().map(|data| target.append(data, rejection, budget)).collect();
         TopicAttempt { name: target.name, id: target.id, partitions }
     };
     request.topic_data.iter().map(append_topic).collect()
 }
 
-/// Retries the appends that were rejected.
+/// Tries the rejected batches again if earlier requests, a verification or a larger budget can change the result.
+async fn retry(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: &ProduceRequest,
+    attempts: &mut [TopicAttempt],
+    mut budget: CodecBudget,
+) {
+    let had_to_wait = context.position.wait_until_first().await;
+    let verifications = verification::verify_rejected(broker, context, request, attempts).await;
+    if had_to_wait || !verifications.is_empty() {
+        retry_rejected(broker, context, request, attempts, &verifications, &mut budget);
+    }
+    if budget.bytes_left == 0 {
+        budget.bytes_left = DECOMPRESSED_BYTES_MAX;
+        let append = || retry_rejected(broker, context, request, attempts, &verifications, &mut budget);
+        broker.account(context).run_expensive(append).await;
+    }
+}
+
 fn retry_rejected(
     broker: &Broker,
     context: &RequestContext,
     request: &ProduceRequest,
     topic_attempt: &mut [TopicAttempt],
     verifications: &Verifications,
+    budget: &mut CodecBudget,
 ) {
     let rejection = request_error(request);
     for (topic, topic_attempt) in request.topic_data.iter().zip(topic_attempt) {
         let target = Target::new(topic, request.acks, broker, context, verifications);
         let partitions = topic.partition_data.iter().zip(&mut topic_attempt.partitions);
         for (data, topic_attempt) in partitions.filter(|(_, topic_attempt)| topic_attempt.result.is_err()) {
-            *topic_attempt = target.append(data, rejection);
+            *topic_attempt = target.append(data, rejection, budget);
         }
     }
 }
@@ -191,7 +219,12 @@ impl<'a> Target<'a> {
         Self { broker, context, id: TopicId(topic.topic_id), name: topic.name.clone(), terms, verifications }
     }
 
-    fn append(&self, data: &PartitionProduceData, request_error: Option<ErrorCode>) -> PartitionAttempt {
+    fn append(
+        &self,
+        data: &PartitionProduceData,
+        request_error: Option<ErrorCode>,
+        budget: &mut CodecBudget,
+    ) -> PartitionAttempt {
         let index = data.index;
         let reject = |rejection| PartitionAttempt {
             index,
@@ -223,7 +256,15 @@ impl<'a> Target<'a> {
             let form = check_produced_form(records, self.terms.zstd_allowed);
             return reject(form.err().unwrap_or(Rejection::new(code, "")));
         }
-        let result = self.terms(&partition, data).and_then(|terms| partition.queue_produced(records, terms));
+        if let Some(Ok(header)) = header(data)
+            && header.has_producer_id()
+            && let Err(error) =
+                partition.admit_producer(header.producer_id, || self.broker.account(self.context))
+        {
+            return reject(Rejection::new(ErrorCode::PolicyViolation, error.to_string()));
+        }
+        let result =
+            self.terms(&partition, data).and_then(|terms| partition.queue_produced(records, terms, budget));
         let (pending, result) = match result {
             Ok(pending) => (Some(pending), Ok(())),
             Err(rejection) => (None, Err(rejection)),

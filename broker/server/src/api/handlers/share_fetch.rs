@@ -23,7 +23,6 @@ use milena_protocol::{ByteString, ErrorCode, PartitionIndex, TopicId};
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::authorize::Access;
-use crate::api::handlers::fetch::MAX_WAIT;
 use crate::api::handlers::modern_groups::{check_enabled, rejected};
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -68,6 +67,11 @@ async fn share_fetch(
         .flat_map(|topic| topic_partitions(topic.topic_id, &topic.partitions));
     let added: Partitions = acknowledgements.keys().copied().collect();
     let mut partitions = broker.shares.partitions(&session, &added, &forgotten.collect())?;
+    if let Err(error) = broker.shares.charge_session(&fetch.account, &session, partitions.len()) {
+        broker.shares.close(&session);
+        sleep_until(fetch.deadline).await;
+        return Err(Rejection::new(ErrorCode::ShareSessionLimitReached, error.to_string()));
+    }
     if epoch == CLOSING_EPOCH || request.is_renew_ack {
         partitions.clear();
     }
@@ -126,9 +130,10 @@ fn build_fetch(broker: &Broker, context: &RequestContext, request: &Request, ses
             batch_size: request.batch_size.into(),
         },
         session,
+        account: broker.account(context),
         bytes_min: clamp::count(request.min_bytes),
-        bytes_max: bytes_max.min(broker.quotas.fetch_bytes_max(context)),
-        deadline: Instant::now() + clamp::millis(request.max_wait_ms).min(MAX_WAIT),
+        bytes_max: bytes_max.min(broker.quotas.fetch_bytes_max(context)).min(broker.memory.budget().fetch()),
+        deadline: Instant::now() + clamp::millis(request.max_wait_ms).min(context.wait_max),
     }
 }
 

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use crate::api::authorize::Access;
 use crate::api::handlers::create_topics::{Creator, create_on_controller};
-use crate::api::handlers::modern_groups::{check_streams_enabled, rejected};
+use crate::api::handlers::modern_groups::{call_coordinator, check_streams_enabled, rejected};
 use crate::api::topology_topics;
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -70,7 +70,7 @@ async fn heartbeat(
         client_host: context.client_host(),
     };
     let StreamsMembership { mut response, missing_topics } =
-        broker.coordinators.call(&group, command).await??;
+        call_coordinator(broker, context, &group, command).await?;
     if !missing_topics.is_empty()
         && let Err(error) = start_creation(broker, context, missing_topics)
     {

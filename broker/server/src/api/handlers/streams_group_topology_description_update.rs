@@ -14,12 +14,12 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ErrorCode, ExtendedErrorCode};
 
-use crate::api::handlers::modern_groups::{check_streams_enabled, rejected};
+use crate::api::handlers::modern_groups::{call_coordinator, check_streams_enabled, rejected};
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
-pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
-    match store(broker, request).await {
+pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    match store(broker, context, request).await {
         Ok(()) => Response::default(),
         Err(rejection) if rejection.code == ErrorCode::PolicyViolation => Response {
             error_code: ExtendedErrorCode::StreamsTopologyDescriptionUpdateFailed.code(),
@@ -29,8 +29,8 @@ pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, requ
     }
 }
 
-async fn store(broker: &Broker, request: Request) -> Result<(), Rejection> {
+async fn store(broker: &Broker, context: &RequestContext, request: Request) -> Result<(), Rejection> {
     check_streams_enabled(broker)?;
     let group = request.group_id.clone();
-    broker.coordinators.call(&group, StoreDescription(request)).await?
+    call_coordinator(broker, context, &group, StoreDescription(request)).await
 }

@@ -25,7 +25,7 @@ pub(crate) async fn handle(
         return error_response(ErrorCode::InconsistentGroupProtocol);
     }
     let group = request.group_id.clone();
-    match broker.coordinators.call(&group, sync(request)).await.flatten() {
+    match broker.coordinators.call_for(broker.account(context), &group, sync(request)).await.flatten() {
         Ok(synced) => SyncGroupResponse {
             protocol_type: synced.protocol_type,
             protocol_name: synced.protocol,

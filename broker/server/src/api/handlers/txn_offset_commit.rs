@@ -79,7 +79,11 @@ async fn commit(
             guard,
         }),
     };
-    broker.coordinators.call_at(partition, commit).await.flatten()
+    broker
+        .coordinators
+        .call_for(broker.account(context), &commit.caller.group.clone(), commit)
+        .await
+        .flatten()
 }
 
 /// Verifies that the partition is in the transaction. Returns the verification guard for the append.
@@ -94,6 +98,7 @@ async fn guard(
     let producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let adds = context.version >= ADDS_VERSION;
+    hosted.admit_producer(producer.id, || broker.account(context)).map_err(|_| ErrorCode::PolicyViolation)?;
     // No verification is needed if the transaction is already open in this partition.
     let guard = match hosted.guard((producer.id, producer.epoch), -1, adds) {
         Ok(Some(guard)) => guard,

@@ -31,6 +31,7 @@ impl Node {
         let published = Arc::new(ArcSwap::from_pointee(newest.clone()));
         let (images, applied) = (published.clone(), watch::Sender::default());
         let context = CoordinatorContext {
+            memory: Account::default(),
             node_id: NodeId(1),
             image: Arc::new(move || images.load_full()),
             applied: applied.subscribe(),

@@ -52,6 +52,7 @@ async fn offsets_of_a_deleted_topic_are_removed_within_the_batch_size_limit() {
 
 fn transaction_terms(machine: TransactionSettings) -> TaskContext<Transactions> {
     TaskContext {
+        memory: Account::default(),
         settings: Settings { machine, commit_timeout: DEADLINE, compression: Compression::None },
         effects: Arc::new(|_: Effect, _: CancellationToken| {}),
         image: Arc::new(Arc::default),
@@ -96,6 +97,7 @@ async fn removal_of_a_deleted_topic_is_retried_after_a_rejected_append() {
     let image = mk_image_of("t", 1);
     let topic = image.topic("t").unwrap().clone();
     let context = CoordinatorContext {
+        memory: Account::default(),
         node_id: NodeId(1),
         image: Arc::new(Arc::default),
         applied: watch::channel(Offset::ZERO).1,
@@ -136,6 +138,7 @@ async fn timeouts_do_not_accumulate_while_the_log_cannot_commit() {
     let (effects, turns) = (Arc::new(AtomicUsize::new(0)), watch::Sender::new(0));
     let (effect_count, turn_count) = (effects.clone(), turns.clone());
     let context = TaskContext {
+        memory: Account::default(),
         effects: Arc::new(move |_: Effect, _: CancellationToken| {
             effect_count.fetch_add(1, Ordering::Relaxed);
         }),

@@ -1,4 +1,4 @@
-//! Metrics that are read at scrape time: the broker state, the metadata, and the memory of requests in flight.
+//! Metrics that are read at scrape time: the broker state and the metadata.
 
 use std::fmt;
 use std::time::UNIX_EPOCH;
@@ -13,9 +13,6 @@ use crate::quorum::{self, QuorumLeader};
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
     page.gauge(STATE, kafka_state(broker.map(Broker::state).unwrap_or_default()))?;
-    page.gauge(IN_FLIGHT, broker.map_or(0, |broker| number(broker.request_memory.held_bytes())))?;
-    let responses = broker.map_or(0, |broker| number(broker.response_memory.used_bytes()));
-    page.gauge(RESPONSES, responses)?;
     page.counter(AUDIT_LOST, broker.map_or(0, |broker| broker.config.audit.lost_lines()))?;
     write_snapshot(broker, page)?;
     write_quorum(&broker.map(|broker| broker.quorum.leader().borrow().clone()).unwrap_or_default(), page)?;
@@ -70,7 +67,7 @@ fn write_metadata(image: &MetadataImage, page: &mut Page<'_>) -> fmt::Result {
     page.gauge(LAGGING, number(counts.under_replicated))
 }
 
-fn number(number: usize) -> i64 {
+pub(super) fn number(number: usize) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
@@ -82,10 +79,6 @@ const STATE: Family = family(
 const LEADER: Family = family("milena_quorum_leader", "Node that leads the metadata quorum, -1 if unknown");
 const EPOCH: Family = family("milena_quorum_epoch", "Epoch of the metadata quorum");
 const ACTIVE: Family = family("milena_active_controller", "1 if this process is the active controller");
-const IN_FLIGHT: Family =
-    family("milena_requests_in_flight_bytes", "Memory held by large requests that have no response yet");
-const RESPONSES: Family =
-    family("milena_responses_in_flight_bytes", "Memory that finished responses hold until they are sent");
 const OFFSET: Family =
     family("milena_metadata_offset", "Offset of the last metadata record that this node has applied");
 const VERSION: Family = family("milena_metadata_version", "Finalized level of metadata.version");

@@ -7,7 +7,7 @@ use milena_core::clamp;
 use milena_core::config::Properties;
 use milena_core::config::broker::security;
 use milena_protocol::Request as _;
-use milena_protocol::frames::{self, RequestFrame};
+use milena_protocol::frames::RequestFrame;
 use milena_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use crate::broker::Broker;
@@ -46,7 +46,7 @@ pub(super) fn admit(broker: &Broker, origin: &Origin, frame: Bytes) -> Result<Re
         let key = SaslAuthenticateRequest::KEY;
         return Ok(RequestFrame { key, version: 0, correlation_id: 0, client_id: None, body: frame });
     }
-    let request = frames::parse_request(frame);
+    let request = super::read::parse_request(&frame);
     let request = request.map_err(|error| match auth_state {
         AuthState::Ready => Close::with_reason(error.to_string()),
         _ => Close::with_reason(format!("the client does not use SASL: {error}")),

@@ -1,35 +1,34 @@
 //! The requests of a connection whose responses have not been sent. Only the oldest one is polled.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use milena_protocol::Encoder;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::memory::{Account, Charge, Purpose};
 use crate::metrics::Timing;
-use crate::request::memory::{RequestPermit, ResponseMemory, ResponsePermit};
 use crate::request::{Close, Overlap, ResponseFuture};
 use crate::runtime::task;
 
 /// A request whose response has not been sent yet.
 pub(super) struct InFlight {
     pub(super) timing: Timing,
+    pub(super) is_produce: bool,
     /// The requests that may start before this one has completed.
     pub(super) overlap: Option<Overlap>,
     pub(super) response: ResponseFuture,
     pub(super) done: Option<Result<Option<Outgoing>, Close>>,
-    pub(super) _memory: RequestPermit,
 }
 
 /// A finished response.
 pub(super) struct Outgoing {
     pub(super) response: Encoder,
-    pub(super) charge: ResponsePermit,
+    pub(super) charge: Charge,
 }
 
 impl Outgoing {
-    fn new(memory: &Arc<ResponseMemory>, response: Encoder) -> Self {
-        Self { charge: memory.charge(response.bytes_in_memory()), response }
+    fn new(account: &Account, response: Encoder) -> Self {
+        Self { charge: account.charge(Purpose::Responses, response.bytes_in_memory()), response }
     }
 }
 
@@ -52,9 +51,9 @@ pub(super) struct Completed {
 
 pub(super) fn outgoing(
     result: Result<Option<Encoder>, Close>,
-    memory: &Arc<ResponseMemory>,
+    account: &Account,
 ) -> Result<Option<Outgoing>, Close> {
-    result.map(|response| response.map(|response| Outgoing::new(memory, response)))
+    result.map(|response| response.map(|response| Outgoing::new(account, response)))
 }
 
 /// Continues a handler in its own task, which ends with the connection.
@@ -64,21 +63,18 @@ pub(super) fn spawn(response: ResponseFuture) -> ResponseFuture {
 }
 
 /// Waits for the response at the front of the queue. Never completes if the queue is empty. Cancel safe.
-pub(super) async fn front(in_flight: &mut VecDeque<InFlight>, memory: &Arc<ResponseMemory>) -> Completed {
-    match front_if_any(in_flight, memory).await {
+pub(super) async fn front(in_flight: &mut VecDeque<InFlight>, account: &Account) -> Completed {
+    match front_if_any(in_flight, account).await {
         Some(completed) => completed,
         None => std::future::pending().await,
     }
 }
 
-pub(super) async fn front_if_any(
-    in_flight: &mut VecDeque<InFlight>,
-    memory: &Arc<ResponseMemory>,
-) -> Option<Completed> {
+pub(super) async fn front_if_any(in_flight: &mut VecDeque<InFlight>, account: &Account) -> Option<Completed> {
     let first = in_flight.front_mut()?;
     let response = match first.done.take() {
         Some(done) => done,
-        None => outgoing((&mut first.response).await, memory),
+        None => outgoing((&mut first.response).await, account),
     };
     let mut timing = first.timing;
     timing.mark_completed();

@@ -21,6 +21,8 @@ pub(super) const ARRIVAL: IoLimits =
 /// The stricter limits that apply while other requests wait for memory.
 pub(super) const UNDER_PRESSURE: IoLimits =
     IoLimits { pause_max: Duration::from_secs(2), bytes_per_second_min: 128 * 1024 };
+/// The limits for a large response while responses hold twice their budget.
+pub(super) const OVER_BUDGET: IoLimits = IoLimits { pause_max: Duration::from_millis(20), ..UNDER_PRESSURE };
 
 /// The remaining time budget.
 #[derive(Debug)]

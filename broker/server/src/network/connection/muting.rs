@@ -12,10 +12,10 @@ impl Connection<'_> {
     /// Waits for the next event: the response to the oldest request is ready, `stop` is cancelled, or the throttle time ends.
     pub(super) async fn step_muted(&mut self, until: Instant, stop: &CancellationToken) -> Step {
         let mut quotas = self.broker.quotas.subscribe();
-        let Self { stream, in_flight, broker, origin, .. } = self;
+        let Self { stream, in_flight, account, origin, .. } = self;
         tokio::select! {
             biased;
-            response = front(in_flight, &broker.response_memory) => return Step::Respond(response),
+            response = front(in_flight, account) => return Step::Respond(response),
             () = stop.cancelled() => return Step::Stop,
             () = sleep_until(until) => {}
             _ = quotas.changed() => {}

@@ -16,15 +16,16 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use milena_protocol::{Encoder, FileSlice, Segment};
+use milena_protocol::{FileSlice, Segment};
 use milena_storage::disk::page_cache;
 use tokio::io::AsyncWrite;
 use tokio::time::{Instant, timeout};
 
-use super::io_budget::{IoLimits, IoTimeBudget, UNDER_PRESSURE};
+use super::in_flight::Outgoing;
+use super::io_budget::{IoLimits, IoTimeBudget, OVER_BUDGET, UNDER_PRESSURE};
 use crate::disk_io::DiskIo;
-use crate::request::memory::ResponseMemory;
-use crate::runtime::net::{Stream, TcpStream, poll_send_file};
+use crate::memory::{Charge, Purpose};
+use crate::runtime::net::{Stream, TcpStream, UNSENT_BYTES_MAX, poll_send_file};
 
 /// Maximum number of byte segments in one `writev` call.
 const SLICES_PER_WRITE_MAX: usize = 64;
@@ -49,19 +50,34 @@ const TEST_AGE_MAX: Duration = Duration::from_millis(20);
 /// Under memory pressure, stricter write timeouts apply only to connections whose responses hold more than this many bytes.
 const EXEMPT_BYTES_MAX: usize = 16 * 1024;
 
+/// The part of a response that is in the socket or in a copy at one time.
+const TRANSFER_BYTES_MAX: usize = UNSENT_BYTES_MAX as usize + 2 * CACHED_BYTES_MAX as usize;
+
 /// Limits how long a peer may take to read a response.
-pub(super) struct WriteTimeouts<'a> {
+struct WriteTimeouts<'a> {
     budget: IoTimeBudget,
     limits: IoLimits,
-    /// The memory pool to check for pressure. `None` if this connection holds too little memory to matter.
-    memory: Option<&'a ResponseMemory>,
+    /// The memory of the response, and that of its transfer from files.
+    charges: [&'a Charge; 2],
 }
 
 impl<'a> WriteTimeouts<'a> {
-    /// Creates the timeouts for a connection whose responses hold `held_bytes`. `limits` apply while there is no memory pressure.
-    pub(super) fn new(limits: IoLimits, memory: &'a ResponseMemory, held_bytes: usize) -> Self {
-        let memory = (held_bytes > EXEMPT_BYTES_MAX).then_some(memory);
-        Self { budget: IoTimeBudget::new(limits), limits, memory }
+    /// `limits` apply while no other request waits for the memory.
+    fn new(limits: IoLimits, charges: [&'a Charge; 2]) -> Self {
+        Self { budget: IoTimeBudget::new(limits), limits, charges }
+    }
+
+    fn current_limits(&self) -> IoLimits {
+        let [response, transfer] = self.charges;
+        let (account, is_large) = (&response.account, response.bytes() > EXEMPT_BYTES_MAX);
+        let pool = account.pool(Purpose::Responses);
+        let is_limited = is_large && account.budget().limit().is_some() && !account.is_node();
+        // Many requests can start before the first response is charged.
+        if is_limited && response.is_scarce() && pool.used() > 2 * pool.limit + response.bytes() {
+            return OVER_BUDGET;
+        }
+        let is_awaited = is_large && response.is_awaited() || !transfer.is_empty() && transfer.is_awaited();
+        if is_awaited { UNDER_PRESSURE } else { self.limits }
     }
 
     /// Performs one write within the time budget. Returns the number of bytes written.
@@ -70,8 +86,7 @@ impl<'a> WriteTimeouts<'a> {
         mut write: impl FnMut(&mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> io::Result<usize> {
         loop {
-            let is_under_pressure = self.memory.is_some_and(ResponseMemory::is_full);
-            let limits = if is_under_pressure { UNDER_PRESSURE } else { self.limits };
+            let limits = self.current_limits();
             let Some(wait) = self.budget.wait(limits) else {
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, "peer does not read its responses"));
             };
@@ -89,10 +104,16 @@ impl<'a> WriteTimeouts<'a> {
 /// Writes all of `response` and returns the number of bytes written.
 pub(super) async fn response(
     stream: &mut Stream,
-    response: Encoder,
+    Outgoing { response, charge }: Outgoing,
     disks: &DiskIo,
-    mut timeouts: WriteTimeouts<'_>,
+    limits: IoLimits,
 ) -> io::Result<usize> {
+    let (mut transfer, file_bytes) =
+        (charge.account.charge(Purpose::Transfers, 0), response.len() - charge.bytes());
+    if file_bytes > EXEMPT_BYTES_MAX {
+        transfer.grow(file_bytes.min(TRANSFER_BYTES_MAX)).await;
+    }
+    let mut timeouts = WriteTimeouts::new(limits, [&charge, &transfer]);
     let (mut written, mut copied) = (0, 0);
     let mut run = VecDeque::new();
     for segment in response.into_segments() {
@@ -219,12 +240,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::memory::Account;
 
     const RELAXED: IoLimits = IoLimits { pause_max: Duration::from_secs(600), bytes_per_second_min: 1 };
 
     /// Runs a write that never makes progress. Returns the elapsed time if it fails within the test's time limit.
-    async fn stalled(memory: &Arc<ResponseMemory>, held_bytes: usize) -> Option<Duration> {
-        let mut timeouts = WriteTimeouts::new(RELAXED, memory, held_bytes);
+    async fn stalled(account: &Account, held_bytes: usize) -> Option<Duration> {
+        let charges = [account.charge(Purpose::Responses, held_bytes), account.charge(Purpose::Transfers, 0)];
+        let mut timeouts = WriteTimeouts::new(RELAXED, charges.each_ref());
         let started = Instant::now();
         let end =
             timeout(UNDER_PRESSURE.pause_max + Duration::from_millis(500), timeouts.step(|_| Poll::Pending))
@@ -248,8 +271,8 @@ mod tests {
         let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let send = async {
             let mut stream = Stream::Plain(listener.accept().await.unwrap().0);
-            let (memory, disks) = (ResponseMemory::new(100_000), DiskIo::default());
-            let mut timeouts = WriteTimeouts::new(RELAXED, &memory, 0);
+            let (none, disks) = (Account::default().charge(Purpose::Transfers, 0), DiskIo::default());
+            let mut timeouts = WriteTimeouts::new(RELAXED, [&none; 2]);
             let slice = FileSlice { file, position: 1, len: 2_999_999 };
             write_file(&mut stream, slice.clone(), &disks, &mut timeouts).await.unwrap();
             write_file(&mut stream, FileSlice { position: 3_000_000, ..slice }, &disks, &mut timeouts).await
@@ -263,8 +286,9 @@ mod tests {
 
     #[tokio::test]
     async fn slow_reader_is_disconnected_sooner_under_memory_pressure() {
-        let (full, free) = (ResponseMemory::new(100_000), ResponseMemory::new(100_001));
-        let _held = [&full, &free].map(|memory| memory.charge(100_000));
+        let [full, free] = [(); 2].map(|()| Account::default().of_client("a".to_owned()));
+        let mut waiting = Box::pin(full.wait_for_room(Purpose::Responses, 1 << 30, false));
+        assert!(futures::poll!(&mut waiting).is_pending());
         let (large, small, no_pressure) =
             tokio::join!(stalled(&full, 100_000), stalled(&full, EXEMPT_BYTES_MAX), stalled(&free, 100_000));
         assert!(large.is_some_and(|elapsed| elapsed >= UNDER_PRESSURE.pause_max));

@@ -47,8 +47,6 @@ use cursor::Tick;
 use leaders::Leaders;
 use upload::{Status, Store, Uploads};
 
-/// A journal ends when its batches reach this size. Each log directory may fill an equal share of it, plus one batch.
-const JOURNAL_BYTES_MAX: usize = 64 << 20;
 /// One in this many ticks is a full tick, which lists all partitions that the broker leads.
 const TICKS_PER_FULL: u64 = 20;
 /// A tick is *late* if it is delayed by more than this. It then skips the batches that chunks already contain.
@@ -131,7 +129,7 @@ impl Journals {
             }),
         };
         loop {
-            let (uploads, uploading) = Uploads::new(store.clone());
+            let (uploads, uploading) = Uploads::new(store.clone(), remote.budget().journal());
             let run = Run {
                 sources: self.sources.clone(),
                 remote: remote.clone(),
@@ -202,7 +200,7 @@ impl Run {
         let metadata = self.store_metadata(image.clone()).await?;
         loop {
             let room = self.uploads.reserve().await?;
-            let contents = self.leaders.copy(JOURNAL_BYTES_MAX).await?;
+            let contents = self.leaders.copy(self.uploads.journal_bytes_max).await?;
             let is_partial = contents.is_partial;
             let covered = contents.is_covered.then_some(contents.uncommitted_since.unwrap_or(tick.time));
             let decided = if is_partial { Vec::new() } else { std::mem::take(&mut decided) };

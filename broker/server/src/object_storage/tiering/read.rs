@@ -26,6 +26,7 @@ use milena_sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::config::LiveProperties;
+use crate::memory::Budget;
 use crate::metrics::ObjectStorageMetrics;
 use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::cache::{Cache, ChunkReader, Miss, blocks_of, damaged, pending};
@@ -53,7 +54,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn new(live: &LiveProperties, metrics: Arc<ObjectStorageMetrics>) -> Self {
-        let capacity_bytes = clamp::count(live.current().long(&tier::OBJECT_STORAGE_CACHE_BYTES));
+        let capacity_bytes = Budget::bucket_cache(&live.current());
         Self {
             cache: Arc::new(Cache::new(capacity_bytes, metrics)),
             throttle: Arc::new(Throttle::for_remote_reads(live)),

@@ -7,8 +7,8 @@ use milena_core::clamp;
 use milena_core::config::effective::{CompressionType, TopicConfig};
 use milena_core::partition::{AppendOrigin, AppendPlan, Marker, Replica, TransactionCheck};
 use milena_protocol::records::{
-    BatchHeader, Compression, RecordBatch, Rejection, TargetCompression, TimestampRule, ValidationRules,
-    validate_produced_with_limit,
+    BatchHeader, CodecBudget, Compression, RecordBatch, Rejection, TargetCompression, TimestampRule,
+    ValidationRules, validate_produced_within,
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_storage::AssignedBatch;
@@ -89,7 +89,8 @@ impl Partition {
         records: Bytes,
         options: ProduceOptions,
     ) -> Result<Appended, Rejection> {
-        self.append_produced(&self.validate(records, options)?).map_err(|code| Rejection::new(code, ""))
+        self.append_produced(&self.validate(records, options, &mut { CodecBudget::UNLIMITED })?)
+            .map_err(|code| Rejection::new(code, ""))
     }
 
     /// Validates a producer's records and queues their append. They are acknowledged once [`Partition::committed`] succeeds.
@@ -97,11 +98,16 @@ impl Partition {
         self: &Arc<Self>,
         records: Bytes,
         options: ProduceOptions,
+        budget: &mut CodecBudget,
     ) -> Result<PendingAppend, Rejection> {
         let queued = self
-            .validate(records, options)
+            .validate(records, options, budget)
             .and_then(|valid| self.queue_valid(valid).map_err(|code| Rejection::new(code, "")));
-        queued.inspect_err(|_| self.traffic.produced(false))
+        // After an empty budget, the caller tries again with a larger one.
+        if queued.is_err() && budget.bytes_left > 0 {
+            self.traffic.produced(false);
+        }
+        queued
     }
 
     fn queue_valid(self: &Arc<Self>, valid: ValidBatch) -> Result<PendingAppend, ErrorCode> {
@@ -129,13 +135,19 @@ impl Partition {
         result
     }
 
-    fn validate(&self, records: Bytes, options: ProduceOptions) -> Result<ValidBatch, Rejection> {
+    fn validate(
+        &self,
+        records: Bytes,
+        options: ProduceOptions,
+        budget: &mut CodecBudget,
+    ) -> Result<ValidBatch, Rejection> {
         let reject = |code: ErrorCode| Rejection::new(code, "");
         self.check_leader(LeaderEpoch::NONE).map_err(reject)?;
         self.check_writable()?;
         let (config, now) = (self.config.load(), now());
         let record_bytes_max = clamp::count(config.max_decompressed_message_bytes);
-        let valid = validate_produced_with_limit(records, &rules(&config, options), record_bytes_max, now)?;
+        let valid =
+            validate_produced_within(records, &rules(&config, options), record_bytes_max, budget, now)?;
         let batch = valid.batch();
         if batch.size_bytes() > usize::try_from(config.segment_bytes).unwrap_or(usize::MAX) {
             return Err(reject(ErrorCode::RecordListTooLarge));

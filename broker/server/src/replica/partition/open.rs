@@ -118,6 +118,7 @@ impl Partition {
             compaction: Compaction::default(),
             retention_limit: Default::default(),
             failures: Default::default(),
+            producer_charges: Default::default(),
             next_change: Default::default(),
             subscriptions: Mutex::default(),
         })

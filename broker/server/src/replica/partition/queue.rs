@@ -75,7 +75,7 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::records::{BatchBuilder, NewRecord};
+    use milena_protocol::records::{BatchBuilder, CodecBudget, NewRecord};
     use milena_protocol::{ErrorCode, ProducerEpoch, ProducerId};
     use milena_storage::MemDisk;
 
@@ -89,7 +89,7 @@ mod tests {
         let mut batch = BatchBuilder::default().producer(ProducerId(producer), ProducerEpoch(0), sequence);
         batch.push(NewRecord { timestamp: now(), ..NewRecord::default() });
         let options = ProduceOptions { acks_all: true, zstd_allowed: true, transaction: UNCHECKED };
-        partition.queue_produced(batch.build().into_bytes(), options).ok()
+        partition.queue_produced(batch.build().into_bytes(), options, &mut { CodecBudget::UNLIMITED }).ok()
     }
 
     #[tokio::test]

@@ -13,6 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use super::stalls::run_unless_stalled;
 use super::{LogDir, Partitions, maintain::millis};
+use crate::memory::Budget;
 use crate::replica::log_dir::{Failure, File, Work};
 use crate::replica::partition::{CleanerGuard, CleaningLimits, CompactionStats, Partition};
 use crate::runtime::clock::now;
@@ -78,9 +79,10 @@ impl Partitions {
         // Another cleaner thread may have locked this partition first.
         let Some(_cleaner_guard) = CleanerGuard::try_new(partition) else { return true };
         let properties = self.0.live.current();
+        let bytes_max = Budget::cleaner(&properties) / threads.max(1) as usize;
+        let _reserved = self.0.metrics.cleaner.reserved_bytes.add(bytes_max);
         let limits = CleaningLimits {
-            bytes_max: properties.long(&log::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0).unsigned_abs()
-                / u64::from(threads.max(1)),
+            bytes_max: bytes_max as u64,
             load_factor: properties.real(&log::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
             keeps_tombstones: self.assignment(partition).is_none_or(|it| it.isr.len() < it.replicas.len()),
         };

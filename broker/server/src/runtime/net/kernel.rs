@@ -24,6 +24,9 @@ pub(crate) fn prepare(stream: &TcpStream, options: &SocketOptions) -> io::Result
     if let Some(bytes) = options.send_buffer_bytes {
         socket.set_send_buffer_size(bytes)?;
     }
+    if options.limits_unsent_bytes {
+        socket.set_tcp_notsent_lowat(super::UNSENT_BYTES_MAX)?;
+    }
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_IDLE)
         .with_interval(KEEPALIVE_INTERVAL)

@@ -2,11 +2,16 @@
 //! explicitly. Otherwise the kernel tunes the buffers of each connection, and the connect timeout is fixed.
 
 use milena_core::config::broker::server;
+use milena_core::config::budget::Budget;
 use milena_core::config::{Key, Properties};
 
 /// The listen backlog if `socket.listen.backlog.size` is not set. It is larger than Kafka's 50, because clients connect while the
 /// logs are still being recovered.
 const BACKLOG: i32 = 1024;
+
+/// With a memory limit, a socket accepts only this many bytes beyond those in flight. The kernel counts them for the cgroup, and
+/// cannot evict the pages that `sendfile` has queued.
+pub(crate) const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Options for a listening socket and its accepted connections.
 #[derive(Debug, Clone, Copy)]
@@ -18,6 +23,7 @@ pub(crate) struct SocketOptions {
     pub(crate) send_buffer_bytes: Option<usize>,
     /// `None` selects the kernel's default.
     pub(crate) receive_buffer_bytes: Option<usize>,
+    pub(crate) limits_unsent_bytes: bool,
 }
 
 impl SocketOptions {
@@ -25,6 +31,7 @@ impl SocketOptions {
         let backlog = explicit(properties, &server::SOCKET_LISTEN_BACKLOG_SIZE);
         Self {
             backlog: backlog.and_then(|size| i32::try_from(size).ok()).unwrap_or(BACKLOG),
+            limits_unsent_bytes: Budget::from(properties).limit().is_some(),
             send_buffer_bytes: size(properties, &server::SOCKET_SEND_BUFFER_BYTES),
             receive_buffer_bytes: size(properties, &server::SOCKET_RECEIVE_BUFFER_BYTES),
         }

@@ -21,6 +21,8 @@ use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::replica::registry::tests::{mk_image_of, open};
 
+const JOURNAL_BYTES_MAX: usize = 64 << 20;
+
 pub(crate) mod driver;
 
 const TOPIC: &str = "orders";
@@ -232,7 +234,8 @@ async fn journals_wait_in_a_bounded_queue_until_the_bucket_accepts_them() {
     let (bucket, (status, mut seen)) = (MemoryBucket::new(1), watch::channel(Status::default()));
     bucket.set_faults(Faults { error_percent: 100, ..Faults::default() });
     let report = Arc::new(|_: Result<Option<Timestamp>, &BucketError>| ());
-    let (uploads, uploading) = Uploads::new(Store { bucket: Arc::new(bucket.clone()), status, report });
+    let (uploads, uploading) =
+        Uploads::new(Store { bucket: Arc::new(bucket.clone()), status, report }, JOURNAL_BYTES_MAX);
     let uploading = task::spawn(uploading);
     for time in (1..).take(upload::UPLOADS_MAX).map(Timestamp) {
         let (key, parts) = (time.to_string(), vec![Bytes::from_static(b"x")]);
@@ -260,7 +263,8 @@ async fn only_the_oldest_journal_is_sent_after_a_failure() {
     let report = Arc::new(move |result: Result<Option<Timestamp>, &BucketError>| {
         reported.lock().push(result.is_ok());
     });
-    let (uploads, mut uploading) = Uploads::new(Store { bucket: Arc::new(bucket.clone()), status, report });
+    let (uploads, mut uploading) =
+        Uploads::new(Store { bucket: Arc::new(bucket.clone()), status, report }, JOURNAL_BYTES_MAX);
     for key in ["a", "b", "c"] {
         let upload = upload::Upload { key: key.into(), parts: Vec::new(), ends_tick: None, covered: None };
         uploads.reserve().await.unwrap().fill(upload);

@@ -16,12 +16,10 @@ use milena_protocol::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::sleep;
 
-use super::JOURNAL_BYTES_MAX;
-
 /// Limit for the journals in the queue. An uploaded journal still counts until all older ones are uploaded too.
 pub(super) const UPLOADS_MAX: usize = 16;
-/// Maximum size of the journals that are being built or stored.
-const UPLOAD_BYTES_MAX: usize = 3 * JOURNAL_BYTES_MAX;
+/// The journals that are being built or stored have at most the size of this many full ones.
+const FULL_JOURNALS_MAX: usize = 3;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -59,6 +57,7 @@ pub(super) struct Upload {
 
 /// The queue of the journals that one run uploads.
 pub(super) struct Uploads {
+    pub(super) journal_bytes_max: usize,
     queue: mpsc::Sender<(Upload, Permits)>,
     count: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
@@ -77,16 +76,17 @@ struct Permits {
 
 impl Uploads {
     /// Returns the queue, and the future that uploads its journals. The future ends when the queue is dropped and all are stored.
-    pub(super) fn new(store: Store) -> (Self, BoxFuture<'static, ()>) {
+    pub(super) fn new(store: Store, journal_bytes_max: usize) -> (Self, BoxFuture<'static, ()>) {
         store.status.send_replace(Status { is_working: true, ..Status::default() });
         let (queue, queued) = mpsc::channel(UPLOADS_MAX);
-        let [count, bytes] = [UPLOADS_MAX, UPLOAD_BYTES_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
-        (Self { queue, count, bytes }, store.put_all(queued).boxed())
+        let [count, bytes] = [UPLOADS_MAX, FULL_JOURNALS_MAX * journal_bytes_max]
+            .map(|permits| Arc::new(Semaphore::new(permits)));
+        (Self { journal_bytes_max, queue, count, bytes }, store.put_all(queued).boxed())
     }
 
     pub(super) async fn reserve(&self) -> anyhow::Result<Room> {
         let count = self.count.clone().acquire_owned().await?;
-        let bytes = self.bytes.clone().acquire_many_owned(JOURNAL_BYTES_MAX as u32).await?;
+        let bytes = self.bytes.clone().acquire_many_owned(self.journal_bytes_max as u32).await?;
         Ok(Room { slot: self.queue.clone().reserve_owned().await?, permits: Permits { count, bytes } })
     }
 }
@@ -95,7 +95,7 @@ impl Room {
     /// Queues the journal. Journals must be queued in the order of their sequence numbers.
     pub(super) fn fill(mut self, upload: Upload) {
         let size_bytes: usize = upload.parts.iter().map(Bytes::len).sum();
-        drop(self.permits.bytes.split(JOURNAL_BYTES_MAX.saturating_sub(size_bytes)));
+        drop(self.permits.bytes.split(self.permits.bytes.num_permits().saturating_sub(size_bytes)));
         self.slot.send((upload, self.permits));
     }
 }

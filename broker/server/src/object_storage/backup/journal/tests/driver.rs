@@ -7,9 +7,10 @@ use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Claim, Journal, JournalName};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp};
 
+use super::JOURNAL_BYTES_MAX;
 use crate::object_storage::RemoteStorage;
 use crate::object_storage::backup::journal::cursor::{Chunks, Copied, Cursor, Target, Tick, claim_only};
-use crate::object_storage::backup::journal::{JOURNAL_BYTES_MAX, with_footer};
+use crate::object_storage::backup::journal::with_footer;
 use crate::replica::partition::Partition;
 use crate::runtime::clock::now;
 
