@@ -36,7 +36,6 @@ const VALUES: &[(&str, &str)] = &[
     ("max.decompressed.message.bytes", "5000"),
     ("message.max.bytes", "1000"),
     ("listener.name.login.sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
-    ("listener.name.login.sasl.mechanism.inter.broker.protocol", "PLAIN"),
     ("listener.name.safe.ssl.cipher.suites", "TLS_AES_256_GCM_SHA384"),
     ("listener.name.safe.ssl.client.auth", "required"),
     ("listener.name.safe.ssl.enabled.protocols", "TLSv1.3"),
@@ -45,10 +44,11 @@ const VALUES: &[(&str, &str)] = &[
     ("listener.name.safe.ssl.truststore.type", "PEM"),
 ];
 /// Keys that cannot be changed, and alternatives to the PEM files of this test.
-const OMITTED: [&str; 9] = [
+const OMITTED: [&str; 10] = [
     "config.providers",
     "listeners",
     "listener.security.protocol.map",
+    "sasl.mechanism.inter.broker.protocol",
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",

@@ -73,6 +73,11 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
         tracing::info!(bytes, "using the memory limit of the cgroup");
         config.properties.set(MEMORY_LIMIT_BYTES.name, &bytes.to_string())?;
     }
+    #[cfg(feature = "default")]
+    if let Some(limit) = crate::memory::Budget::from(&config.properties).limit() {
+        crate::memory::allocator::fit_into(limit)
+            .map_err(|error| anyhow::anyhow!("configure the allocator: {error}"))?;
+    }
     config.console = arguments.console;
     if config.has_default_console {
         config.console.listen.get_or_insert_with(|| "localhost:8080".to_owned());

@@ -19,6 +19,8 @@ use crate::logging::{LineLimit, truncated};
 use crate::metrics::Usage;
 use crate::runtime::task;
 
+#[cfg(feature = "default")]
+pub(crate) mod allocator;
 pub(crate) mod cgroup;
 
 const HELD_PER_FREE_BYTE: usize = 7;

@@ -42,6 +42,7 @@ fn start(dir: &Path, cgroup: &Path, bucket: &ObjectStorage) -> (TestCluster, Str
         ("transaction.state.log.replication.factor", "1"),
         ("transaction.state.log.min.isr", "1"),
         ("remote.log.storage.system.enable", "true"),
+        ("remote.log.manager.task.interval.ms", "2000"),
         ("log.cleaner.backoff.ms", "1000"),
         ("log.retention.check.interval.ms", "5000"),
     ];
@@ -261,6 +262,9 @@ fn broker_in_a_small_cgroup_survives_every_load_and_loses_nothing() {
     );
     assert!(!cluster.has_ended(1));
     assert_eq!(peaks["milena_memory_limit_bytes"], limit_bytes);
+    for series in ["milena_cleaner_read_bytes_total", r#"milena_memory_used_bytes{purpose="bucket_cache"}"#] {
+        assert!(peaks[series] > 0, "the load did not reach {series}");
+    }
     for stream in &mut idle {
         frame::exchange(stream, 12, &request::metadata("good", false)).unwrap();
     }
