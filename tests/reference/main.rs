@@ -121,7 +121,7 @@ const EXEMPT_KEYS: &[&str] = &[
 /// Returns the source code that reads config keys: the server, the core and the client's security module.
 fn source() -> String {
     let root = paths::repository();
-    let mut text = String::new();
+    let mut text = fs::read_to_string(root.join("broker/core/src/config/budget.rs")).unwrap();
     for dir in ["broker/server/src", "broker/core/src", "broker/client/src/security"] {
         collect(&root.join(dir), &mut text);
     }

@@ -223,7 +223,9 @@ fn apis_that_need_the_active_controller_reach_it() {
     let table = read(Path::new("broker/server/src/api/dispatch.rs"));
     let rows = table.lines().filter_map(|line| line.split_once(", B => ").or(line.split_once(", BC => ")));
     let handlers: Vec<_> = rows
-        .map(|(_, name)| format!("broker/server/src/api/handlers/{}.rs", name.trim_end_matches(';')))
+        .map(|(_, name)| {
+            format!("broker/server/src/api/handlers/{}.rs", name.split([',', ';']).next().unwrap())
+        })
         .collect();
     assert!(handlers.iter().any(|file| file.ends_with("/produce.rs")), "the table has another form");
     let submits = |file: &String| read(Path::new(file)).replace([' ', '\n'], "").contains("quorum.submit");

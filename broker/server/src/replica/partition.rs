@@ -45,7 +45,7 @@ mod injected_bug;
 mod mirror;
 mod moving;
 mod open;
-mod producer_memory;
+pub(crate) mod producer_memory;
 mod producers;
 mod queue;
 mod read;

@@ -17,10 +17,10 @@ use crate::memory::Purpose;
 use crate::object_storage::check_logs_are_local;
 use crate::object_storage::restore::seed;
 use crate::replica::partition::Watcher;
+use crate::replica::partition::producer_memory::recount_producers;
 use crate::replica::registry::wake_fetches_on_stalls;
 use crate::replication::fetcher::{FetcherContext, Followers};
 use crate::runtime::task;
-use crate::runtime::turn::Turn;
 
 impl Broker {
     /// Joins the cluster: registers the broker, recovers the partitions and waits until the broker is unfenced. Afterwards the
@@ -225,12 +225,7 @@ async fn count_producers(broker: Arc<Broker>) {
     const INTERVAL: Duration = Duration::from_secs(30);
     let mut stored = broker.memory.charge(Purpose::Producers, 0);
     loop {
-        let (mut bytes, mut turn) = (0, Turn::default());
-        for partition in broker.partitions.all() {
-            turn.step().await;
-            bytes += partition.recount_producers();
-        }
-        stored.resize(bytes);
+        stored.resize(recount_producers(broker.partitions.all()).await);
         tokio::time::sleep(INTERVAL).await;
     }
 }

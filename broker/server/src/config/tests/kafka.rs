@@ -19,6 +19,16 @@ const BASE: &[&str] = &[
 
 const DIFFERENCES: &[Difference] = &[
     Difference {
+        keys: &[
+            "security.providers",
+            "ssl.provider",
+            "ssl.keymanager.algorithm",
+            "ssl.trustmanager.algorithm",
+        ],
+        kafka_accepts: true,
+        reason: "the checks of a custom provider would be dropped",
+    },
+    Difference {
         keys: &["authorizer.class.name", "sasl.*.class", "ssl.engine.factory.class"],
         kafka_accepts: true,
         reason: "other authorizers and Java classes are not supported, and users must not assume that they are active",

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 
 use milena_protocol::ProducerId;
 use milena_sync::Mutex;
 
 use super::Partition;
 use crate::memory::{Account, Charge, OverBudget, Purpose};
+use crate::runtime::turn::Turn;
 
 /// The estimated memory of one producer in one partition.
 const PRODUCER_BYTES: usize = 512;
@@ -31,11 +33,16 @@ impl Partition {
         }
         Ok(())
     }
+}
 
-    /// Releases the charges of producers without state. Returns the bytes of the loaded and replicated ones, which have none.
-    pub(crate) fn recount_producers(&self) -> usize {
-        let (state, mut charges) = (self.lock(), self.producer_charges.0.lock());
+/// Releases the charges of producers without state. Returns the bytes of the loaded and replicated ones, which have none.
+pub(crate) async fn recount_producers(partitions: impl IntoIterator<Item = Arc<Partition>>) -> usize {
+    let (mut uncharged, mut turn) = (0, Turn::default());
+    for partition in partitions {
+        turn.step().await;
+        let (state, mut charges) = (partition.lock(), partition.producer_charges.0.lock());
         charges.retain(|id, _| state.producers().contains(*id));
-        state.producers().len().saturating_sub(charges.len()) * PRODUCER_BYTES
+        uncharged += state.producers().len().saturating_sub(charges.len());
     }
+    uncharged * PRODUCER_BYTES
 }
