@@ -152,6 +152,15 @@ impl Broker {
         if listener.is_controller { self.quorum.committed() } else { self.image() }
     }
 
+    /// Returns the metadata for authentication and authorization. A controller without a quorum uses that on its disk.
+    pub(crate) fn security_image(&self, listener: &Listener) -> Arc<MetadataImage> {
+        if listener.is_controller && !self.quorum.is_loaded() {
+            self.quorum.stored()
+        } else {
+            self.image_at(listener)
+        }
+    }
+
     /// Returns the latest committed metadata that this broker has.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.quorum.image()

@@ -84,6 +84,14 @@ struct Inner {
     reloading: Mutex<()>,
 }
 
+/// The reason for a reload.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    Start,
+    Config,
+    Timer,
+}
+
 /// A listener's certificates, for the metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CertificateInfo<'a> {
@@ -241,17 +249,24 @@ impl Security {
         Ok(())
     }
 
-    /// Applies the dynamic configs, and fails if a listener cannot load them. Call this before clients can connect.
-    pub(crate) async fn apply(&self, properties: watch::Receiver<Arc<Properties>>) -> anyhow::Result<()> {
+    /// Applies the dynamic configs, and fails if a required listener cannot load them. Call this before clients can connect.
+    pub(crate) async fn apply(
+        &self,
+        properties: watch::Receiver<Arc<Properties>>,
+        is_required: impl Fn(&str) -> bool,
+    ) -> anyhow::Result<()> {
         if self.0.listeners.is_empty() {
             return Ok(());
         }
         let security = self.clone();
-        let stale = task::spawn_blocking(move || security.reload_if_changed(&properties, true)).await?;
+        let mut stale =
+            task::spawn_blocking(move || security.reload_if_changed(&properties, Trigger::Start)).await?;
+        stale.retain(|name| is_required(name));
         anyhow::ensure!(
             stale.is_empty(),
-            "cannot apply the TLS or SASL settings of listener {}: correct the cause in the log above. To delete a dynamic config, \
-             use kafka-configs with --bootstrap-controller, or start the node without this listener",
+            "cannot apply the TLS or SASL settings of listener {}: correct the cause in the log above, such as a \
+             missing file. A dynamic config of a broker listener can also be deleted: use kafka-configs with --bootstrap-controller, \
+             or start the node without this listener",
             stale.join(", ")
         );
         Ok(())
@@ -271,7 +286,8 @@ impl Security {
             // The sender lives as long as the process.
             let is_changed = tokio::time::timeout(CHECK_INTERVAL, properties.changed()).await.is_ok();
             let (security, properties) = (self.clone(), properties.clone());
-            let reload = move || security.reload_if_changed(&properties, is_changed);
+            let trigger = if is_changed { Trigger::Config } else { Trigger::Timer };
+            let reload = move || security.reload_if_changed(&properties, trigger);
             task::spawn_blocking(reload).await.ok();
         }
     }
@@ -280,15 +296,15 @@ impl Security {
     fn reload_if_changed(
         &self,
         properties: &watch::Receiver<Arc<Properties>>,
-        is_changed: bool,
+        trigger: Trigger,
     ) -> Vec<String> {
         let _reloading = self.0.reloading.lock();
         let (properties, mut stale) = (properties.borrow().clone(), Vec::new());
         for settings in self.0.listeners.values() {
-            if settings.tls.as_ref().is_some_and(|tls| !tls.reload_if_changed(&properties, is_changed)) {
+            if settings.tls.as_ref().is_some_and(|tls| !tls.reload_if_changed(&properties, trigger)) {
                 stale.push(settings.spec.name.clone());
             }
-            let Some(sasl) = settings.sasl.as_ref().filter(|_| is_changed) else { continue };
+            let Some(sasl) = settings.sasl.as_ref().filter(|_| trigger != Trigger::Timer) else { continue };
             let previous = sasl.load();
             match SaslConfig::read(&properties, &settings.spec, &self.0.sections, Some(&previous)) {
                 Ok(next) => sasl.store(Arc::new(next)),

@@ -74,6 +74,7 @@ pub async fn run(
     let (controller_listeners, client_listeners): (Vec<_>, Vec<_>) =
         bound.into_iter().partition(BoundListener::is_controller);
     let (controllers, clients) = (ListenerTasks::default(), ListenerTasks::default());
+    broker.secure_controller_listeners().await?;
     listener::accept(&broker, controller_listeners, &controllers.tasks, &controllers.stop);
     let sources = JournalSources {
         node_id: broker.node_id,

@@ -24,6 +24,17 @@ impl Role {
         if among(CONTROLLER_PREFIXES) {
             return Some(Self::Controller);
         }
+        // The controller validates topic and group configs with these.
+        if among(&[
+            "log.cleanup.policy",
+            "log.local.retention.",
+            "log.retention.bytes",
+            "log.retention.h",
+            "log.retention.m",
+        ]) || super::effect::is_group_default_or_bound(key)
+        {
+            return None;
+        }
         let is_log_key = log::KEYS.contains(&key) && !SHARED_LOG_KEYS.contains(&key.name);
         (is_log_key || coordinators::KEYS.contains(&key) || among(BROKER_PREFIXES)).then_some(Self::Broker)
     }

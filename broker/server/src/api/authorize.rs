@@ -12,8 +12,8 @@
 //! Source: `KafkaApis`, `ControllerApis` and `AuthHelper` of Apache Kafka 4.4.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use bytestring::ByteString;
 use milena_core::acl::{CLUSTER, Kind, Operation, Verdict};
@@ -23,7 +23,7 @@ use milena_protocol::{ErrorCode, Request, TopicId, Uuid};
 use crate::api::audit::Denial;
 use crate::broker::Broker;
 use crate::config::AccessSettings;
-use crate::logging::{AuditLog, truncated};
+use crate::logging::{AuditLog, LineLimit, truncated};
 use crate::request::RequestContext;
 
 mod cluster;
@@ -73,7 +73,7 @@ impl Access {
         (settings.is_some() || audit.is_enabled()).then(|| Self {
             settings,
             is_loaded,
-            image: if is_loaded { broker.image_at(&context.listener) } else { broker.quorum.stored() },
+            image: broker.security_image(&context.listener),
             principal,
             address: context.peer.ip(),
             version: context.version,
@@ -101,6 +101,11 @@ impl Access {
     }
 
     fn log_denial(&self, operation: Operation, kind: Kind, name: &ByteString) {
+        static EARLY: LazyLock<LineLimit> = LazyLock::new(LineLimit::default);
+        if !self.is_loaded && EARLY.allows() {
+            let principal = truncated(&self.principal);
+            tracing::warn!(principal, "denied before the metadata is loaded; list all nodes in super.users");
+        }
         let shown = match self.denials.fetch_add(1, Ordering::Relaxed) {
             ..LOGGED_DENIALS_MAX => truncated(name),
             LOGGED_DENIALS_MAX => "(further resources of this request)",
@@ -108,7 +113,9 @@ impl Access {
         };
         if !self.audit.is_enabled() {
             let (principal, address) = (&*self.principal, self.address);
-            tracing::info!(target: "audit", principal, %address, ?operation, ?kind, name = shown, "denied");
+            if self.is_loaded {
+                tracing::info!(target: "audit", principal, %address, ?operation, ?kind, name = shown, "denied");
+            }
             return;
         }
         let rule = self.image.acls().denied_by(&self.principal, self.address, operation, kind, name);

@@ -14,8 +14,8 @@
 
 use std::sync::Arc;
 
-use milena_core::config::Properties;
 use milena_core::config::broker::log::MIN_INSYNC_REPLICAS;
+use milena_core::config::{Properties, unsupported};
 use milena_core::metadata::{ConfigResource, MetadataImage, ResourceType};
 use milena_protocol::NodeId;
 use tokio::sync::watch;
@@ -51,8 +51,12 @@ impl LiveProperties {
         self.0.current.subscribe()
     }
 
-    /// The cluster-wide `min.insync.replicas` exists without any user having set it, so a value in the file can mislead.
-    pub(crate) fn warn_of_overridden_min_isr(&self) {
+    /// An unsupported dynamic value does not stop the start, because only a running cluster can delete it.
+    pub(crate) fn warn_of_unused_values(&self) {
+        for error in unsupported::errors(&self.current()) {
+            tracing::error!("a dynamic config has no effect (use kafka-configs to delete it): {error}");
+        }
+        // The cluster-wide value exists without any user having set it, so a value in the file can mislead.
         let key = &MIN_INSYNC_REPLICAS;
         let (name, own, current) = (key.name, self.0.file.int(key), self.current().int(key));
         if self.0.file.explicit(key).is_some() && own != current {

@@ -27,8 +27,14 @@ pub(super) fn errors(variable: &str, value: &str, properties: &Properties) -> Ve
             || properties.listener_values().any(|(name, _)| name.contains(part))
     };
     let uses_tls = is_set("ssl.keystore.") || is_set("ssl.truststore.") || is_set("jwks.endpoint.url");
+    let has_trust_store = properties.iter().any(|(name, value)| {
+        matches!(name, "ssl.truststore.location" | "ssl.truststore.certificates") && !value.trim().is_empty()
+    });
     let error = |option: &str| {
         let option = option.replace(['"', '\''], "");
+        if uses_tls && (option.starts_with('@') || option.starts_with("-XX:VMOptionsFile=")) {
+            return Some(format!("{option} in {variable} would be ignored; move its options to {APPLIED}"));
+        }
         let property = option.strip_prefix("-D")?;
         let (name, value) = property.split_once('=').unwrap_or((property, ""));
         let reason = match name {
@@ -37,14 +43,14 @@ pub(super) fn errors(variable: &str, value: &str, properties: &Properties) -> Ve
             }
             "org.apache.kafka.automatic.config.providers" if variable != APPLIED => "move it to KAFKA_OPTS",
             _ if !uses_tls => return None,
-            "javax.net.ssl.trustStore" if variable != APPLIED && !is_set("ssl.truststore.") => {
-                "move it to KAFKA_OPTS"
-            }
+            "javax.net.ssl.trustStore" if variable != APPLIED && !has_trust_store => "move it to KAFKA_OPTS",
             "com.sun.net.ssl.checkRevocation" if value.eq_ignore_ascii_case("true") => {
                 "Milena does not check revocation: deny the revoked principals with ACLs, and remove the option"
             }
-            "java.security.properties"
-            | "jdk.tls.namedGroups"
+            "java.security.properties" => {
+                "its restrictions of TLS and certificates do not apply: remove the option"
+            }
+            "jdk.tls.namedGroups"
             | "jdk.tls.client.cipherSuites"
             | "jdk.tls.client.SignatureSchemes"
             | "jdk.tls.server.cipherSuites"

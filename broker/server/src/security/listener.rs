@@ -132,20 +132,20 @@ impl ListenerTls {
     }
 
     /// Reloads the settings if a config or a file has changed, or if the last reload failed. Returns false on failure.
-    pub(super) fn reload_if_changed(&self, properties: &Properties, is_changed: bool) -> bool {
+    pub(super) fn reload_if_changed(&self, properties: &Properties, trigger: super::Trigger) -> bool {
         let next = files(properties, &self.spec.name);
         let mut files = self.files.lock();
-        if is_changed || *files != next || self.is_stale.load(Ordering::Relaxed) {
+        if trigger != super::Trigger::Timer || *files != next || self.is_stale.load(Ordering::Relaxed) {
             *files = next;
-            self.reload(properties);
+            self.reload(properties, trigger == super::Trigger::Start);
         }
         !self.is_stale.load(Ordering::Relaxed)
     }
 
     /// Applies the changed settings. On failure, keeps the current settings and sets `is_stale`, so that the next check retries.
-    fn reload(&self, properties: &Properties) {
+    fn reload(&self, properties: &Properties, is_start: bool) {
         let listener = &self.spec.name;
-        match self.try_reload(properties) {
+        match self.try_reload(properties, is_start) {
             Ok(false) => {}
             Ok(true) => tracing::info!(listener, "reloaded keys and certificates for new connections"),
             Err(error) => {
@@ -164,13 +164,16 @@ impl ListenerTls {
     }
 
     /// Reads and applies the settings. Returns true if they have changed.
-    fn try_reload(&self, properties: &Properties) -> anyhow::Result<bool> {
+    fn try_reload(&self, properties: &Properties, is_start: bool) -> anyhow::Result<bool> {
         let next = TlsConfig::read(properties, &self.spec)?;
         let mut current = self.current.lock();
         if next == *current {
             return Ok(false);
         }
-        check_names(properties, &self.spec.name, &current.tls, &next.tls)?;
+        // At the start, no client has seen the certificate of the static configuration.
+        if !is_start {
+            check_names(properties, &self.spec.name, &current.tls, &next.tls)?;
+        }
         let acceptor = self.acceptor.as_ref().map(|_| next.acceptor()).transpose()?;
         if let Some(tls) = &self.to_others {
             tls.replace(&next.tls)?;

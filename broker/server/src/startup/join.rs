@@ -23,6 +23,17 @@ use crate::replication::fetcher::{FetcherContext, Followers};
 use crate::runtime::task;
 
 impl Broker {
+    /// Applies the dynamic configs on this node's disk, because controller listeners accept connections without a quorum.
+    pub(super) async fn secure_controller_listeners(&self) -> anyhow::Result<()> {
+        if !self.config.roles.is_controller {
+            return Ok(());
+        }
+        self.live.apply(&self.quorum.stored());
+        let is_controller =
+            |name: &str| self.config.listeners.iter().any(|it| it.is_controller && it.name == name);
+        self.config.security.apply(self.live.subscribe(), is_controller).await
+    }
+
     /// Joins the cluster: registers the broker, recovers the partitions and waits until the broker is unfenced. Afterwards the
     /// broker can serve clients.
     pub(super) async fn join(
@@ -68,8 +79,8 @@ impl Broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
             self.live.apply(&image);
-            self.live.warn_of_overridden_min_isr();
-            self.config.security.apply(self.live.subscribe()).await?;
+            self.live.warn_of_unused_values();
+            self.config.security.apply(self.live.subscribe(), |_| true).await?;
             let (partitions, joined) = (self.partitions.clone(), image.clone());
             task::spawn_blocking(move || partitions.join_history(&joined)).await??;
             let image = seed::seed(&self.partitions, self.remote.as_deref(), quorum, image).await?;
@@ -138,7 +149,8 @@ impl Broker {
         // The first delta begins at an empty image, so it lacks the configs that were deleted since `live` was computed.
         let mut is_first = true;
         let follow = self.quorum.clone().follow(move |delta, image| {
-            if std::mem::take(&mut is_first) || delta.broker_configs_changed() {
+            if !image.features().is_empty() && std::mem::take(&mut is_first) || delta.broker_configs_changed()
+            {
                 follower.live.apply(image);
             }
             follower.quotas.apply(delta, image);

@@ -29,7 +29,7 @@ keys! {
     CONTROLLED_SHUTDOWN_ENABLE "controlled.shutdown.enable" Boolean = Some("true"), Valid::Any, ReadOnly, Medium;
     /// Java class that can reject new topics.
     CREATE_TOPIC_POLICY_CLASS_NAME "create.topic.policy.class.name" Class = None, Valid::Any, ReadOnly, Low;
-    /// Replication factor of topics that are created without one.
+    /// Replication factor of topics that are created without one. CreateTopics uses the controller's value.
     DEFAULT_REPLICATION_FACTOR "default.replication.factor" Int = Some("1"), Valid::Any, ReadOnly, Medium;
     /// Number of requests between purges of completed delayed DeleteRecords requests.
     DELETE_RECORDS_PURGATORY_PURGE_INTERVAL_REQUESTS "delete.records.purgatory.purge.interval.requests" Int = Some("1"), Valid::Any, ReadOnly, Medium;
@@ -77,7 +77,7 @@ keys! {
     NUM_IO_THREADS "num.io.threads" Int = Some("8"), Valid::AtLeast(1), ClusterWide, High;
     /// Threads that serve sockets.
     NUM_NETWORK_THREADS "num.network.threads" Int = Some("3"), Valid::AtLeast(1), ClusterWide, High;
-    /// Number of partitions of topics that are created without a partition count.
+    /// Number of partitions of topics that are created without a partition count. CreateTopics uses the controller's value.
     NUM_PARTITIONS "num.partitions" Int = Some("1"), Valid::AtLeast(1), ReadOnly, Medium;
     /// Threads that move replicas between log directories.
     NUM_REPLICA_ALTER_LOG_DIRS_THREADS "num.replica.alter.log.dirs.threads" Int = None, Valid::Any, ReadOnly, High;

@@ -83,7 +83,7 @@ async fn prepare(broker: &Broker, context: &RequestContext, message: &[u8]) -> O
     }
     let claimed = context.session.claimed_token(message).zip(security.tokens());
     let Some(((hash, id), secrets)) = claimed else { return Some(None) };
-    let image = broker.image_at(&context.listener);
+    let image = broker.security_image(&context.listener);
     Some(match image.token(&id) {
         Some(token) => secrets.resolve(token, hash).await,
         None => None,
@@ -100,7 +100,7 @@ fn authenticate(
         let message = "SaslAuthenticate request received on a listener without SASL".to_owned();
         return Err(SaslError { code: ErrorCode::IllegalSaslState, message });
     };
-    let image = broker.image_at(&context.listener);
+    let image = broker.security_image(&context.listener);
     let credentials = |user: &str, hash: Hash| {
         let record = image.credential(user, hash as i8)?;
         Some(Credential {

@@ -56,7 +56,7 @@ pub(super) fn admit(broker: &Broker, origin: &Origin, frame: Bytes) -> Result<Re
         let no_sasl = || format!("the client does not use SASL: its first request has API key {key}");
         return Err(Close::with_reason(session.pending_rejection().unwrap_or_else(no_sasl)));
     }
-    let is_expired = session.is_expired(|| broker.image_at(&origin.listener));
+    let is_expired = session.is_expired(|| broker.security_image(&origin.listener));
     if is_expired && request.key != SaslHandshakeRequest::KEY && auth_state == AuthState::Ready {
         return Err(Close::with_reason(
             "the SASL session or the certificate of the client has expired".to_owned(),
