@@ -50,9 +50,10 @@ fn protection_that_would_be_ignored_stops_the_start() {
     let options = [
         ("KAFKA_OPTS", "-Dcom.sun.net.ssl.checkRevocation=true"),
         ("JAVA_TOOL_OPTIONS", "-Djavax.net.ssl.trustStore=own.jks"),
+        ("JDK_JAVA_OPTIONS", "@options"),
         ("KAFKA_HEAP_OPTS", "-Djava.security.properties=strict"),
     ];
-    let settings = [&keys[..], &[("ssl.keystore.type", "PEM")]].concat();
+    let settings = [&keys[..], &[("ssl.truststore.type", "PEM")]].concat();
     let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena)], &settings).unwrap();
     cluster.launch_with(1, &options).unwrap();
     eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
@@ -63,7 +64,7 @@ fn protection_that_would_be_ignored_stops_the_start() {
 #[test]
 fn start_warns_of_keys_without_an_effect_on_the_node() {
     let nodes = [Role::Controller, Role::Broker].map(|role| (role, Flavor::Milena));
-    let settings = [("log.retention.ms", "-1"), ("delete.topic.enable", "false")];
+    let settings = [("log.flush.interval.messages", "1"), ("delete.topic.enable", "false")];
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
     cluster.configure(2, &[("min.insync.replicas", "3")]).unwrap();
     cluster.start_all().unwrap();

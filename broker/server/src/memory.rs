@@ -23,9 +23,19 @@ use crate::runtime::task;
 pub(crate) mod allocator;
 pub(crate) mod cgroup;
 
-const HELD_PER_FREE_BYTE: usize = 7;
-/// The same for state that exists, so that running groups and transactions continue when new ones are rejected.
-const EXISTING_PER_FREE_BYTE: usize = 15;
+/// A kind of growth. Its value is the number of bytes that an account may hold for each free byte, so running work continues when
+/// new work is rejected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Growth {
+    New = 7,
+    /// A new member or offset of an existing group.
+    Entry = 15,
+    /// A change of existing state, such as the next transaction of a producer.
+    Update = 31,
+}
+
+/// A fetch response of this size fits into the socket, so it holds no memory while its consumer is busy.
+const SCARCE_FETCH_BYTES_MAX: usize = 96 << 10;
 /// Maximum number of requests of one account that collect a response from the broker's state at the same time.
 const QUERIES_MAX: usize = 4;
 
@@ -151,21 +161,25 @@ impl Account {
         self.0.held[purpose as usize].load(SeqCst)
     }
 
-    fn fits(&self, purpose: Purpose, bytes: usize, per_free_byte: usize) -> bool {
+    /// Returns the limit for the records of the next response to a consumer.
+    pub(crate) fn fetch_bytes_max(&self) -> usize {
+        let is_scarce = self.held(Purpose::Transfers) > self.pool(Purpose::Transfers).limit / 2;
+        if is_scarce { SCARCE_FETCH_BYTES_MAX } else { self.budget().fetch() }
+    }
+
+    fn fits(&self, purpose: Purpose, bytes: usize, growth: Growth) -> bool {
         self.is_node()
-            || self.held(purpose) + bytes <= per_free_byte * self.pool(purpose).free().saturating_sub(bytes)
+            || self.held(purpose) + bytes <= growth as usize * self.pool(purpose).free().saturating_sub(bytes)
     }
 
     /// The check is not atomic with a later charge, so each thread can exceed the share once.
     pub(crate) fn has_room(&self, purpose: Purpose, bytes: usize) -> bool {
-        self.fits(purpose, bytes, HELD_PER_FREE_BYTE)
+        self.fits(purpose, bytes, Growth::New)
     }
 
     /// Like [`Self::has_room`], for work that is otherwise rejected. Counts and logs the rejection.
-    pub(crate) fn check(&self, purpose: Purpose, bytes: usize, is_new: bool) -> Result<(), OverBudget> {
-        if bytes == 0
-            || self.fits(purpose, bytes, if is_new { HELD_PER_FREE_BYTE } else { EXISTING_PER_FREE_BYTE })
-        {
+    pub(crate) fn check(&self, purpose: Purpose, bytes: usize, growth: Growth) -> Result<(), OverBudget> {
+        if bytes == 0 || self.fits(purpose, bytes, growth) {
             return Ok(());
         }
         self.pool(purpose).rejections.fetch_add(1, SeqCst);
@@ -183,7 +197,7 @@ impl Account {
     }
 
     pub(crate) fn try_charge(&self, purpose: Purpose, bytes: usize) -> Result<Charge, OverBudget> {
-        self.check(purpose, bytes, true).map(|()| self.charge(purpose, bytes))
+        self.check(purpose, bytes, Growth::New).map(|()| self.charge(purpose, bytes))
     }
 
     /// Waits until there is room for `bytes`, or with `may_exceed` for the permit to exceed the pool. Cancel safe.

@@ -19,7 +19,7 @@ use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, Listener};
-use crate::memory::{Account, Charge, OverBudget, Purpose};
+use crate::memory::{Account, Charge, Growth, OverBudget, Purpose};
 use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::Partition;
@@ -134,7 +134,11 @@ impl Shares {
             (self.table.lock(), SESSION_BYTES + session.group.len() + partitions * SESSION_PARTITION_BYTES);
         let held = table.charges.get(session).map_or(0, Charge::bytes);
         if bytes != held && table.sessions.contains(session) {
-            account.check(Purpose::ShareSessions, bytes.saturating_sub(held), held == 0)?;
+            account.check(
+                Purpose::ShareSessions,
+                bytes.saturating_sub(held),
+                if held == 0 { Growth::New } else { Growth::Update },
+            )?;
             table.charges.insert(session.clone(), account.charge(Purpose::ShareSessions, bytes));
         }
         Ok(())

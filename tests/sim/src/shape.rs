@@ -265,6 +265,7 @@ impl Shape {
             ("log.dir.stall.timeout.ms", self.stall_timeout_ms.to_string()),
         ];
         keys.extend(self.has_synced_writes.then(|| ("log.flush.interval.messages", "1".to_owned())));
+        keys.push(("memory.limit.bytes", (128 << 20).to_string()));
         keys.extend(MODERN_GROUPS.map(|(key, value)| (key, value.to_owned())));
         keys.extend(self.intervals.map(|(key, ms)| (key, ms.to_string())));
         if self.has_changing_endpoints || self.is_static {

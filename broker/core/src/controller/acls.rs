@@ -122,27 +122,39 @@ impl Controller {
     }
 
     pub(super) fn delete_acls(&self, filters: &[AclFilter]) -> Decision {
-        let mut removed = BTreeSet::new();
+        let reject = |message: String| {
+            let rejection = Rejection::new(ErrorCode::InvalidRequest, message);
+            (Vec::new(), ControllerReply::AclsDeleted(vec![Err(rejection); filters.len()]))
+        };
+        let acls: Vec<_> = self.image.acl_records().collect();
+        let filters_max = COMPARISONS_MAX.div_ceil(acls.len().max(1));
+        if filters.len() > filters_max {
+            return reject(format!("A single delete operation may have {filters_max} filters."));
+        }
+        let (mut removed, mut matches) = (BTreeSet::new(), 0);
         let mut results = Vec::with_capacity(filters.len());
         for filter in filters {
             results.push(filter.check().map(|()| {
-                let matching: Vec<_> =
-                    self.image.acl_records().filter(|acl| filter.matches(acl)).cloned().collect();
+                let matching = acls.iter().copied().filter(|acl| filter.matches(acl));
+                let matching: Vec<_> = matching.take(MATCHES_MAX).cloned().collect();
                 removed.extend(matching.iter().map(|acl| acl.id));
+                matches += matching.len();
                 matching
             }));
-        }
-        if removed.len() > RECORDS_PER_REQUEST_MAX {
-            let message = format!(
-                "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
-            );
-            let rejection = Rejection::new(ErrorCode::InvalidRequest, message);
-            return (Vec::new(), ControllerReply::AclsDeleted(vec![Err(rejection); results.len()]));
+            if removed.len() > RECORDS_PER_REQUEST_MAX || matches > MATCHES_MAX {
+                return reject(format!(
+                    "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
+                ));
+            }
         }
         let records = removed.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
         (records, ControllerReply::AclsDeleted(results))
     }
 }
+
+/// The limits of one DeleteAcls request. Its response repeats an ACL for each filter that matches it.
+const COMPARISONS_MAX: usize = 50_000_000;
+const MATCHES_MAX: usize = 2 * RECORDS_PER_REQUEST_MAX;
 
 type Identity = (i8, i8, String, String, String, i8, i8);
 

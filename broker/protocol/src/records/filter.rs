@@ -42,6 +42,27 @@ impl RecordBatch {
     pub fn filter(
         &self,
         horizon: DeleteHorizon,
+        keep: impl FnMut(&Record) -> bool,
+    ) -> Result<Filtered, BatchError> {
+        self.filter_records(horizon, true, keep)
+    }
+
+    /// Like [`Self::filter`], but `keep` sees no headers. The retained records still have them.
+    ///
+    /// # Errors
+    /// As [`RecordBatch::records`].
+    pub fn filter_ignoring_headers(
+        &self,
+        horizon: DeleteHorizon,
+        keep: impl FnMut(&Record) -> bool,
+    ) -> Result<Filtered, BatchError> {
+        self.filter_records(horizon, false, keep)
+    }
+
+    fn filter_records(
+        &self,
+        horizon: DeleteHorizon,
+        decodes_headers: bool,
         mut keep: impl FnMut(&Record) -> bool,
     ) -> Result<Filtered, BatchError> {
         let header = self.header();
@@ -52,7 +73,7 @@ impl RecordBatch {
         for index in 0..header.count {
             let malformed = |reason| BatchError::Record { index, reason };
             let body = take_body(&mut block).ok_or(malformed("length is beyond the end of the batch"))?;
-            let record = decode_record(header, &mut body.clone()).map_err(malformed)?;
+            let record = decode_record(header, &mut body.clone(), decodes_headers).map_err(malformed)?;
             if keep(&record) {
                 retained.has_tombstone |= record.value.is_none();
                 retained.max_timestamp = retained.max_timestamp.max(record.timestamp);

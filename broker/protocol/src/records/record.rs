@@ -51,12 +51,19 @@ pub struct RecordIter {
     block: Bytes,
     index: i32,
     failed: bool,
+    keeps_headers: bool,
 }
 
 impl RecordIter {
     /// `block` is the records block of the batch with this header, decompressed.
     pub(super) fn new(header: BatchHeader, block: Bytes) -> Self {
-        Self { header, block, index: 0, failed: false }
+        Self { header, block, index: 0, failed: false, keeps_headers: true }
+    }
+
+    /// Checks the headers but leaves them out. A decoded header can need 32 times its stored size.
+    #[must_use]
+    pub fn without_headers(self) -> Self {
+        Self { keeps_headers: false, ..self }
     }
 
     fn next_record(&mut self) -> Result<Record, &'static str> {
@@ -66,7 +73,7 @@ impl RecordIter {
             return Err("length is beyond the end of the batch");
         }
         let mut body = self.block.split_to(length);
-        let record = decode_record(&self.header, &mut body)?;
+        let record = decode_record(&self.header, &mut body, self.keeps_headers)?;
         if !body.is_empty() {
             return Err("record is shorter than its declared length");
         }
@@ -96,7 +103,11 @@ impl Iterator for RecordIter {
     }
 }
 
-pub(super) fn decode_record(header: &BatchHeader, body: &mut Bytes) -> Result<Record, &'static str> {
+pub(super) fn decode_record(
+    header: &BatchHeader,
+    body: &mut Bytes,
+    keeps_headers: bool,
+) -> Result<Record, &'static str> {
     if body.is_empty() {
         return Err("attributes are truncated");
     }
@@ -105,7 +116,7 @@ pub(super) fn decode_record(header: &BatchHeader, body: &mut Bytes) -> Result<Re
     let offset_delta = read_varint(body).ok_or("offset is truncated")?;
     let key = read_nullable(body).ok_or("key is truncated")?;
     let value = read_nullable(body).ok_or("value is truncated")?;
-    let headers = decode_headers(body)?;
+    let headers = decode_headers(body, keeps_headers)?;
     let timestamp = if header.attributes.is_log_append_time() {
         header.max_timestamp
     } else {
@@ -115,19 +126,21 @@ pub(super) fn decode_record(header: &BatchHeader, body: &mut Bytes) -> Result<Re
     Ok(Record { offset, timestamp, key, value, headers })
 }
 
-fn decode_headers(body: &mut Bytes) -> Result<Vec<RecordHeader>, &'static str> {
+fn decode_headers(body: &mut Bytes, keeps: bool) -> Result<Vec<RecordHeader>, &'static str> {
     let count = read_varint(body).ok_or("number of headers is truncated")?;
     let count = usize::try_from(count).map_err(|_| "negative number of headers")?;
     // A header takes two bytes at least.
     if count > body.len() / 2 {
         return Err("number of headers is too large for the size of the record");
     }
-    let mut headers = Vec::with_capacity(count);
+    let mut headers = Vec::with_capacity(if keeps { count } else { 0 });
     for _ in 0..count {
         let key = read_nullable(body).ok_or("header is truncated")?.ok_or("header key is null")?;
-        let key = ByteString::try_from(key.clone()).unwrap_or_else(|_| lossy(&key));
         let value = read_nullable(body).ok_or("header is truncated")?;
-        headers.push(RecordHeader { key, value });
+        if keeps {
+            let key = ByteString::try_from(key.clone()).unwrap_or_else(|_| lossy(&key));
+            headers.push(RecordHeader { key, value });
+        }
     }
     Ok(headers)
 }

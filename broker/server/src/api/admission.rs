@@ -27,6 +27,8 @@ const SMALL_COST_MAX: usize = 64 << 10;
 const CHEAP_COST_MAX: usize = 4 << 20;
 /// How long a request may wait for records or for a rebalance while it holds scarce memory.
 const SCARCE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long it may wait for records while requests take turns for that memory.
+const CONTENDED_WAIT_MAX: Duration = Duration::from_millis(20);
 
 const READS: [i16; 3] = [FetchRequest::KEY, ShareFetchRequest::KEY, MetadataRequest::KEY];
 /// The coordinator copies and counts the data of these requests, which then wait for other members.
@@ -70,10 +72,12 @@ pub(crate) async fn serve(
         context.position.wait_until_first().await;
         if cost > FREE_COST_MAX {
             decoded.grow(cost).await;
+            context.wait_max = CONTENDED_WAIT_MAX;
         }
     }
     if decoded.is_scarce() {
-        context.wait_max = SCARCE_WAIT_MAX;
+        context.wait_max =
+            context.wait_max.min(if decoded.is_awaited() { CONTENDED_WAIT_MAX } else { SCARCE_WAIT_MAX });
     }
     received.take_if(|_| key != ProduceRequest::KEY);
     let start = || dispatch::dispatch(broker, context, frame);

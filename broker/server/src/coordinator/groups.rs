@@ -83,7 +83,7 @@ impl Kind for Coordinator {
 
     fn decode(batch: &RecordBatch, consume: &mut dyn FnMut(&GroupRecord)) -> Result<(), BatchError> {
         let header = batch.header();
-        for record in batch.records()? {
+        for record in batch.records()?.without_headers() {
             let record = record?;
             if header.attributes.is_control() {
                 decode_end_txn(header, &record).iter().for_each(&mut *consume);

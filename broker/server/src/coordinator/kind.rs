@@ -113,7 +113,7 @@ pub(super) fn read_plain<K: Kind>(
     if batch.header().attributes.is_control() {
         return Ok(());
     }
-    for record in batch.records()? {
+    for record in batch.records()?.without_headers() {
         let record = record?;
         match record.key.map_or(Ok(None), |key| decode(key, record.value)) {
             Ok(decoded) => decoded.iter().for_each(&mut *consume),

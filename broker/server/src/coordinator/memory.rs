@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use milena_core::machine::{EntrySize, MemoryUse};
+use milena_protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::memory::{Account, Charge, OverBudget, Purpose};
+use crate::memory::{Account, Charge, Growth, Purpose};
 
 const POOL: Purpose = Purpose::Coordinators;
 /// The interval at which the state outside the entries is measured again, because timers shrink it.
@@ -39,10 +40,10 @@ impl StateMemory {
         machine: &M,
         request: &M::Request,
         payer: &Payer,
-    ) -> Result<(), OverBudget> {
+    ) -> Result<(), ErrorCode> {
         let bytes = machine.other_growth(request);
         self.has_grown = bytes > 0;
-        payer.account.check(POOL, bytes, self.has_grown && !self.others.contains_key(&payer.id))
+        self.check(&payer.account, payer, bytes, self.has_grown)
     }
 
     /// Fails only if the records together add more than they remove.
@@ -50,7 +51,7 @@ impl StateMemory {
         &self,
         records: &[M::Record],
         payer: &Payer,
-    ) -> Result<(), OverBudget> {
+    ) -> Result<(), ErrorCode> {
         let (mut added, mut removed, mut is_new, mut account) = (0_usize, 0, false, &payer.account);
         for size in sizes::<M>(records) {
             let known = self.entries.get(&size.key);
@@ -59,7 +60,17 @@ impl StateMemory {
             is_new |= known.is_none() && !size.is_added;
             account = self.account(Some(payer), known);
         }
-        account.check(POOL, added.saturating_sub(removed), is_new && !self.others.contains_key(&payer.id))
+        self.check(account, payer, added.saturating_sub(removed), is_new)
+    }
+
+    /// Existing groups and producers get a retriable error, because clients treat any other as fatal.
+    fn check(&self, account: &Account, payer: &Payer, bytes: usize, is_new: bool) -> Result<(), ErrorCode> {
+        let (growth, code) = match is_new {
+            true if !self.others.contains_key(&payer.id) => (Growth::New, super::OVER_BUDGET),
+            true => (Growth::Entry, ErrorCode::CoordinatorNotAvailable),
+            false => (Growth::Update, ErrorCode::CoordinatorNotAvailable),
+        };
+        account.check(POOL, bytes, growth).map_err(|_| code)
     }
 
     /// Counts records that are in the log.

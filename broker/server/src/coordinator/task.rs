@@ -250,18 +250,18 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
         debug_assert!(replaced.is_none(), "call ids are unique");
         let now = self.now();
         let payer = call.payer.as_ref();
-        if payer.is_some_and(|payer| self.memory.check_request(&self.machine, &call.request, payer).is_err())
+        if let Some(Err(code)) =
+            payer.map(|payer| self.memory.check_request(&self.machine, &call.request, payer))
         {
-            self.respond(call_id, Err(OVER_BUDGET));
+            self.respond(call_id, Err(code));
             return Ok(());
         }
         let outcome = self.machine.handle(now, call_id, call.request);
-        let is_rejected =
-            payer.is_some_and(|payer| self.memory.check_records::<K>(&outcome.records, payer).is_err());
+        let checked = payer.map(|payer| self.memory.check_records::<K>(&outcome.records, payer));
         self.payer = call.payer;
-        if is_rejected {
+        if let Some(Err(code)) = checked {
             // For the state machine, this is a failed append.
-            outcome.replies.into_iter().for_each(|(call_id, _)| self.respond(call_id, Err(OVER_BUDGET)));
+            outcome.replies.into_iter().for_each(|(call_id, _)| self.respond(call_id, Err(code)));
         } else {
             self.step(outcome).await?;
         }

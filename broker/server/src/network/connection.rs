@@ -51,6 +51,8 @@ const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 const CONNECTION_BYTES: [usize; 2] = [5 * 1024 + 512, 32 * 1024];
 /// A new connection is charged to its address for this long, and then to its principal or to the node.
 const NEW_CONNECTION_TIME: Duration = Duration::from_secs(3);
+/// Other tasks run after the requests of one connection have computed for this long.
+const BUSY_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// The reason why a connection was closed, for the log. `None` is a normal close.
 type CloseReason = Option<String>;
@@ -131,6 +133,7 @@ async fn serve_open(
         in_flight: VecDeque::new(),
         account: session.account(&broker.memory, address),
         read_at: Instant::now(),
+        busy: Duration::ZERO,
         position: PipelinePosition::default(),
     };
     let meter = connection.origin.meter.clone();
@@ -166,6 +169,8 @@ struct Connection<'a> {
     account: Account,
     /// The time of the last read.
     read_at: Instant,
+    /// The time spent on starting requests since the last yield.
+    busy: Duration,
     frame_bytes_max: usize,
     idle: Option<Duration>,
     position: PipelinePosition,
@@ -268,7 +273,13 @@ impl Connection<'_> {
     async fn start_buffered_requests(&mut self) -> Result<(), Close> {
         while self.may_start() {
             let Some((frame, charge)) = self.next_frame().await? else { break };
+            let started_at = Instant::now();
             self.start(frame, charge).await?;
+            self.busy += started_at.elapsed();
+            if self.busy >= BUSY_TIME_MAX {
+                self.busy = Duration::ZERO;
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }

@@ -262,7 +262,7 @@ impl Cleaning<'_> {
     ) -> Result<bool, BatchError> {
         let header = batch.header();
         if outcome == TxnOutcome::Needed && !header.attributes.is_control() {
-            for record in batch.records()? {
+            for record in batch.records()?.without_headers() {
                 let record = record?;
                 let Some(key) = record.key.filter(|_| record.offset >= start) else { continue };
                 if !self.keys.put(&key, record.offset) {
@@ -289,7 +289,9 @@ impl Cleaning<'_> {
         let filtered = if is_unneeded && (!is_marker || has_expired) {
             Filtered::Empty
         } else {
-            batch.filter(horizon, |record| is_marker || self.should_retain(record, has_expired))?
+            batch.filter_ignoring_headers(horizon, |record| {
+                is_marker || self.should_retain(record, has_expired)
+            })?
         };
         Ok(match filtered {
             Filtered::Same => Some(batch.clone()),

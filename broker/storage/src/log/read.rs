@@ -382,7 +382,7 @@ fn find_timestamp(
         let segment = &batches.segment;
         let batch = segment.read_batch(position, &header)?;
         let damage = |error| StorageError::corrupt(&segment.path, position.into(), error);
-        for record in batch.records().map_err(damage)? {
+        for record in batch.records().map_err(damage)?.without_headers() {
             let record = record.map_err(damage)?;
             if record.timestamp >= timestamp && record.offset >= start {
                 let leader_epoch = header.leader_epoch;

@@ -168,7 +168,7 @@ impl<'a> Fetch<'a> {
             true => usize::MAX,
             false => clamp::count(broker.config.properties.int(&server::FETCH_MAX_BYTES))
                 .min(broker.quotas.fetch_bytes_max(context))
-                .min(broker.memory.budget().fetch()),
+                .min(broker.account(context).fetch_bytes_max()),
         };
         let bytes_max = clamp::count(request.max_bytes).min(limit);
         let session::Started { mut session, watcher, has_idle } =

@@ -55,6 +55,8 @@ const MISSING_TRANSACTIONAL_ID: ErrorCode = ErrorCode::TransactionalIdAuthorizat
 const ZSTD_VERSION: i16 = 7;
 /// The codecs may process this many bytes of a request on an async worker. Further batches are validated as expensive work.
 const CHEAP_CODEC_BYTES_MAX: usize = 2 << 20;
+/// A request may decompress to this many batches of the largest size.
+const LARGEST_BATCHES_MAX: usize = 4;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
@@ -130,10 +132,20 @@ async fn retry(
     if had_to_wait || !verifications.is_empty() {
         retry_rejected(broker, context, request, attempts, &verifications, &mut budget);
     }
-    if budget.bytes_left == 0 {
-        budget.bytes_left = DECOMPRESSED_BYTES_MAX;
-        let append = || retry_rejected(broker, context, request, attempts, &verifications, &mut budget);
-        broker.account(context).run_expensive(append).await;
+    if budget.bytes_left > 0 {
+        return;
+    }
+    budget.bytes_left = DECOMPRESSED_BYTES_MAX.min(LARGEST_BATCHES_MAX * budget.batch_bytes_max);
+    let (account, rejection) = (broker.account(context), request_error(request));
+    for (topic, attempts) in request.topic_data.iter().zip(attempts) {
+        let target = Target::new(topic, request.acks, broker, context, &verifications);
+        for (data, attempt) in topic.partition_data.iter().zip(&mut attempts.partitions) {
+            if budget.bytes_left > 0
+                && attempt.result.as_ref().is_err_and(|it| it.code == ErrorCode::MessageTooLarge)
+            {
+                *attempt = account.run_expensive(|| target.append(data, rejection, &mut budget)).await;
+            }
+        }
     }
 }
 

@@ -132,7 +132,9 @@ fn build_fetch(broker: &Broker, context: &RequestContext, request: &Request, ses
         session,
         account: broker.account(context),
         bytes_min: clamp::count(request.min_bytes),
-        bytes_max: bytes_max.min(broker.quotas.fetch_bytes_max(context)).min(broker.memory.budget().fetch()),
+        bytes_max: bytes_max
+            .min(broker.quotas.fetch_bytes_max(context))
+            .min(broker.account(context).fetch_bytes_max()),
         deadline: Instant::now() + clamp::millis(request.max_wait_ms).min(context.wait_max),
     }
 }

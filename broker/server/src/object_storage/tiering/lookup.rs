@@ -271,7 +271,7 @@ impl Search {
             if !self.is_better(header.max_timestamp, header.base_offset) {
                 continue;
             }
-            for record in batch.records()? {
+            for record in batch.records()?.without_headers() {
                 let record = record?;
                 if offsets.contains(&record.offset) {
                     self.offer(ListedOffset {

@@ -114,9 +114,10 @@ impl Rewrite {
             let batch = batch.and_then(|it| it.check_crc().map(|()| it)).map_err(invalid)?;
             let header = *batch.header();
             let kept: BTreeSet<_> = match local.at(log, header.last_offset()) {
-                Ok(Some(own)) if own.header().crc != header.crc => {
-                    own.records().and_then(|it| it.map(|it| Ok(it?.offset)).collect()).map_err(invalid)?
-                }
+                Ok(Some(own)) if own.header().crc != header.crc => own
+                    .records()
+                    .and_then(|it| it.without_headers().map(|it| Ok(it?.offset)).collect())
+                    .map_err(invalid)?,
                 Ok(None) => BTreeSet::new(),
                 Ok(Some(_)) | Err(StorageError::Damaged { .. }) => {
                     retained.push(batch.into_bytes());
@@ -129,7 +130,7 @@ impl Rewrite {
             };
             let horizon = DeleteHorizon { at: delete_horizon, always: false };
             retained.push(
-                match batch.filter(horizon, keeps).map_err(invalid)? {
+                match batch.filter_ignoring_headers(horizon, keeps).map_err(invalid)? {
                     Filtered::Same => batch,
                     Filtered::Changed(changed) => changed,
                     Filtered::Empty => batch.emptied(),
