@@ -39,6 +39,9 @@ pub(crate) use fetch::{Delivery, Fetch};
 use leader::LeaderSharePartition;
 pub(crate) use persister::Persister;
 
+/// The leader epoch with which a summary request asks for `Operation::ExactSummary`. Kafka ignores that field.
+pub(crate) const EXACT_SUMMARY: i32 = -2;
+
 /// Maximum number of share partitions on one broker.
 const SHARE_PARTITIONS_MAX: usize = 100_000;
 

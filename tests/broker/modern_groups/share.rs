@@ -389,6 +389,26 @@ fn records_at_the_offsets_of_a_lost_tail_are_delivered() {
     assert_eq!(member.fetch(1), [(2, 1)]);
 }
 
+#[test]
+fn records_that_replace_a_lost_tail_before_the_next_fetch_are_delivered() {
+    let mut fixture = Fixture::start(Flavor::Milena);
+    let member = fixture.member("lost", "a");
+    fixture.produce(1);
+    let segment = fixture.broker.data().join("jobs-0/00000000000000000000.log");
+    let first = std::fs::read(&segment).unwrap();
+    fixture.set_start(member.group, ("jobs", 0), 1);
+    fixture.produce(1);
+    assert_eq!(member.fetch(1), [(1, 1)]);
+    member.acknowledge(1, 1, &[ACCEPT]);
+    fixture.broker.kill();
+    std::fs::write(segment, first).unwrap();
+    fixture.broker.restart().unwrap();
+    fixture.reconnect();
+    fixture.await_coordinator();
+    fixture.produce(2);
+    assert_eq!(fixture.member("lost", "b").fetch(2), [(1, 1), (2, 1)]);
+}
+
 /// In each phase a new member joins and leaves one released record between completed records.
 pub(super) fn run_phase(fixture: &Fixture, phase: usize) {
     let member = fixture.member("sharing", ["a", "b", "c"][phase]);

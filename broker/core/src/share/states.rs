@@ -67,6 +67,8 @@ pub enum Operation {
     Read(LeaderEpoch),
     /// Returns the state without its ranges.
     Summary,
+    /// Like `Summary`, with the leader epoch -1 if no leader has read the state.
+    ExactSummary,
     /// Stores a new start offset and changed ranges.
     Write(Stored),
     /// Removes the state.
@@ -208,7 +210,8 @@ impl ShareStates {
         match (operation, self.states.get(&key)) {
             (Operation::Read(_) | Operation::Write(_), None) => return Err(ErrorCode::InvalidRequest),
             _ if !self.exists(&key) => return Err(ErrorCode::UnknownTopicOrPartition),
-            (Operation::Summary, None) => {}
+            (Operation::Summary | Operation::ExactSummary, None) => {}
+            (Operation::ExactSummary, Some(state)) => return Ok(state.summary.clone()),
             (Operation::Summary, Some(State { summary, .. })) => {
                 return Ok(Stored { leader_epoch: summary.leader_epoch.max(0), ..summary.clone() });
             }

@@ -243,8 +243,8 @@ impl LeaderSharePartition {
         let read = || shares.persister.read(&self.key, self.leadership.leader_epoch);
         let last_reader = shares.persister.summary(&self.key).await?.leader_epoch;
         let stored = read().await?;
-        // An earlier leader has delivered no record of this one. Epoch 0 can also mean that an administrator has set the start.
-        let since = self.leadership.led_since.filter(|since| (1..since.0).contains(&last_reader));
+        // An earlier leader has delivered no record of this one.
+        let since = self.leadership.led_since.filter(|since| (0..since.0).contains(&last_reader));
         let end =
             since.map(|since| self.log.end_of_epoch(LeaderEpoch(since.0 - 1)).1).filter(|end| end.0 >= 0);
         let Offset(end) = end.unwrap_or_else(|| self.log.log_end_offset());

@@ -69,7 +69,7 @@ impl Persister {
     }
 
     pub(crate) async fn summary(&self, key: &ShareKey) -> Result<summary::PartitionResult, ErrorCode> {
-        call!(self, key, summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, { leader_epoch: -1 }).await
+        call!(self, key, summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, { leader_epoch: super::EXACT_SUMMARY }).await
     }
 
     pub(super) async fn read(

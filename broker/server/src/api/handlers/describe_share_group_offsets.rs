@@ -98,7 +98,7 @@ async fn partition(
     let stored = broker.shares.persister.summary(&ShareKey::new(group, (topic.id, index))).await?;
     let found = Partition {
         start_offset: stored.start_offset,
-        leader_epoch: stored.leader_epoch,
+        leader_epoch: stored.leader_epoch.max(0),
         ..Partition::default()
     };
     if stored.start_offset < 0 || stored.delivery_complete_count < 0 {
