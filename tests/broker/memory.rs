@@ -189,3 +189,60 @@ fn batch_is_limited_by_its_size_after_decompression() {
         assert_eq!(ErrorCode::from(response.error_code), expected, "{mib} MiB");
     }
 }
+
+#[test]
+fn search_by_timestamp_decodes_no_headers() {
+    let (mut broker, address) = start(&[SMALL]);
+    let mut stream = login(&address, "greedy");
+    let mut batch = BatchBuilder::default().compression(Compression::Zstd);
+    batch.push(NewRecord {
+        timestamp: Timestamp(5),
+        headers: &vec![("", None); 1 << 20],
+        ..NewRecord::default()
+    });
+    assert_eq!(
+        produce(&mut stream, &request::produce(("t", 0), -1, batch.build().into_bytes())).error_code,
+        0
+    );
+    let before = broker.process().peak_resident_bytes();
+    let found = frame::exchange(&mut stream, 7, &request::list_offsets(("t", 0), 1)).unwrap();
+    assert_eq!(found.topics[0].partitions[0].timestamp, 5);
+    assert!(broker.process().peak_resident_bytes() < before + (32 << 20));
+}
+
+#[test]
+fn matches_of_repeated_acl_filters_are_limited() {
+    let (_broker, address) = start(&[
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ]);
+    let mut stream = login(&address, "greedy");
+    let creations = (0..200).map(|id| request::allow(&format!("User:{id}"), 3, (2, "t"))).collect();
+    frame::exchange(&mut stream, 3, &CreateAclsRequest { creations }).unwrap();
+    let any = delete_acls::DeleteAclsFilter {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: None,
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+    };
+    for (count, expected) in [(200, (ErrorCode::InvalidRequest, 0)), (2, (ErrorCode::None, 200))] {
+        let request = DeleteAclsRequest { filters: vec![any.clone(); count] };
+        let result = frame::exchange(&mut stream, 3, &request).unwrap().filter_results.remove(0);
+        assert_eq!((result.error_code.into(), result.matching_acls.len()), expected);
+    }
+}
+
+#[test]
+fn existing_group_without_room_gets_a_retriable_error() {
+    let (_broker, address) = start(&[SMALL]);
+    let mut stream = login(&address, "greedy");
+    assert!((0..10_000).any(|id| settled(WRITES[3], &mut stream, id) == ErrorCode::PolicyViolation));
+    let join = |member| {
+        let join = request::join_consumer_group(&format!("{:999}", 0), &format!("m{member}"), "t");
+        ErrorCode::from(frame::exchange(&mut stream, 1, &join).unwrap().error_code)
+    };
+    assert_eq!((0..1_000).map(join).find(|code| !code.is_none()), Some(ErrorCode::CoordinatorNotAvailable));
+}

@@ -2,7 +2,7 @@
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeUserScramCredentialsRequest;
-use milena_tests::{Flavor, Role, TestCluster, eventually, frame};
+use milena_tests::{Flavor, Role, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -73,4 +73,33 @@ fn start_warns_of_keys_without_an_effect_on_the_node() {
         assert!(!cluster.node(reader).lines().iter().any(|line| line.contains(key)));
     }
     await_line(&cluster, 2, "min.insync.replicas=3 has no effect");
+}
+
+#[test]
+fn controller_without_a_quorum_rejects_a_replaced_password() {
+    let key = "listener.name.controller.plain.sasl.jaas.config";
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+    let jaas = |password| format!("{module} required username=n password=p user_n=p user_alice={password};");
+    let settings = [
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        ),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("sasl.mechanism.controller.protocol", "PLAIN"),
+        (key, &jaas("old")),
+    ];
+    let mut cluster = TestCluster::start(2, &settings).unwrap();
+    let address = cluster.node(1).controller_address();
+    let login = |password| frame::connect_as(&address, "alice", password).ok();
+    let mut stream = frame::connect(&cluster.node(1).bootstrap()).unwrap();
+    frame::exchange(&mut stream, 1, &request::set_config(4, "1", key, &jaas("new"))).unwrap();
+    eventually("the change", TIMEOUT, || login("new"));
+    cluster.stop(1);
+    cluster.kill(2);
+    cluster.launch(1).unwrap();
+    eventually("the restart", TIMEOUT, || {
+        assert!(login("old").is_none());
+        login("new")
+    });
 }
