@@ -127,7 +127,7 @@ impl Access {
     pub(crate) fn is_allowed(&self, operation: Operation, kind: Kind, name: &ByteString) -> bool {
         let Some(settings) = &self.settings else { return true };
         // Nodes that are not super users need the stored ACLs to elect a leader.
-        if !self.is_loaded && (operation != Operation::ClusterAction || self.image.features().is_empty()) {
+        if !self.is_loaded && operation != Operation::ClusterAction {
             return false;
         }
         match self.image.acls().authorize(&self.principal, self.address, operation, kind, name) {
