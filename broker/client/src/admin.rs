@@ -76,6 +76,7 @@ pub struct Admin {
     report: Option<fn(&ClientError)>,
     current: Mutex<BootstrapConnection>,
     brokers: Mutex<BTreeMap<NodeId, Connection>>,
+    producers: Mutex<BTreeMap<NodeId, Connection>>,
 }
 
 /// The connection to an arbitrary broker.
@@ -96,6 +97,7 @@ impl Admin {
             report: None,
             current: Mutex::default(),
             brokers: Mutex::default(),
+            producers: Mutex::default(),
         }
     }
 
@@ -152,7 +154,19 @@ impl Admin {
 
     /// Returns the shared connection to broker `node`, at its advertised address.
     pub async fn broker(&self, node: NodeId) -> Result<Connection, ClientError> {
-        let mut brokers = self.brokers.lock().await;
+        self.reuse_or_connect(&mut *self.brokers.lock().await, node).await
+    }
+
+    /// Returns the connection that only producers share. A broker starts no request behind a waiting fetch.
+    pub(crate) async fn producer_connection(&self, node: NodeId) -> Result<Connection, ClientError> {
+        self.reuse_or_connect(&mut *self.producers.lock().await, node).await
+    }
+
+    async fn reuse_or_connect(
+        &self,
+        brokers: &mut BTreeMap<NodeId, Connection>,
+        node: NodeId,
+    ) -> Result<Connection, ClientError> {
         if let Some(connection) = brokers.get(&node).filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }
