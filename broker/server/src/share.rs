@@ -41,6 +41,8 @@ pub(crate) use persister::Persister;
 
 /// The leader epoch with which a summary request asks for `Operation::ExactSummary`. Kafka ignores that field.
 pub(crate) const EXACT_SUMMARY: i32 = -2;
+/// The same for `Operation::ChangedInEpoch`.
+pub(crate) const CHANGED_IN_EPOCH: i32 = -3;
 
 /// Maximum number of share partitions on one broker.
 const SHARE_PARTITIONS_MAX: usize = 100_000;

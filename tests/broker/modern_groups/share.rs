@@ -409,6 +409,31 @@ fn records_that_replace_a_lost_tail_before_the_next_fetch_are_delivered() {
     assert_eq!(fixture.member("lost", "b").fetch(2), [(1, 1), (2, 1)]);
 }
 
+#[test]
+fn lost_tail_is_found_after_several_elections_and_after_a_reset() {
+    let mut fixture = Fixture::start(Flavor::Milena);
+    fixture.produce(1);
+    let segment = fixture.broker.data().join("jobs-0/00000000000000000000.log");
+    let first = std::fs::read(&segment).unwrap();
+    fixture.produce(1);
+    fixture.set_start("read", ("jobs", 0), 1);
+    fixture.set_start("unread", ("jobs", 0), 2);
+    let member = fixture.member("read", "a");
+    assert_eq!(member.fetch(1), [(1, 1)]);
+    member.acknowledge(1, 1, &[ACCEPT]);
+    for remaining in [Some(first), None] {
+        fixture.broker.kill();
+        remaining.inspect(|bytes| std::fs::write(&segment, bytes).unwrap());
+        fixture.broker.restart().unwrap();
+        fixture.reconnect();
+        fixture.await_coordinator();
+        fixture.produce(1);
+    }
+    for group in ["read", "unread"] {
+        assert_eq!(fixture.member(group, "b").fetch(2), [(1, 1), (2, 1)], "{group}");
+    }
+}
+
 /// In each phase a new member joins and leaves one released record between completed records.
 pub(super) fn run_phase(fixture: &Fixture, phase: usize) {
     let member = fixture.member("sharing", ["a", "b", "c"][phase]);

@@ -4,12 +4,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-pub use milena_protocol::messages::share_records::share_snapshot::{
-    ShareSnapshotValue as Stored, StateBatch,
-};
-use milena_protocol::messages::share_records::{
-    ShareSnapshotKey, ShareUpdateKey, ShareUpdateValue, share_update,
-};
+pub use milena_protocol::messages::share_records::share_snapshot::StateBatch;
+use milena_protocol::messages::share_records::{ShareSnapshotKey, ShareUpdateKey};
 use milena_protocol::{DecodeError, Decoder, Message, PartitionIndex, Record, TopicId};
 
 use super::ShareKey;
@@ -37,6 +33,40 @@ macro_rules! state_batches {
     };
 }
 
+/// Kafka's `ShareSnapshotValue` with one more tagged field.
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(key = 0, versions = "0", flexible = "0+")]
+#[expect(missing_docs, reason = "the fields are Kafka's")]
+pub struct Stored {
+    pub snapshot_epoch: i32,
+    pub state_epoch: i32,
+    pub leader_epoch: i32,
+    pub start_offset: i64,
+    #[field(tag = 0, default = -1)]
+    pub delivery_complete_count: i32,
+    pub create_timestamp: i64,
+    pub write_timestamp: i64,
+    pub state_batches: Vec<StateBatch>,
+    /// The partition's leader epoch when the offsets last changed, or -1. The state covers no record of a later epoch.
+    /// `leader_epoch` can be older, because it stays the same while one broker leads.
+    #[field(tag = 20000, default = -1)]
+    pub changed_in_epoch: i32,
+}
+
+/// Kafka's `ShareUpdateValue` with the tagged field of [`Stored`].
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(key = 1, versions = "0", flexible = "0+")]
+struct ShareUpdateValue {
+    snapshot_epoch: i32,
+    leader_epoch: i32,
+    start_offset: i64,
+    #[field(tag = 0, default = -1)]
+    delivery_complete_count: i32,
+    state_batches: Vec<StateBatch>,
+    #[field(tag = 20000, default = -1)]
+    changed_in_epoch: i32,
+}
+
 /// A record of `__share_group_state`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ShareRecord {
@@ -59,13 +89,13 @@ impl ShareRecord {
             Self::Update(_, value) => {
                 let Stored { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, .. } =
                     *value;
-                let state_batches = state_batches!(value.state_batches => share_update::StateBatch);
                 let value = ShareUpdateValue {
                     snapshot_epoch,
                     leader_epoch,
                     start_offset,
                     delivery_complete_count,
-                    state_batches,
+                    state_batches: value.state_batches.clone(),
+                    changed_in_epoch: value.changed_in_epoch,
                 };
                 (
                     ShareUpdateKey { group_id, topic_id, partition }.to_key_bytes(),
@@ -93,7 +123,8 @@ impl ShareRecord {
                 leader_epoch: value.leader_epoch,
                 start_offset: value.start_offset,
                 delivery_complete_count: value.delivery_complete_count,
-                state_batches: state_batches!(value.state_batches => StateBatch),
+                state_batches: value.state_batches,
+                changed_in_epoch: value.changed_in_epoch,
                 ..Stored::default()
             };
             Self::Update(key, update)

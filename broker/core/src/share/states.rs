@@ -69,6 +69,8 @@ pub enum Operation {
     Summary,
     /// Like `Summary`, with the leader epoch -1 if no leader has read the state.
     ExactSummary,
+    /// Like `Summary`, with -2 minus `changed_in_epoch` as the leader epoch. Coordinators without this operation return at least -1.
+    ChangedInEpoch,
     /// Stores a new start offset and changed ranges.
     Write(Stored),
     /// Removes the state.
@@ -96,6 +98,7 @@ impl State {
         self.summary.start_offset = self.summary.start_offset.max(update.start_offset);
         self.summary.leader_epoch = self.summary.leader_epoch.max(update.leader_epoch);
         self.summary.delivery_complete_count = update.delivery_complete_count;
+        self.summary.changed_in_epoch = update.changed_in_epoch;
         let progress = |(count, state): (i16, i8)| (state >= ACKNOWLEDGED, count, state);
         for batch in &update.state_batches {
             let new = (batch.delivery_count, batch.delivery_state);
@@ -136,6 +139,23 @@ impl State {
             key.clone(),
             Some(Stored { snapshot_epoch, write_timestamp: now.0, ..self.whole() }),
         )
+    }
+
+    /// Returns the update that stores a leader's write. `epoch` is the leader epoch in the coordinator's metadata.
+    fn update_for(&self, write: Stored, epoch: i32) -> Stored {
+        let Stored { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, .. } = self.summary;
+        // A delayed Write does not lower the count either.
+        let (start_offset, delivery_complete_count) =
+            (start_offset, delivery_complete_count).max((write.start_offset, write.delivery_complete_count));
+        let changed_in_epoch = epoch.max(write.leader_epoch).max(self.summary.changed_in_epoch);
+        Stored {
+            snapshot_epoch,
+            leader_epoch,
+            start_offset,
+            delivery_complete_count,
+            changed_in_epoch,
+            ..write
+        }
     }
 
     fn check(&self, leader_epoch: i32, state_epoch: i32) -> Result<(), ErrorCode> {
@@ -192,8 +212,9 @@ impl ShareStates {
         records
     }
 
-    fn exists(&self, ShareKey { partition: (topic, index), .. }: &ShareKey) -> bool {
-        self.image.topic_by_id(*topic).is_some_and(|topic| topic.partition(*index).is_some())
+    /// Returns `None` if the partition does not exist.
+    fn current_epoch(&self, ShareKey { partition: (topic, index), .. }: &ShareKey) -> Option<i32> {
+        Some(self.image.topic_by_id(*topic)?.partition(*index)?.leader_epoch.0)
     }
 
     fn step(
@@ -207,10 +228,17 @@ impl ShareStates {
             return Err(ErrorCode::InvalidRequest);
         }
         let nothing = Stored { start_offset: Offset::NONE.0, ..Stored::default() };
+        let epoch = self.current_epoch(&key).unwrap_or(-1);
         match (operation, self.states.get(&key)) {
             (Operation::Read(_) | Operation::Write(_), None) => return Err(ErrorCode::InvalidRequest),
-            _ if !self.exists(&key) => return Err(ErrorCode::UnknownTopicOrPartition),
-            (Operation::Summary | Operation::ExactSummary, None) => {}
+            _ if epoch < 0 => return Err(ErrorCode::UnknownTopicOrPartition),
+            (Operation::Summary | Operation::ExactSummary | Operation::ChangedInEpoch, None) => {}
+            (Operation::ChangedInEpoch, Some(State { summary, .. })) => {
+                return Ok(Stored {
+                    leader_epoch: (-2_i32).saturating_sub(summary.changed_in_epoch),
+                    ..summary.clone()
+                });
+            }
             (Operation::ExactSummary, Some(state)) => return Ok(state.summary.clone()),
             (Operation::Summary, Some(State { summary, .. })) => {
                 return Ok(Stored { leader_epoch: summary.leader_epoch.max(0), ..summary.clone() });
@@ -230,6 +258,7 @@ impl ShareStates {
                     create_timestamp: now.0,
                     write_timestamp: now.0,
                     state_batches: Vec::new(),
+                    changed_in_epoch: epoch,
                 };
                 records.push(ShareRecord::Snapshot(key, Some(first)));
             }
@@ -250,17 +279,7 @@ impl ShareStates {
             }
             (Operation::Write(write), Some(state)) => {
                 state.check(write.leader_epoch, write.state_epoch)?;
-                let Stored { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, .. } =
-                    state.summary;
-                // A delayed Write does not lower the count either.
-                let (start_offset, delivery_complete_count) = (start_offset, delivery_complete_count)
-                    .max((write.start_offset, write.delivery_complete_count));
-                records.push(self.update(
-                    now,
-                    key,
-                    state,
-                    Stored { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, ..write },
-                )?);
+                records.push(self.update(now, key, state, state.update_for(write, epoch))?);
             }
         }
         Ok(nothing)
@@ -322,24 +341,23 @@ impl Machine for ShareStates {
     ) -> Outcome<ShareRecord, StateReply> {
         let mut records = Vec::new();
         let tombstone = |key: &ShareKey| ShareRecord::Snapshot(key.clone(), None);
-        let reply =
-            match request {
-                StateRequest::Step(step) => StateReply::Step(self.step(now, step, &mut records)),
-                StateRequest::Snapshots(Snapshots(count)) => {
-                    let is_shorter = usize::try_from(count).is_ok_and(|count| count > self.states.len());
-                    let states = self.states.iter().filter(|_| is_shorter);
-                    records.extend(states.map(|(key, it)| {
-                        if self.exists(key) { it.snapshot(key, now) } else { tombstone(key) }
-                    }));
-                    StateReply::Done(is_shorter)
-                }
-                StateRequest::TopicsDeleted(topics) => {
-                    records.extend(
-                        self.states.keys().filter(|key| topics.contains(&key.partition.0)).map(tombstone),
-                    );
-                    StateReply::Done(true)
-                }
-            };
+        let reply = match request {
+            StateRequest::Step(step) => StateReply::Step(self.step(now, step, &mut records)),
+            StateRequest::Snapshots(Snapshots(count)) => {
+                let is_shorter = usize::try_from(count).is_ok_and(|count| count > self.states.len());
+                let states = self.states.iter().filter(|_| is_shorter);
+                records.extend(states.map(|(key, it)| {
+                    if self.current_epoch(key).is_some() { it.snapshot(key, now) } else { tombstone(key) }
+                }));
+                StateReply::Done(is_shorter)
+            }
+            StateRequest::TopicsDeleted(topics) => {
+                records.extend(
+                    self.states.keys().filter(|key| topics.contains(&key.partition.0)).map(tombstone),
+                );
+                StateReply::Done(true)
+            }
+        };
         Outcome { records, ..Outcome::reply(call_id, reply) }
     }
 

@@ -243,10 +243,12 @@ impl LeaderSharePartition {
         let read = || shares.persister.read(&self.key, self.leadership.leader_epoch);
         let last_reader = shares.persister.summary(&self.key).await?.leader_epoch;
         let stored = read().await?;
-        // An earlier leader has delivered no record of this one.
+        // An earlier leader has delivered no record of this one, even if it has written after the election.
         let since = self.leadership.led_since.filter(|since| (0..since.0).contains(&last_reader));
+        let epochs = [since.map(|since| since.0 - 1), shares.persister.changed_in_epoch(&self.key).await?];
+        let last_epoch = epochs.into_iter().flatten().min();
         let end =
-            since.map(|since| self.log.end_of_epoch(LeaderEpoch(since.0 - 1)).1).filter(|end| end.0 >= 0);
+            last_epoch.map(|epoch| self.log.end_of_epoch(LeaderEpoch(epoch)).1).filter(|end| end.0 >= 0);
         let Offset(end) = end.unwrap_or_else(|| self.log.log_end_offset());
         if stored.start_offset <= end && stored.state_batches.iter().all(|batch| batch.last_offset < end) {
             return Ok(stored);

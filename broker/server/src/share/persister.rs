@@ -72,6 +72,13 @@ impl Persister {
         call!(self, key, summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, { leader_epoch: super::EXACT_SUMMARY }).await
     }
 
+    /// Returns [`Stored::changed_in_epoch`], if the coordinator has it.
+    pub(super) async fn changed_in_epoch(&self, key: &ShareKey) -> Result<Option<i32>, ErrorCode> {
+        let leader_epoch = super::CHANGED_IN_EPOCH;
+        let found = call!(self, key, summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData}, { leader_epoch });
+        Ok(Some((-2_i32).saturating_sub(found.await?.leader_epoch)).filter(|epoch| *epoch >= 0))
+    }
+
     pub(super) async fn read(
         &self,
         key: &ShareKey,

@@ -20,7 +20,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Request, T
 use crate::api::handlers::modern_groups::CONCURRENT_PARTITIONS_MAX;
 use crate::broker::Broker;
 use crate::request::RequestContext;
-use crate::share::EXACT_SUMMARY;
+use crate::share::{CHANGED_IN_EPOCH, EXACT_SUMMARY};
 
 pub(crate) async fn handle<R: StateApi>(
     broker: &Broker,
@@ -90,7 +90,11 @@ state_apis! {
         |_stored| {};
     delete_share_group_state::{DeleteShareGroupStateRequest, DeleteStateResult}: |requested| Operation::Delete, |_stored| {};
     read_share_group_state_summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryResult}:
-        |requested| if requested.leader_epoch == EXACT_SUMMARY { Operation::ExactSummary } else { Operation::Summary },
+        |requested| match requested.leader_epoch {
+            EXACT_SUMMARY => Operation::ExactSummary,
+            CHANGED_IN_EPOCH => Operation::ChangedInEpoch,
+            _ => Operation::Summary,
+        },
         |stored| {
             state_epoch: stored.state_epoch,
             leader_epoch: stored.leader_epoch,
