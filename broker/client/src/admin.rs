@@ -75,9 +75,11 @@ pub struct Admin {
     address_override: Option<String>,
     report: Option<fn(&ClientError)>,
     current: Mutex<BootstrapConnection>,
-    brokers: Mutex<BTreeMap<NodeId, Connection>>,
-    producers: Mutex<BTreeMap<NodeId, Connection>>,
+    brokers: BrokerConnections,
 }
+
+/// One connection for each broker. Each consumer has its own, because a broker starts no request behind a waiting fetch.
+pub(crate) type BrokerConnections = Mutex<BTreeMap<NodeId, Connection>>;
 
 /// The connection to an arbitrary broker.
 #[derive(Debug, Default)]
@@ -97,7 +99,6 @@ impl Admin {
             report: None,
             current: Mutex::default(),
             brokers: Mutex::default(),
-            producers: Mutex::default(),
         }
     }
 
@@ -154,19 +155,15 @@ impl Admin {
 
     /// Returns the shared connection to broker `node`, at its advertised address.
     pub async fn broker(&self, node: NodeId) -> Result<Connection, ClientError> {
-        self.reuse_or_connect(&mut *self.brokers.lock().await, node).await
+        self.reuse_or_connect(&self.brokers, node).await
     }
 
-    /// Returns the connection that only producers share. A broker starts no request behind a waiting fetch.
-    pub(crate) async fn producer_connection(&self, node: NodeId) -> Result<Connection, ClientError> {
-        self.reuse_or_connect(&mut *self.producers.lock().await, node).await
-    }
-
-    async fn reuse_or_connect(
+    pub(crate) async fn reuse_or_connect(
         &self,
-        brokers: &mut BTreeMap<NodeId, Connection>,
+        brokers: &BrokerConnections,
         node: NodeId,
     ) -> Result<Connection, ClientError> {
+        let mut brokers = brokers.lock().await;
         if let Some(connection) = brokers.get(&node).filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }

@@ -18,7 +18,7 @@ use milena_protocol::records::Record;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex};
 use tokio::time::{Instant, sleep_until};
 
-use crate::admin::{OffsetSpec, TopicPartition};
+use crate::admin::{BrokerConnections, OffsetSpec, TopicPartition};
 use crate::retry::PAUSE;
 use crate::topics::LeaderCache;
 use crate::{Admin, ClientError, Refused};
@@ -118,6 +118,7 @@ struct CompletedFetch {
 /// A consumer of manually assigned partitions.
 pub struct Consumer {
     admin: Arc<Admin>,
+    connections: Arc<BrokerConnections>,
     topics: LeaderCache,
     options: ConsumerOptions,
     positions: BTreeMap<TopicPartition, Position>,
@@ -137,6 +138,7 @@ impl Consumer {
         Self {
             topics: LeaderCache::new(admin.clone()),
             admin,
+            connections: Arc::default(),
             options,
             positions: BTreeMap::new(),
             fetches: FuturesUnordered::new(),
@@ -220,9 +222,10 @@ impl Consumer {
             if !self.in_flight.insert(leader) {
                 continue;
             }
-            let (admin, request) = (self.admin.clone(), self.request(&requested));
+            let (admin, connections, request) =
+                (self.admin.clone(), self.connections.clone(), self.request(&requested));
             self.fetches.push(Box::pin(async move {
-                let result = match admin.broker(leader).await {
+                let result = match admin.reuse_or_connect(&connections, leader).await {
                     Ok(connection) => connection.send_up_to(VERSION_MAX, &request).await,
                     Err(error) => Err(error),
                 };

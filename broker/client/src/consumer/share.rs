@@ -17,6 +17,7 @@ use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
 use tokio::time::{Instant, sleep};
 
 use super::{ConsumerRecord, batches};
+use crate::admin::BrokerConnections;
 use crate::topics::LeaderCache;
 use crate::{Admin, ClientError, Refused};
 
@@ -67,6 +68,7 @@ impl Session {
 /// A member of a share group that reads one topic.
 pub struct ShareConsumer {
     admin: Arc<Admin>,
+    connections: BrokerConnections,
     topics: LeaderCache,
     topic: ByteString,
     /// The next heartbeat request to send.
@@ -89,6 +91,7 @@ impl ShareConsumer {
         Self {
             topics: LeaderCache::new(admin.clone()),
             admin,
+            connections: BrokerConnections::default(),
             topic: topic.into(),
             membership,
             heartbeat_at: Instant::now(),
@@ -101,10 +104,10 @@ impl ShareConsumer {
     /// Fetches up to `records_max` records from each leader. A fetch that fails with a retriable error returns no records.
     pub async fn poll(&mut self, records_max: i32) -> Result<Vec<Acquired>, ClientError> {
         let requests = ignore_retriable(self.build_fetches(records_max).await)?.unwrap_or_default();
-        let admin = &self.admin;
-        let sent = requests
-            .iter()
-            .map(|(leader, request)| async move { admin.broker(*leader).await?.send(request).await });
+        let Self { admin, connections, .. } = &*self;
+        let sent = requests.iter().map(|(leader, request)| async move {
+            admin.reuse_or_connect(connections, *leader).await?.send(request).await
+        });
         let (mut acquired, mut has_failed) = (Vec::new(), requests.is_empty());
         for (&leader, response) in requests.keys().zip(join_all(sent).await) {
             let checked = response
@@ -275,7 +278,7 @@ impl ShareConsumer {
             .any(|batch| batch.acknowledge_types.contains(&RENEW));
         let request =
             ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack, topics };
-        let response = self.admin.broker(leader).await?.send(&request).await?;
+        let response = self.admin.reuse_or_connect(&self.connections, leader).await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
         let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
         Ok(results.try_for_each(|it| Refused::check(it.error_code, it.error_message.as_ref()))?)

@@ -154,7 +154,7 @@ impl Sender {
 
     async fn produce(&self, leader: NodeId, records: Records) -> Result<Option<Offset>, ClientError> {
         let Shared { admin, options, unacknowledged, .. } = &*self.shared;
-        let connection = admin.producer_connection(leader).await?;
+        let connection = admin.broker(leader).await?;
         let partition = PartitionProduceData { index: self.index.0, records: Some(records) };
         let topic = TopicProduceData {
             name: self.topic.as_str().into(),
