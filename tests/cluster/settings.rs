@@ -75,11 +75,14 @@ fn start_warns_of_keys_without_an_effect_on_the_node() {
     await_line(&cluster, 2, "min.insync.replicas=3 has no effect");
 }
 
-#[test]
-fn controller_without_a_quorum_rejects_a_replaced_password() {
-    let key = "listener.name.controller.plain.sasl.jaas.config";
+const JAAS_KEY: &str = "listener.name.controller.plain.sasl.jaas.config";
+
+fn jaas(password: &str) -> String {
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
-    let jaas = |password| format!("{module} required username=n password=p user_n=p user_alice={password};");
+    format!("{module} required username=n password=p user_n=p user_alice={password};")
+}
+
+fn start_with_old_password(count: usize) -> TestCluster {
     let settings = [
         (
             "listener.security.protocol.map",
@@ -87,13 +90,41 @@ fn controller_without_a_quorum_rejects_a_replaced_password() {
         ),
         ("sasl.enabled.mechanisms", "PLAIN"),
         ("sasl.mechanism.controller.protocol", "PLAIN"),
-        (key, &jaas("old")),
+        (JAAS_KEY, &jaas("old")),
     ];
-    let mut cluster = TestCluster::start(2, &settings).unwrap();
+    TestCluster::start(count, &settings).unwrap()
+}
+
+#[test]
+fn session_with_a_password_that_the_quorum_has_replaced_is_closed() {
+    let mut cluster = start_with_old_password(3);
+    let addresses = [1, 2, 3].map(|id| cluster.node(id).controller_address());
+    let login = |address: &str, password| frame::connect_as(address, "alice", password).ok();
+    cluster.kill(1);
+    let replace = |address: &String| {
+        let change = request::set_config(4, "1", JAAS_KEY, &jaas("new"));
+        frame::exchange(&mut login(address, "old")?, 1, &change)
+            .ok()
+            .filter(|it| it.responses[0].error_code == 0)
+    };
+    eventually("the change", TIMEOUT, || addresses[1..].iter().find_map(replace));
+    cluster.kill_all();
+    cluster.launch(1).unwrap();
+    let mut early = eventually("the restart", TIMEOUT, || login(&addresses[0], "old"));
+    cluster.launch(2).unwrap();
+    cluster.launch(3).unwrap();
+    let request = DescribeUserScramCredentialsRequest::default();
+    eventually("the end of the session", TIMEOUT, || frame::exchange(&mut early, 0, &request).err());
+    assert!(login(&addresses[0], "old").is_none() && login(&addresses[0], "new").is_some());
+}
+
+#[test]
+fn controller_without_a_quorum_rejects_a_replaced_password() {
+    let mut cluster = start_with_old_password(2);
     let address = cluster.node(1).controller_address();
     let login = |password| frame::connect_as(&address, "alice", password).ok();
     let mut stream = frame::connect(&cluster.node(1).bootstrap()).unwrap();
-    frame::exchange(&mut stream, 1, &request::set_config(4, "1", key, &jaas("new"))).unwrap();
+    frame::exchange(&mut stream, 1, &request::set_config(4, "1", JAAS_KEY, &jaas("new"))).unwrap();
     eventually("the change", TIMEOUT, || login("new"));
     cluster.stop(1);
     cluster.kill(2);

@@ -74,6 +74,8 @@ pub(crate) struct Broker {
     pub(crate) marker_channel: BrokerChannel,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) failure_detector: FailureDetector,
+    /// Closes the connections that controller listeners have accepted before the metadata was loaded. `None` afterwards.
+    pub(crate) early_connections: Mutex<Option<tokio_util::sync::CancellationToken>>,
     pub(crate) leader_liveness: Arc<LeaderLiveness>,
     pub(crate) metrics: Metrics,
     /// The node's own account.

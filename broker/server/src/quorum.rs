@@ -14,8 +14,8 @@
 //! happen later (see `restore`).
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -104,7 +104,7 @@ struct Shared {
     leader: watch::Receiver<QuorumLeader>,
     replica: watch::Receiver<ReplicaState>,
     failure: watch::Receiver<Option<String>>,
-    loaded: Arc<OnceLock<()>>,
+    loaded: watch::Sender<bool>,
     blocked: watch::Receiver<Option<String>>,
     restore_error: watch::Receiver<Option<RestoreError>>,
     bucket_metrics: Arc<ObjectStorageMetrics>,
@@ -301,7 +301,13 @@ impl QuorumHandle {
 
     /// Returns true once the committed image has caught up with a quorum leader.
     pub(crate) fn is_loaded(&self) -> bool {
-        self.0.loaded.get().is_some() && !self.0.committed.borrow().features().is_empty()
+        *self.0.loaded.borrow() && !self.0.committed.borrow().features().is_empty()
+    }
+
+    /// Waits for [`Self::is_loaded`].
+    pub(crate) async fn loaded(&self) {
+        self.0.loaded.subscribe().wait_for(|is_loaded| *is_loaded).await.ok();
+        self.committed_where(|image| !image.features().is_empty()).await;
     }
 
     /// Returns the committed metadata on this node's disk, which is not published before there is a leader.

@@ -31,6 +31,7 @@ use crate::object_storage::backup::journal::{JournalSources, Journals};
 use crate::runtime::task;
 use crate::{http, initial_topics, logging, mirror};
 
+mod controller_listeners;
 mod join;
 mod open;
 
@@ -74,7 +75,7 @@ pub async fn run(
     let (controller_listeners, client_listeners): (Vec<_>, Vec<_>) =
         bound.into_iter().partition(BoundListener::is_controller);
     let (controllers, clients) = (ListenerTasks::default(), ListenerTasks::default());
-    broker.secure_controller_listeners().await?;
+    broker.secure_controller_listeners(&controllers.stop).await?;
     listener::accept(&broker, controller_listeners, &controllers.tasks, &controllers.stop);
     let sources = JournalSources {
         node_id: broker.node_id,

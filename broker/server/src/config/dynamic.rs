@@ -69,8 +69,13 @@ impl LiveProperties {
 
     /// Applies the dynamic configs that `image` sets for this broker or for all brokers.
     pub(crate) fn apply(&self, image: &MetadataImage) {
-        let next = effective(&self.0.file, self.0.node_id, image);
+        self.apply_latest(|| image);
+    }
+
+    /// Like [`Self::apply`], but reads the image under the lock, so that it cannot undo a concurrent call with a newer one.
+    pub(crate) fn apply_latest<I: std::ops::Deref<Target = MetadataImage>>(&self, image: impl FnOnce() -> I) {
         let differs = |current: &mut Arc<Properties>| {
+            let next = effective(&self.0.file, self.0.node_id, &image());
             let differs = **current != next;
             *current = Arc::new(next);
             differs

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -70,6 +71,9 @@ pub(crate) async fn serve(
         (origin.peer, origin.heartbeat_source.clone(), origin.listener.clone());
     // Every check of a token takes its lock, which the connections would otherwise share.
     let stop = stop.child_token();
+    let is_checked = listener.is_controller && broker.config.security.is_secured(&listener.name);
+    let early = is_checked.then(|| broker.early_connections.lock().clone()).flatten();
+    let outdated = OptionFuture::from(early.map(|token| Box::pin(token.cancelled_owned())));
     let served = async {
         let charge = charge_address(&broker, &origin)?;
         // The box frees the memory of the handshake.
@@ -84,6 +88,7 @@ pub(crate) async fn serve(
     };
     let end = tokio::select! {
         end = served => end,
+        Some(()) = outdated => Some("the quorum has newer credentials than this node had at its start".to_owned()),
         () = slot.in_excess() => Some("max.connections reached; making room for another connection".to_owned()),
     };
     broker.failure_detector.closed(&heartbeat_source);

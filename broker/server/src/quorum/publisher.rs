@@ -3,7 +3,7 @@
 //! The local replica and the [`PeerReader`](super::peer_reader::PeerReader) both publish, and either can be ahead. The
 //! image's offset and the leader's epoch never decrease.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use milena_core::metadata::MetadataImage;
 use milena_core::raft::Address;
@@ -18,7 +18,7 @@ use super::QuorumLeader;
 pub(super) struct Publisher {
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     /// Set when the image has first caught up with a leader.
-    pub(super) loaded: Arc<OnceLock<()>>,
+    pub(super) loaded: watch::Sender<bool>,
     pub(super) leader: watch::Sender<QuorumLeader>,
     /// The epoch in which this node waits for the search for a backup.
     pub(super) restore_epoch: watch::Sender<Option<LeaderEpoch>>,

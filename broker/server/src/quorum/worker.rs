@@ -241,7 +241,7 @@ impl Worker {
                     self.channels.publisher.publish_image(image);
                     self.channels.state.send_replace(self.node.state());
                 }
-                Action::Loaded => _ = self.channels.publisher.loaded.set(()),
+                Action::Loaded => _ = self.channels.publisher.loaded.send_replace(true),
                 Action::Restore(epoch) => {
                     self.channels.publisher.restore_epoch.send_replace(epoch);
                 }

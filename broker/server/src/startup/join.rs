@@ -23,17 +23,6 @@ use crate::replication::fetcher::{FetcherContext, Followers};
 use crate::runtime::task;
 
 impl Broker {
-    /// Applies the dynamic configs on this node's disk, because controller listeners accept connections without a quorum.
-    pub(super) async fn secure_controller_listeners(&self) -> anyhow::Result<()> {
-        if !self.config.roles.is_controller {
-            return Ok(());
-        }
-        self.live.apply(&self.quorum.stored());
-        let is_controller =
-            |name: &str| self.config.listeners.iter().any(|it| it.is_controller && it.name == name);
-        self.config.security.apply(self.live.subscribe(), is_controller).await
-    }
-
     /// Joins the cluster: registers the broker, recovers the partitions and waits until the broker is unfenced. Afterwards the
     /// broker can serve clients.
     pub(super) async fn join(
