@@ -134,3 +134,24 @@ fn controller_without_a_quorum_rejects_a_replaced_password() {
         login("new")
     });
 }
+
+#[test]
+fn config_of_a_stopped_broker_is_changed_through_the_controllers() {
+    let nodes = [Role::Controller, Role::Broker].map(|role| (role, Flavor::Milena));
+    let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
+    cluster.start_all().unwrap();
+    cluster.kill(2);
+    let output = std::process::Command::new(milena_tests::paths::binary("milena"))
+        .args(
+            "kafka-configs --alter --broker 2 --add-config max.connections=77 --bootstrap-controller"
+                .split(' '),
+        )
+        .arg(cluster.node(1).controller_address())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    cluster.restart(2).unwrap();
+    let described =
+        cluster.node(2).send(4, &request::describe_config(4, "2", Some("max.connections"))).unwrap();
+    assert_eq!(described.results[0].configs[0].value.as_deref(), Some("77"));
+}

@@ -259,7 +259,9 @@ async fn alter(
         configs: deletions.chain(additions).collect(),
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let response = connection_for(cluster, entity, &name).await?.send(&request).await?;
+    // Only the active controller accepts a change of a node's configs, and that node need not run.
+    let node = if entity.is_controller && entity.kind == "brokers" { "" } else { &name };
+    let response = connection_for(cluster, entity, node).await?.send(&request).await?;
     for item in response.responses {
         check(item.error_code, item.error_message)?;
     }
