@@ -246,3 +246,19 @@ fn existing_group_without_room_gets_a_retriable_error() {
     };
     assert_eq!((0..1_000).map(join).find(|code| !code.is_none()), Some(ErrorCode::CoordinatorNotAvailable));
 }
+
+#[test]
+fn lasting_lack_of_descriptors_writes_few_lines() {
+    let (mut broker, address) = start(&[]);
+    let mut stream = login(&address, "good");
+    create(&mut stream, "wide", 300, &[]);
+    let limit = ["--nofile=3:".to_owned(), format!("--pid={}", broker.process().id())];
+    assert!(std::process::Command::new("prlimit").args(limit).status().unwrap().success());
+    for partition in 0..300 {
+        assert_ne!(produce(&mut stream, &idempotent(("wide", partition), 1, 0)).error_code, 0);
+    }
+    let cause = "Too many open files";
+    broker.process().line_with(cause, TIMEOUT);
+    let lines: Vec<_> = broker.process().lines().into_iter().filter(|line| line.contains(cause)).collect();
+    assert!(lines.len() < 100, "{lines:#?}");
+}

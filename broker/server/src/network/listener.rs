@@ -16,6 +16,7 @@ use tracing::Instrument as _;
 
 use crate::broker::Broker;
 use crate::config::{Config, Listener};
+use crate::logging::LineLimit;
 use crate::network::connection;
 use crate::request::Origin;
 use crate::request::connection_limits::{ConnectionRejection, Slot};
@@ -101,11 +102,14 @@ pub(crate) fn accept(
 /// Returns the next admitted connection. While it waits for a free slot, this listener accepts no other connection.
 async fn next(broker: &Arc<Broker>, bound: &BoundListener) -> (Slot, Origin, TcpStream) {
     let BoundListener { listener, socket, options } = bound;
+    let warnings = LineLimit::default();
     loop {
         let (stream, peer) = match socket.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, listener = %listener.name, "accept failed");
+                if warnings.allows() {
+                    tracing::warn!(%error, listener = %listener.name, "accept failed");
+                }
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
