@@ -8,7 +8,7 @@ use milena_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetFetchReq
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId, Request, Timestamp, Uuid, frames};
 use milena_tests::random::Random;
-use milena_tests::{Flavor, TestBroker, eventually, frame, request};
+use milena_tests::{Flavor, Role, TestBroker, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 
@@ -94,4 +94,23 @@ fn end_offset_behind_a_waiting_fetch_is_not_below_its_high_watermark() {
     frame::read_frame(&mut stream).unwrap();
     let listed = frames::decode_response::<ListOffsetsRequest>(frame::read_frame(&mut stream).unwrap(), 7);
     assert_eq!(listed.unwrap().topics[0].partitions[0].offset, 1);
+}
+
+/// Otherwise they fill the connection to the controller, and other clients wait.
+#[test]
+fn requests_behind_a_waiting_fetch_are_not_forwarded() {
+    let nodes = [Role::Controller, Role::Broker].map(|role| (role, Flavor::Milena));
+    let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
+    cluster.start_all().unwrap();
+    let [mut other, mut first, mut second] = [(); 3].map(|()| frame::connect(&cluster.bootstrap()).unwrap());
+    send(&mut other, &[create("t")]);
+    let fetch = FetchRequest { max_wait_ms: 200_000, min_bytes: 1, ..request::fetch(("t", 0), 0, 4_000) };
+    let end = call(7, &request::list_offsets(("t", 0), -1)).0;
+    let frames = [end, call(11, &fetch).0, create("late").0.repeat(60).into()].concat();
+    for stream in [&mut first, &mut second] {
+        stream.write_all(&frames).unwrap();
+        frame::read_frame(stream).unwrap();
+    }
+    let response = send(&mut other, &[create("late")]).remove(0);
+    assert!(response.contains("error_code: 0"), "{response}");
 }
