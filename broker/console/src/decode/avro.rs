@@ -87,15 +87,32 @@ impl<'a> Records<'a> {
         if let Some(name) = self.containers.intersection(&self.references).next() {
             return Err(SchemaError::ContainerReference { name: (*name).to_owned() });
         }
-        let (mut pending, mut count) = (Vec::from_iter(self.fields.values()), 0);
-        while let Some(fields) = pending.pop() {
-            count += fields.len();
+        self.count_fields(self.fields.values().flatten(), &mut BTreeMap::new()).map(drop)
+    }
+
+    /// Counts `fields` and their nested fields. `counts` has the result for each record, or `None` while it is being counted.
+    fn count_fields<'s>(
+        &'s self,
+        fields: impl Iterator<Item = &'s Option<Name<'a>>>,
+        counts: &mut BTreeMap<Name<'a>, Option<usize>>,
+    ) -> Result<usize, SchemaError> {
+        let mut count = 0;
+        for field in fields {
+            count += 1;
+            if let Some((name, nested)) = field.and_then(|name| self.fields.get_key_value(&name)) {
+                if !counts.contains_key(name) {
+                    counts.insert(*name, None);
+                    let nested = self.count_fields(nested.iter(), counts)?;
+                    counts.insert(*name, Some(nested));
+                }
+                count +=
+                    counts[name].ok_or_else(|| SchemaError::ContainsItself { name: name.1.to_owned() })?;
+            }
             if count > EXPANDED_FIELDS_MAX {
                 return Err(SchemaError::TooManyFields { max: EXPANDED_FIELDS_MAX });
             }
-            pending.extend(fields.iter().flatten().filter_map(|name| self.fields.get(name)));
         }
-        Ok(())
+        Ok(count)
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) enum SchemaError {
     TooDeep,
     #[error("the schema refers to the array or map {name} by name")]
     ContainerReference { name: String },
+    #[error("the record {name} always contains itself")]
+    ContainsItself { name: String },
     #[error("the type {kind} is unknown")]
     UnknownType { kind: String },
     #[error("the schema is empty")]

@@ -12,7 +12,7 @@ use milena_client::security::http::{Endpoint, Place};
 use milena_sync::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedMutexGuard, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::Decoded;
@@ -37,6 +37,8 @@ const NAME_BYTES_MAX: usize = 512;
 const REASON_CHARS_MAX: usize = 300;
 /// Maximum number of compiler threads, including threads whose request has already ended.
 const COMPILERS_MAX: usize = 2;
+/// Maximum number of schemas that are being fetched or compiled.
+const LOADS_MAX: usize = 16;
 /// How long a request waits for a free compiler and its result.
 const COMPILE_TIMEOUT: Duration = Duration::from_secs(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,10 +50,12 @@ const BRACKETS_MAX: usize = 5000;
 const COMPILER_STACK_BYTES: usize = 256 << 20;
 
 /// A schema registry client with a cache of compiled schemas.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Registry {
-    endpoint: Endpoint,
-    cache: Mutex<Cache>,
+    endpoint: Arc<Endpoint>,
+    cache: Arc<Mutex<Cache>>,
+    /// A load holds the lock that its id selects, so that no schema is compiled twice at the same time.
+    loads: [Arc<tokio::sync::Mutex<()>>; LOADS_MAX],
 }
 
 type LoadResult = Result<Arc<Schema>, LoadFailure>;
@@ -152,7 +156,9 @@ impl Registry {
     /// Fails if the URL scheme is not http or https. The error omits the URL, because it may contain a password.
     pub fn new(url: &str) -> Result<Self, SecurityError> {
         match Place::new(url, &|_| None) {
-            Ok(Place::Server(endpoint)) => Ok(Self { endpoint, cache: Mutex::default() }),
+            Ok(Place::Server(endpoint)) => {
+                Ok(Self { endpoint: Arc::new(endpoint), cache: Arc::default(), loads: Default::default() })
+            }
             Ok(Place::File(_)) => {
                 Err(SecurityError("a schema registry needs an http or https URL, not a file".to_owned()))
             }
@@ -169,12 +175,24 @@ impl Registry {
         self.schema(id).await?.decode(payload, bytes_max)
     }
 
+    fn cached(&self, id: i32) -> Option<LoadResult> {
+        let entry = self.cache.lock().schemas.get(&id).cloned()?;
+        (entry.loaded.is_ok() || entry.loaded_at.elapsed() < RETRY_AFTER).then_some(entry.loaded)
+    }
+
     async fn schema(&self, id: i32) -> LoadResult {
-        let known = self.cache.lock().schemas.get(&id).cloned();
-        if let Some(entry) =
-            known.filter(|entry| entry.loaded.is_ok() || entry.loaded_at.elapsed() < RETRY_AFTER)
-        {
-            return entry.loaded;
+        if let Some(loaded) = self.cached(id) {
+            return loaded;
+        }
+        let loading = self.loads[id.unsigned_abs() as usize % LOADS_MAX].clone().lock_owned().await;
+        // The task caches its result even if the request ends first.
+        let task = tokio::spawn(self.clone().load_into_cache(id, loading));
+        task.await.unwrap_or_else(|error| Err(LoadFailure(error.to_string())))
+    }
+
+    async fn load_into_cache(self, id: i32, _loading: OwnedMutexGuard<()>) -> LoadResult {
+        if let Some(loaded) = self.cached(id) {
+            return loaded;
         }
         let (loaded, size_bytes) = match self.load(id).await {
             Ok((schema, size_bytes)) => (Ok(Arc::new(schema)), size_bytes),

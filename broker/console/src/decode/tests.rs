@@ -147,3 +147,32 @@ async fn ordinary_protobuf_schema_is_within_the_limits() {
     let schema = compile("PROTOBUF", &text, &[]).await.unwrap();
     assert_eq!(schema.decode(b"\0\x08\x1b", 100).unwrap(), ("protobuf", r#"{"cents":27}"#.to_owned()));
 }
+
+#[tokio::test]
+async fn views_of_one_schema_share_a_load_that_outlives_them() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let registry = super::Registry::new(&format!("http://{}", socket.local_addr().unwrap())).unwrap();
+    let view = || registry.decode(1, &[], 100);
+    let (mut stream, _) = tokio::select! {
+        _ = futures::future::join(view(), view()) => panic!("the registry has not responded"),
+        accepted = socket.accept() => accepted.unwrap(),
+    };
+    drop(socket);
+    assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+    let body = serde_json::json!({"schema": doubling_records(45)}).to_string();
+    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(response.as_bytes()).await.unwrap();
+    let error = view().await.unwrap_err().to_string();
+    assert!(error.contains("more than 1000000 fields"), "{error}");
+}
+
+#[tokio::test]
+async fn avro_record_that_contains_itself_is_named() {
+    let text = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "R"}]}"#;
+    assert_eq!(
+        compile("AVRO", text, &[]).await.unwrap_err().to_string(),
+        "the record R always contains itself"
+    );
+}
