@@ -95,27 +95,48 @@ fn start_with_old_password(count: usize) -> TestCluster {
     TestCluster::start(count, &settings).unwrap()
 }
 
+fn set_jaas_of_first_node(cluster: &TestCluster, value: &str) {
+    let change = request::set_config(4, "1", JAAS_KEY, value);
+    let send = |id| {
+        let mut stream = frame::connect_as(&cluster.node(id).controller_address(), "n", "p").ok()?;
+        frame::exchange(&mut stream, 1, &change).ok().filter(|it| it.responses[0].error_code == 0)
+    };
+    eventually("the change", TIMEOUT, || (1..=3).find_map(send));
+}
+
+#[test]
+fn invalid_dynamic_config_of_a_listener_stops_the_start_until_it_is_ignored() {
+    let mut cluster = start_with_old_password(3);
+    cluster.kill(1);
+    set_jaas_of_first_node(&cluster, jaas("new").trim_end_matches(';'));
+    cluster.launch(1).unwrap();
+    await_line(&cluster, 1, "start once with --ignore-invalid-listener-configs");
+    eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
+    cluster.kill(1);
+    cluster.launch_with(1, &[("MILENA_IGNORE_INVALID_LISTENER_CONFIGS", "true")]).unwrap();
+    cluster.await_all();
+    set_jaas_of_first_node(&cluster, &jaas("new"));
+    let address = cluster.node(1).controller_address();
+    eventually("the change", TIMEOUT, || frame::connect_as(&address, "alice", "new").ok());
+    cluster.stop(1);
+    cluster.restart(1).unwrap();
+}
+
 #[test]
 fn session_with_a_password_that_the_quorum_has_replaced_is_closed() {
     let mut cluster = start_with_old_password(3);
-    let addresses = [1, 2, 3].map(|id| cluster.node(id).controller_address());
-    let login = |address: &str, password| frame::connect_as(address, "alice", password).ok();
+    let address = cluster.node(1).controller_address();
+    let login = |password| frame::connect_as(&address, "alice", password).ok();
     cluster.kill(1);
-    let replace = |address: &String| {
-        let change = request::set_config(4, "1", JAAS_KEY, &jaas("new"));
-        frame::exchange(&mut login(address, "old")?, 1, &change)
-            .ok()
-            .filter(|it| it.responses[0].error_code == 0)
-    };
-    eventually("the change", TIMEOUT, || addresses[1..].iter().find_map(replace));
+    set_jaas_of_first_node(&cluster, &jaas("new"));
     cluster.kill_all();
     cluster.launch(1).unwrap();
-    let mut early = eventually("the restart", TIMEOUT, || login(&addresses[0], "old"));
+    let mut early = eventually("the restart", TIMEOUT, || login("old"));
     cluster.launch(2).unwrap();
     cluster.launch(3).unwrap();
     let request = DescribeUserScramCredentialsRequest::default();
     eventually("the end of the session", TIMEOUT, || frame::exchange(&mut early, 0, &request).err());
-    assert!(login(&addresses[0], "old").is_none() && login(&addresses[0], "new").is_some());
+    assert!(login("old").is_none() && login("new").is_some());
 }
 
 #[test]

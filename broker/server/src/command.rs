@@ -42,6 +42,9 @@ struct Arguments {
     /// time to stop sending new connections. A second signal ends the wait.
     #[arg(long, env = "MILENA_LINGER_MS", default_value_t = 0)]
     linger_ms: u64,
+    /// Starts a listener with its static settings if its dynamic configs cannot be loaded. Use this once, to correct them.
+    #[arg(long, env = "MILENA_IGNORE_INVALID_LISTENER_CONFIGS")]
+    ignore_invalid_listener_configs: bool,
 }
 
 /// Describes the arguments of [`command`], for help and shell completion.
@@ -78,6 +81,7 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
         crate::memory::allocator::fit_into(limit)
             .map_err(|error| anyhow::anyhow!("configure the allocator: {error}"))?;
     }
+    config.ignores_invalid_listener_configs = arguments.ignore_invalid_listener_configs;
     config.console = arguments.console;
     if config.has_default_console {
         config.console.listen.get_or_insert_with(|| "localhost:8080".to_owned());

@@ -99,6 +99,7 @@ pub struct Config {
     pub(crate) is_local: bool,
     /// True if no file, roles, node id or quorum were configured. The node then serves the console unless the user disables it.
     pub(crate) has_default_console: bool,
+    pub(crate) ignores_invalid_listener_configs: bool,
     /// Keys and certificates. Empty until [`Config::load_security`] has read them.
     pub(crate) security: Security,
     #[cfg(feature = "simulation")]
@@ -170,6 +171,7 @@ impl Config {
             console: ConsoleSettings::default(),
             is_local: source_config.is_local,
             has_default_console: source_config.has_default_console,
+            ignores_invalid_listener_configs: false,
             security: Security::default(),
             #[cfg(feature = "simulation")]
             buckets: object_storage::SimulatedBuckets::default(),

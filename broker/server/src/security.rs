@@ -249,27 +249,16 @@ impl Security {
         Ok(())
     }
 
-    /// Applies the dynamic configs, and fails if a required listener cannot load them. Call this before clients can connect.
+    /// Applies the dynamic configs at the start. Returns the listeners that cannot load them.
     pub(crate) async fn apply(
         &self,
         properties: watch::Receiver<Arc<Properties>>,
-        is_required: impl Fn(&str) -> bool,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Vec<String>> {
         if self.0.listeners.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let security = self.clone();
-        let mut stale =
-            task::spawn_blocking(move || security.reload_if_changed(&properties, Trigger::Start)).await?;
-        stale.retain(|name| is_required(name));
-        anyhow::ensure!(
-            stale.is_empty(),
-            "cannot apply the TLS or SASL settings of listener {}: correct the cause in the log above, such as a \
-             missing file. A dynamic config of a broker listener can also be deleted: use kafka-configs with --bootstrap-controller, \
-             or start the node without this listener",
-            stale.join(", ")
-        );
-        Ok(())
+        Ok(task::spawn_blocking(move || security.reload_if_changed(&properties, Trigger::Start)).await?)
     }
 
     /// Reloads the settings whenever the configuration or the files change. Runs until the process exits.

@@ -31,8 +31,8 @@ use crate::object_storage::backup::journal::{JournalSources, Journals};
 use crate::runtime::task;
 use crate::{http, initial_topics, logging, mirror};
 
-mod controller_listeners;
 mod join;
+mod listeners;
 mod open;
 
 /// How long a clean shutdown waits for in-flight requests.

@@ -261,11 +261,27 @@ async fn alter(
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
     // Only the active controller accepts a change of a node's configs, and that node need not run.
     let node = if entity.is_controller && entity.kind == "brokers" { "" } else { &name };
+    if node != name && !added.is_empty() {
+        validate_on_controller(cluster, &name, request.clone()).await?;
+    }
     let response = connection_for(cluster, entity, node).await?.send(&request).await?;
     for item in response.responses {
         check(item.error_code, item.error_message)?;
     }
     entity.print_updated(out)
+}
+
+/// Only the node itself can check the settings of its listeners. A broker or a stopped controller cannot be asked.
+async fn validate_on_controller(
+    cluster: &Cluster,
+    name: &str,
+    request: IncrementalAlterConfigsRequest,
+) -> Result<(), Failure> {
+    let Ok(node) = cluster.node(name.parse().ok().map(NodeId)).await else { return Ok(()) };
+    let results =
+        node.send(&IncrementalAlterConfigsRequest { validate_only: true, ..request }).await?.responses;
+    let mut checked = results.into_iter().filter(|it| it.error_code != ErrorCode::NotController.code());
+    Ok(checked.try_for_each(|it| check(it.error_code, it.error_message))?)
 }
 
 fn check(code: i16, message: Option<ByteString>) -> Result<(), Refused> {

@@ -69,7 +69,7 @@ impl Broker {
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
             self.live.apply(&image);
             self.live.warn_of_unused_values();
-            self.config.security.apply(self.live.subscribe(), |_| true).await?;
+            self.secure_listeners(|_| true).await?;
             let (partitions, joined) = (self.partitions.clone(), image.clone());
             task::spawn_blocking(move || partitions.join_history(&joined)).await??;
             let image = seed::seed(&self.partitions, self.remote.as_deref(), quorum, image).await?;

@@ -1,4 +1,4 @@
-//! Secures the controller listeners, which accept connections before the node has the current metadata.
+//! Applies the dynamic configs of listeners. Those of a controller accept connections before it has the current metadata.
 
 use std::sync::Arc;
 
@@ -9,6 +9,20 @@ use crate::broker::Broker;
 use crate::runtime::task;
 
 impl Broker {
+    /// Fails if a required listener cannot load its dynamic configs. Call this before clients can connect.
+    pub(super) async fn secure_listeners(&self, is_required: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+        let mut stale = self.config.security.apply(self.live.subscribe()).await?;
+        stale.retain(|name| is_required(name) && !self.config.ignores_invalid_listener_configs);
+        anyhow::ensure!(
+            stale.is_empty(),
+            "cannot apply the TLS or SASL settings of listener {}: correct the cause in the log above, such as a missing \
+             file. To change the dynamic config, start once with --ignore-invalid-listener-configs, which makes the \
+             passwords and stores of the properties file valid again",
+            stale.join(", ")
+        );
+        Ok(())
+    }
+
     /// Applies the dynamic configs on this node's disk. If the quorum has newer credentials, clients must authenticate again.
     pub(super) async fn secure_controller_listeners(
         self: &Arc<Self>,
@@ -21,7 +35,7 @@ impl Broker {
         self.live.apply(&stored);
         let is_controller =
             |name: &str| self.config.listeners.iter().any(|it| it.is_controller && it.name == name);
-        self.config.security.apply(self.live.subscribe(), is_controller).await?;
+        self.secure_listeners(is_controller).await?;
         *self.early_connections.lock() = Some(CancellationToken::new());
         let checked = stop.clone().run_until_cancelled_owned(self.clone().check_early_connections(stored));
         task::spawn(async { _ = checked.await });
@@ -41,7 +55,7 @@ impl Broker {
         if has_other_settings {
             self.live.apply_latest(|| self.quorum.committed());
             // As after any later change, a listener that cannot load its settings logs that and retries.
-            self.config.security.apply(self.live.subscribe(), |_| false).await.ok();
+            self.secure_listeners(|_| false).await.ok();
         }
         let early = self.early_connections.lock().take();
         early
