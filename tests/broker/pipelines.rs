@@ -104,6 +104,7 @@ fn requests_behind_a_waiting_fetch_are_not_forwarded() {
     cluster.start_all().unwrap();
     let [mut other, mut first, mut second] = [(); 3].map(|()| frame::connect(&cluster.bootstrap()).unwrap());
     send(&mut other, &[create("t")]);
+    eventually("a leader", TIMEOUT, || cluster.node(2).log_end(("t", 0)).unwrap().ok());
     let fetch = FetchRequest { max_wait_ms: 200_000, min_bytes: 1, ..request::fetch(("t", 0), 0, 4_000) };
     let end = call(7, &request::list_offsets(("t", 0), -1)).0;
     let frames = [end, call(11, &fetch).0, create("late").0.repeat(60).into()].concat();

@@ -32,6 +32,8 @@ use errors::{classify, classify_or_not_found, other};
 use transfer_timeout::TransferTimeout;
 
 const THREADS: usize = 2;
+/// These threads read and write a bucket in a directory. Each one holds memory in the allocator.
+const BLOCKING_THREADS_MAX: usize = 16;
 /// The time limit for one request, and for one page of a listing. [`TransferTimeout`] extends it on a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for all pages of a listing.
@@ -82,8 +84,12 @@ impl Store {
         }
         let options = credentials::select(location.provider, settings.uses_instance, variable)?;
         let client = client::build(settings, &location, options)?;
-        let runtime =
-            Builder::new_multi_thread().worker_threads(THREADS).thread_name("bucket").enable_all().build()?;
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("bucket")
+            .enable_all()
+            .build()?;
         Ok(Self {
             client,
             prefix: location.prefix,

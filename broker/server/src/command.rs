@@ -78,7 +78,7 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
     }
     #[cfg(feature = "default")]
     if let Some(limit) = crate::memory::Budget::from(&config.properties).limit() {
-        crate::memory::allocator::fit_into(limit)
+        crate::runtime::allocator::fit_into(limit)
             .map_err(|error| anyhow::anyhow!("configure the allocator: {error}"))?;
     }
     config.ignores_invalid_listener_configs = arguments.ignore_invalid_listener_configs;
@@ -86,7 +86,9 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
     if config.has_default_console {
         config.console.listen.get_or_insert_with(|| "localhost:8080".to_owned());
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("broker").build()?;
+    let runtime = crate::runtime::with_broker_threads(tokio::runtime::Builder::new_multi_thread())
+        .enable_all()
+        .build()?;
     crate::runtime::task::install_standby(&runtime)?;
     let default_listen = if config.is_local { HttpListen::Local } else { HttpListen::Anywhere };
     let http_listen = arguments.http_listen.map_or(default_listen, HttpListen::At);

@@ -19,8 +19,6 @@ use crate::logging::{LineLimit, truncated};
 use crate::metrics::Usage;
 use crate::runtime::task;
 
-#[cfg(feature = "default")]
-pub(crate) mod allocator;
 pub(crate) mod cgroup;
 
 /// A kind of growth. Its value is the number of bytes that an account may hold for each free byte, so running work continues when

@@ -146,3 +146,20 @@ fn decrypt_rc4(key: &[u8], _iv: &[u8], data: &[u8]) -> Option<Vec<u8>> {
     Rc4::new_from_slice(key).ok()?.apply_keystream(&mut plain);
     Some(plain)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_may_not_ask_scrypt_for_more_than_64_mib() {
+        // scrypt with N = `factor` * 65536, r = 8 and p = 1, and AES-128-CBC.
+        let parse = |factor: u8| {
+            let kdf = b"\x30\x43\x30\x22\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x04\x0b\x30\x15\x04\x08saltsalt";
+            let cipher = b"\x30\x1d\x06\x09\x60\x86\x48\x01\x65\x03\x04\x01\x02\x04\x100123456789abcdef";
+            pbes2_parameters(&[&kdf[..], &[2, 3, factor, 0, 0, 2, 1, 8, 2, 1, 1], cipher].concat())
+        };
+        parse(1).unwrap();
+        assert!(matches!(parse(2), Err(StoreError::ScryptCost)));
+    }
+}

@@ -146,9 +146,14 @@ impl Budget {
         self.share_up_to(16 * ENTRY_BYTES, 400_000)
     }
 
+    /// Returns the size at which a new chunk ends.
+    pub fn chunk(self) -> usize {
+        self.share_up_to(32, CHUNK_BYTES)
+    }
+
     /// Returns the number of chunks that may be in memory for an upload.
     pub fn chunk_uploads(self) -> usize {
-        self.share_up_to(8 * CHUNK_BYTES, 4)
+        self.share_up_to(16 * CHUNK_BYTES, 4).max(1)
     }
 
     /// Returns the size at which a journal ends. Each log directory may fill an equal share of it, plus one batch.

@@ -1,7 +1,7 @@
 //! Builds the chunks that a leader uploads, from its local log. It never calls the bucket.
 //!
 //! A chunk is *due* once it can be filled with stable records, which are those below the last stable offset. It is full at
-//! `CHUNK_BYTES`, or at the end of its segment or leader epoch. Without a backup, `remote.copy.lag.*` can delay it.
+//! `Budget::chunk`, or at the end of its segment or leader epoch. Without a backup, `remote.copy.lag.*` can delay it.
 //!
 //! A chunk has only one leader epoch. Its key is therefore enough to compare it with a replica's history. A chunk has only stable
 //! records, so its list of aborted transactions is final.
@@ -150,9 +150,14 @@ fn read_chunk(
     let index = all.partition_point(|start| start.start_offset <= base).saturating_sub(1);
     let epoch_end = all.get(index + 1).map(|next| next.start_offset);
     let end_max = epoch_end.into_iter().chain((kind != ChunkKind::Full).then_some(limit)).min();
-    let Some((mut bytes, mut end)) = read_if_due(log, base, limit, end_max)? else { return Ok(None) };
+    let budget =
+        partition.dir().io.backlog.budget.get().copied().filter(|_| !matches!(kind, ChunkKind::Like(_)));
+    let bytes_max = budget.map_or(CHUNK_BYTES, |it| it.chunk());
+    let Some((mut bytes, mut end)) = read_if_due(log, base, limit, end_max, bytes_max)? else {
+        return Ok(None);
+    };
     while matches!(kind, ChunkKind::Like(_)) && Some(end) < end_max && bytes.len() < CHUNK_BYTES {
-        let Some((more, next)) = read_if_due(log, end, limit, end_max)? else { return Ok(None) };
+        let Some((more, next)) = read_if_due(log, end, limit, end_max, bytes_max)? else { return Ok(None) };
         (bytes, end) = ([bytes, more].concat().into(), next);
     }
     let epoch = match (all.get(index), kind) {
@@ -200,21 +205,22 @@ fn read_if_due(
     base: Offset,
     limit: Offset,
     end_max: Option<Offset>,
+    chunk_bytes: usize,
 ) -> Result<Option<(Bytes, Offset)>, StorageError> {
     let segments = log.segments();
     let (begun, later) = segments.split_at(segments.partition_point(|segment| segment.base_offset <= base));
     let segment_end = later.first().map(|next| next.base_offset);
     let boundary = segment_end.into_iter().chain(end_max).min().filter(|end| *end <= limit);
-    if boundary.is_none() && begun.last().is_none_or(|segment| segment.size_bytes < CHUNK_BYTES as u64) {
+    if boundary.is_none() && begun.last().is_none_or(|segment| segment.size_bytes < chunk_bytes as u64) {
         return Ok(None);
     }
     let end_offset = boundary.unwrap_or(limit);
-    if boundary.is_none() && log.bytes_from(base)?.saturating_sub(log.bytes_from(limit)?) < CHUNK_BYTES as u64
+    if boundary.is_none() && log.bytes_from(base)?.saturating_sub(log.bytes_from(limit)?) < chunk_bytes as u64
     {
         return Ok(None);
     }
     let slice = |from, bytes_max| log.read(from, ReadLimits { end_offset, bytes_max, at_least_one: true });
-    let records = slice(base, CHUNK_BYTES)?;
+    let records = slice(base, chunk_bytes)?;
     let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
     let bytes = records.into_bytes().map_err(failed)?;
     let mut end = base;

@@ -109,8 +109,9 @@ impl Standby {
         let calls_max = count + BLOCKED_MAX;
         // A thread stays a worker after its takeover, so the pool can hold all workers and all blocked calls.
         let threads = count + calls_max;
-        let pool =
-            Builder::new_current_thread().max_blocking_threads(threads).thread_name("broker").build()?;
+        let pool = crate::runtime::with_broker_threads(Builder::new_current_thread())
+            .max_blocking_threads(threads)
+            .build()?;
         let (state, activated) = (Mutex::default(), Condvar::default());
         let standby = Arc::new(Self { workers, pool, threads, calls_max, state, activated });
         let watched = standby.clone();
