@@ -107,8 +107,24 @@ fn measure(frame: &RequestFrame, cost_max: usize) -> usize {
     decoder.cost()
 }
 
+/// Each element of these requests is work for a coordinator or the controller. The limit keeps a request within a second.
+fn cost_max_for_time(key: i16) -> usize {
+    match key {
+        AddPartitionsToTxnRequest::KEY
+        | ConsumerGroupDescribeRequest::KEY
+        | CreateAclsRequest::KEY
+        | DeleteGroupsRequest::KEY
+        | DescribeGroupsRequest::KEY
+        | DescribeTransactionsRequest::KEY
+        | ShareGroupDescribeRequest::KEY
+        | StreamsGroupDescribeRequest::KEY => 32 << 20,
+        OffsetFetchRequest::KEY => 64 << 20,
+        _ => usize::MAX,
+    }
+}
+
 async fn measure_expensive(account: &Account, frame: &RequestFrame, base: usize) -> Result<usize, Close> {
-    let max = account.budget().decoded_request();
+    let max = account.budget().decoded_request().min(cost_max_for_time(frame.key));
     let cost = base + account.run_expensive(|| measure(frame, max.saturating_sub(base))).await;
     let reason = || {
         format!(
