@@ -4,9 +4,12 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use bytes::Bytes;
+use milena_client::{Consumer, ConsumerOptions, Position};
 use milena_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetFetchRequest};
 use milena_protocol::records::{BatchBuilder, NewRecord};
-use milena_protocol::{ProducerEpoch, ProducerId, Request, Timestamp, Uuid, frames};
+use milena_protocol::{
+    NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Request, Timestamp, Uuid, frames,
+};
 use milena_tests::random::Random;
 use milena_tests::{Flavor, Role, TestBroker, TestCluster, eventually, frame, request};
 
@@ -113,5 +116,23 @@ fn requests_behind_a_waiting_fetch_are_not_forwarded() {
         frame::read_frame(stream).unwrap();
     }
     let response = send(&mut other, &[create("late")]).remove(0);
-    assert!(response.contains("error_code: 0"), "{response}");
+    assert!(response.contains(" error_code: 0"), "{response}");
+}
+
+#[tokio::test]
+async fn waiting_consumer_delays_no_other_call_of_its_admin() {
+    let cluster = TestCluster::start(1, &[]).unwrap();
+    send(&mut frame::connect(&cluster.bootstrap()).unwrap(), &[create("t")]);
+    cluster.append(("t", 0), &["a".to_owned()]);
+    let admin = std::sync::Arc::new(cluster.admin());
+    let [mut waiting, mut reading] = [1, 0].map(|offset| {
+        let options = ConsumerOptions { fetch_wait: 2 * TIMEOUT, ..ConsumerOptions::default() };
+        let mut consumer = Consumer::new(admin.clone(), options);
+        consumer.assign([(("t".to_owned(), PartitionIndex(0)), Position::At(Offset(offset)))].into());
+        consumer
+    });
+    let shared = admin.broker(NodeId(1)).await.unwrap();
+    assert_eq!(waiting.poll(std::time::Duration::from_secs(1)).await.unwrap(), []);
+    shared.send(&request::metadata("t", false)).await.unwrap();
+    assert_eq!(reading.poll(TIMEOUT).await.unwrap().len(), 1);
 }

@@ -43,6 +43,7 @@ fn start(dir: &Path, cgroup: &Path, bucket: &ObjectStorage) -> (TestCluster, Str
         ("transaction.state.log.min.isr", "1"),
         ("remote.log.storage.system.enable", "true"),
         ("remote.log.manager.task.interval.ms", "2000"),
+        ("connections.max.idle.ms", "86400000"),
         ("log.cleaner.backoff.ms", "1000"),
         ("log.retention.check.interval.ms", "5000"),
     ];
