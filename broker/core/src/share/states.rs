@@ -231,7 +231,7 @@ impl ShareStates {
         let epoch = self.current_epoch(&key).unwrap_or(-1);
         match (operation, self.states.get(&key)) {
             (Operation::Read(_) | Operation::Write(_), None) => return Err(ErrorCode::InvalidRequest),
-            _ if epoch < 0 => return Err(ErrorCode::UnknownTopicOrPartition),
+            _ if self.current_epoch(&key).is_none() => return Err(ErrorCode::UnknownTopicOrPartition),
             (Operation::Summary | Operation::ExactSummary | Operation::ChangedInEpoch, None) => {}
             (Operation::ChangedInEpoch, Some(State { summary, .. })) => {
                 return Ok(Stored {
