@@ -107,7 +107,7 @@ fn measure(frame: &RequestFrame, cost_max: usize) -> usize {
     decoder.cost()
 }
 
-/// Each element of these requests is work for a coordinator or the controller. The limit keeps a request within a second.
+/// Each element of these requests is work for another task. The limit keeps a request within a second.
 fn cost_max_for_time(key: i16) -> usize {
     match key {
         AddPartitionsToTxnRequest::KEY
@@ -118,7 +118,7 @@ fn cost_max_for_time(key: i16) -> usize {
         | DescribeTransactionsRequest::KEY
         | ShareGroupDescribeRequest::KEY
         | StreamsGroupDescribeRequest::KEY => 32 << 20,
-        OffsetFetchRequest::KEY => 64 << 20,
+        OffsetFetchRequest::KEY | ProduceRequest::KEY => 64 << 20,
         _ => usize::MAX,
     }
 }
