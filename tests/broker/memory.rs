@@ -175,6 +175,23 @@ fn slow_pattern_is_rejected() {
 }
 
 #[test]
+fn slow_pattern_of_a_subscription_is_abandoned() {
+    let (mut broker, address) = start(&[]);
+    let mut stream = login(&address, "greedy");
+    // Irregular names keep the matcher from reusing its states.
+    let names = (0..500_u128).map(|it| format!("{:0228b}", it.wrapping_mul(u128::MAX / 1_000_003)));
+    let topics = request::create_topics(names.map(|name| request::topic(&name, 1, 1, &[])), 30_000);
+    frame::exchange(&mut stream, 7, &topics).unwrap();
+    let join: Write = |stream, _| {
+        let mut join = request::join_consumer_group("g", "m", "t");
+        join.subscribed_topic_regex = Some(format!("{}1[01]{{200}}x", "[01]*".repeat(2_000)).into());
+        frame::exchange(stream, 1, &join).unwrap().error_code
+    };
+    assert_eq!(settled(join, &mut stream, 0), ErrorCode::None);
+    broker.process().line_with("the regular expression of a subscription is too slow", TIMEOUT);
+}
+
+#[test]
 fn batch_is_limited_by_its_size_after_decompression() {
     let (_broker, address) = start(&[SMALL]);
     let mut stream = login(&address, "greedy");

@@ -114,6 +114,7 @@ fn invalid_dynamic_config_of_a_listener_stops_the_start_until_it_is_ignored() {
     eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
     cluster.kill(1);
     cluster.launch_with(1, &[("MILENA_IGNORE_INVALID_LISTENER_CONFIGS", "true")]).unwrap();
+    await_line(&cluster, 1, "restart without this option");
     cluster.await_all();
     set_jaas_of_first_node(&cluster, &jaas("new"));
     let address = cluster.node(1).controller_address();

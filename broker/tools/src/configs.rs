@@ -261,7 +261,7 @@ async fn alter(
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
     // Only the active controller accepts a change of a node's configs, and that node need not run.
     let node = if entity.is_controller && entity.kind == "brokers" { "" } else { &name };
-    if node != name && !added.is_empty() {
+    if node != name {
         validate_on_controller(cluster, &name, request.clone()).await?;
     }
     let response = connection_for(cluster, entity, node).await?.send(&request).await?;
@@ -277,7 +277,10 @@ async fn validate_on_controller(
     name: &str,
     request: IncrementalAlterConfigsRequest,
 ) -> Result<(), Failure> {
-    let Ok(node) = cluster.node(name.parse().ok().map(NodeId)).await else { return Ok(()) };
+    let Ok(node) = cluster.node(name.parse().ok().map(NodeId)).await else {
+        eprintln!("Warning: Node {name} is not a running controller, so it has not checked this change.");
+        return Ok(());
+    };
     let results =
         node.send(&IncrementalAlterConfigsRequest { validate_only: true, ..request }).await?.responses;
     let mut checked = results.into_iter().filter(|it| it.error_code != ErrorCode::NotController.code());

@@ -38,3 +38,14 @@ fn removed_voter_is_unregistered() {
     // Only the active controller returns this error.
     shell.check(&format!("kafka-cluster {unregister} {controller}"), 1, "is not currently registered");
 }
+
+#[test]
+fn change_that_its_node_cannot_check_causes_a_warning() {
+    let nodes = [Role::Controller, Role::Broker].map(|role| (role, milena_tests::Flavor::Milena));
+    let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
+    cluster.start_all().unwrap();
+    let tool = format!("kafka-configs --bootstrap-controller {}", cluster.node(1).controller_address());
+    for change in ["--add-config max.connections=77", "--delete-config max.connections"] {
+        Shell::new().check(&format!("{tool} --alter --broker 2 {change}"), 0, "has not checked this change");
+    }
+}

@@ -126,11 +126,7 @@ fn cost_max_for_time(key: i16) -> usize {
 async fn measure_expensive(account: &Account, frame: &RequestFrame, base: usize) -> Result<usize, Close> {
     let max = account.budget().decoded_request().min(cost_max_for_time(frame.key));
     let cost = base + account.run_expensive(|| measure(frame, max.saturating_sub(base))).await;
-    let reason = || {
-        format!(
-            "a request with API key {} exceeds the memory budget of {max} bytes for one request",
-            frame.key
-        )
-    };
+    let reason =
+        || format!("a request with API key {} exceeds its limit of {max} bytes of memory", frame.key);
     if cost <= max { Ok(cost) } else { Err(Close::with_reason(reason())) }
 }

@@ -12,12 +12,20 @@ impl Broker {
     /// Fails if a required listener cannot load its dynamic configs. Call this before clients can connect.
     pub(super) async fn secure_listeners(&self, is_required: impl Fn(&str) -> bool) -> anyhow::Result<()> {
         let mut stale = self.config.security.apply(self.live.subscribe()).await?;
-        stale.retain(|name| is_required(name) && !self.config.ignores_invalid_listener_configs);
+        stale.retain(|name| is_required(name));
+        if self.config.ignores_invalid_listener_configs {
+            tracing::warn!(
+                affected_listeners = ?stale,
+                "with --ignore-invalid-listener-configs, a listener can lose its dynamic passwords, stores and ssl.client.auth; \
+                 correct its configs, and restart without this option"
+            );
+            return Ok(());
+        }
         anyhow::ensure!(
             stale.is_empty(),
             "cannot apply the TLS or SASL settings of listener {}: correct the cause in the log above, such as a missing \
-             file. To change the dynamic config, start once with --ignore-invalid-listener-configs, which makes the \
-             passwords and stores of the properties file valid again",
+             file. To change the dynamic config, start once with --ignore-invalid-listener-configs, which uses the \
+             passwords, stores and ssl.client.auth of the properties file",
             stale.join(", ")
         );
         Ok(())
