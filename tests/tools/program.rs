@@ -22,6 +22,7 @@ mod dump_log;
 mod migrate;
 mod mirror;
 mod perf;
+mod reassign;
 mod streams_groups;
 
 /// Shorter than the time after which a tool stops retrying.

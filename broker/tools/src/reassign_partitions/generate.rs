@@ -59,13 +59,7 @@ async fn candidates(cluster: &Cluster, options: &Options) -> Result<Vec<Candidat
 /// Reads the topic names from a `--topics-to-move-json-file`.
 fn topics(path: &str) -> Result<BTreeSet<String>, Failure> {
     let failed = |reason: String| Failure::Failed(format!("Error: {path}: {reason}"));
-    let text = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
-    let json: Value =
-        serde_json::from_slice(text).map_err(|error| failed(format!("invalid JSON: {error}")))?;
-    if let Some(version) = json.get("version").filter(|version| **version != 1) {
-        return Err(failed(format!("Not supported version field value {version}")));
-    }
+    let json = crate::partitions::read_json(path, failed)?;
     let listed = json.get("topics").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let mut topics = BTreeSet::new();
     for entry in listed {

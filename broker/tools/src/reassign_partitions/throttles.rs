@@ -44,20 +44,12 @@ pub(super) async fn set(
     if let Some(rate) = between_brokers {
         let (topics, brokers) = moves(requested, moving, current);
         apply(cluster, topics).await?;
-        apply(
-            cluster,
-            brokers.into_iter().map(|node| (ConfigResource::broker(node), set(&RATES, rate))).collect(),
-        )
-        .await?;
+        apply_to_brokers(cluster, brokers, set(&RATES, rate)).await?;
         writeln!(out, "The inter-broker throttle limit was set to {rate} B/s")?;
     }
     if let Some(rate) = between_dirs {
         let brokers: BTreeSet<NodeId> = requested.dirs.keys().map(|(_, node)| *node).collect();
-        apply(
-            cluster,
-            brokers.into_iter().map(|node| (ConfigResource::broker(node), set(&[DIRS_RATE], rate))).collect(),
-        )
-        .await?;
+        apply_to_brokers(cluster, brokers, set(&[DIRS_RATE], rate)).await?;
         writeln!(out, "The replica-alter-dir throttle limit was set to {rate} B/s")?;
     }
     Ok(())
@@ -106,9 +98,7 @@ pub(super) async fn clear(
     brokers.extend(requested.replicas.values().flatten());
     let ids: Vec<String> = brokers.iter().map(NodeId::to_string).collect();
     writeln!(out, "Clearing broker-level throttles on broker{} {}", plural(ids.len()), ids.join(","))?;
-    let keys = [RATES[0], RATES[1], DIRS_RATE];
-    apply(cluster, brokers.into_iter().map(|node| (ConfigResource::broker(node), delete(&keys))).collect())
-        .await?;
+    apply_to_brokers(cluster, brokers, delete(&[RATES[0], RATES[1], DIRS_RATE])).await?;
     let topics: BTreeSet<&str> = requested.replicas.keys().map(|(topic, _)| &**topic).collect();
     let names: Vec<&str> = topics.iter().copied().collect();
     writeln!(out, "Clearing topic-level throttles on topic{} {}", plural(names.len()), names.join(","))?;
@@ -117,6 +107,20 @@ pub(super) async fn clear(
         topics.into_iter().map(|topic| (ConfigResource::topic(topic), delete(&REPLICAS))).collect(),
     )
     .await
+}
+
+/// Skips the fenced brokers, because only a broker itself accepts its configs.
+async fn apply_to_brokers(
+    cluster: &Cluster,
+    brokers: BTreeSet<NodeId>,
+    change: BTreeMap<String, ConfigChange>,
+) -> Result<(), Failure> {
+    let live = super::brokers(cluster).await?;
+    for node in brokers.difference(&live) {
+        eprintln!("Warning: Broker {node} is not running, so its throttle is unchanged.");
+    }
+    let changes = brokers.intersection(&live).map(|node| (ConfigResource::broker(*node), change.clone()));
+    apply(cluster, changes.collect()).await
 }
 
 async fn apply(cluster: &Cluster, changes: Changes) -> Result<(), Failure> {
