@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 mod acls;
+mod compare;
 mod groups;
 mod keys;
 mod levels;
 mod replicas;
 
+pub use compare::NextStart;
 pub use keys::Setting;
 pub use levels::{KafkaRelease, Levels, UnknownRelease};
 pub use replicas::{QuorumProgress, broker_delay};
@@ -19,12 +21,12 @@ pub use replicas::{QuorumProgress, broker_delay};
 /// The client software name for which Milena's ApiVersions response also has the finalized levels that it does not implement.
 pub const CHECK_SOFTWARE_NAME: &str = "milena-migrate";
 
-/// The implementation that the nodes will run.
+/// The implementation that a node runs or will run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// Milena replaces Apache Kafka.
+    /// Milena.
     Milena,
-    /// Apache Kafka replaces Milena.
+    /// Apache Kafka.
     Kafka,
 }
 
@@ -39,6 +41,12 @@ pub enum Code {
     Feature,
     /// Milena rejects a setting, or would work incorrectly without it.
     ConfigKey,
+    /// The node would start with another value than it runs with.
+    ConfigDifference,
+    /// The running node does not report its configuration.
+    NotCompared,
+    /// The Kafka release does not know the operation of an ACL.
+    AclOperation,
     /// An ACL with a CIDR range may start or stop matching clients.
     AclRange,
     /// A group exceeds a limit that Apache Kafka does not have.
@@ -53,10 +61,14 @@ pub enum Code {
     MilenaOnly,
     /// A setting will have no effect.
     IgnoredKey,
+    /// A value differs, but that changes neither retention, durability, access nor addresses.
+    MinorDifference,
     /// A partition or the quorum is unavailable while one node restarts.
     NoSpareReplica,
     /// A part of the check did not run.
     NotChecked,
+    /// Both sides set keys whose values cannot be compared.
+    HiddenValue,
     /// The feature levels that must stay for a return to Apache Kafka.
     PointOfNoReturn,
 }
@@ -69,6 +81,9 @@ impl Code {
             Self::MetadataVersion => "metadata-version",
             Self::Feature => "feature",
             Self::ConfigKey => "config-key",
+            Self::ConfigDifference => "config-difference",
+            Self::NotCompared => "not-compared",
+            Self::AclOperation => "acl-operation",
             Self::AclRange => "acl-range",
             Self::GroupLimit => "group-limit",
             Self::OldRecordFormat => "old-record-format",
@@ -76,21 +91,23 @@ impl Code {
             Self::QuorumLag => "quorum-lag",
             Self::MilenaOnly => "milena-only",
             Self::IgnoredKey => "ignored-key",
+            Self::MinorDifference => "minor-difference",
             Self::NoSpareReplica => "no-spare-replica",
             Self::NotChecked => "not-checked",
+            Self::HiddenValue => "hidden-value",
             Self::PointOfNoReturn => "point-of-no-return",
         }
     }
 
     /// Returns true if no node should be replaced while the finding exists.
     pub fn is_blocker(self) -> bool {
-        !matches!(self, Self::IgnoredKey | Self::NoSpareReplica | Self::NotChecked | Self::PointOfNoReturn)
+        self < Self::IgnoredKey
     }
 
     /// Returns `blocker`, `warning` or `info`.
     pub fn severity(self) -> &'static str {
         match self {
-            Self::PointOfNoReturn => "info",
+            Self::HiddenValue | Self::PointOfNoReturn => "info",
             _ if self.is_blocker() => "blocker",
             _ => "warning",
         }

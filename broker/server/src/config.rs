@@ -49,6 +49,7 @@ pub(crate) use dynamic::LiveProperties;
 pub(crate) use initial_topics::InitialTopic;
 pub(crate) use initial_users::InitialUser;
 pub(crate) use listeners::Listener;
+pub use migrate::CheckedNode;
 pub use providers::ConfigProviders;
 pub(crate) use roles::Roles;
 pub(crate) use voters::{InitialController, Voters};

@@ -37,7 +37,7 @@ pub mod storage_tool;
 mod transactions;
 
 pub use crate::command::{command, command_line};
-pub use crate::config::{Config, ConfigProviders, ConsoleSettings};
+pub use crate::config::{CheckedNode, Config, ConfigProviders, ConsoleSettings};
 pub use crate::http::HttpListen;
 pub use crate::logging::{AuditLog, LogFormat, install as install_telemetry};
 pub use crate::startup::run;

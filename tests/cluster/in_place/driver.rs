@@ -31,6 +31,8 @@ pub(crate) const SETTINGS: &[(&str, &str)] = &[
         "listener.name.users.scram-sha-512.sasl.jaas.config",
         "org.apache.kafka.common.security.scram.ScramLoginModule required;",
     ),
+    // Kafka 3.9 has another default, which `migrate check` reports as a blocker.
+    ("log.message.timestamp.after.max.ms", "3600000"),
     // These only make Kafka cheaper to start.
     ("log.cleaner.dedupe.buffer.size", "2097152"),
     ("num.network.threads", "1"),

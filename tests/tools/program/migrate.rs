@@ -12,6 +12,8 @@ use serde::Deserialize;
 
 use super::Shell;
 
+mod comparison;
+
 const TIMEOUT: Duration = Duration::from_secs(180);
 const SEGMENT: &str = "00000000000000000000.log";
 const AUTHORIZER: (&str, &str) =

@@ -1,12 +1,22 @@
-//! The rule for ACLs with a CIDR range. Kafka 4.3 and older store a range, but match no client with it.
+//! Rules for the ACLs that older releases of Kafka read differently. Kafka 4.3 and older match no client with a CIDR range.
 
 use super::{Code, KafkaRelease, Levels, Report, Target};
 use crate::acl::{AclText, Subnet};
 use crate::metadata::features::{CIDR_ACL_LEVEL, METADATA_VERSION};
 
+/// The code of the operation `TwoPhaseCommit`.
+const TWO_PHASE_COMMIT: i8 = 15;
+
 impl Report {
     /// Checks that the move does not change which clients `acl` matches.
     pub fn check_acl(&mut self, acl: AclText<'_>, levels: &Levels) {
+        let oldest = || KafkaRelease::oldest_with(METADATA_VERSION, *levels.get(METADATA_VERSION)?);
+        if (self.target, acl.operation) == (Target::Kafka, TWO_PHASE_COMMIT)
+            && self.release.or_else(oldest).is_some_and(|release| release < KafkaRelease::V4_1)
+        {
+            let remedy = "Kafka 3.9 and 4.0 cannot list ACLs while this one exists. Delete it, or name a later --kafka-version.";
+            self.add(Code::AclOperation, format!("ACL {acl}"), remedy);
+        }
         let kafka_matches_ranges = self.release.is_some_and(|release| release >= KafkaRelease::V4_4)
             || levels.get(METADATA_VERSION).is_some_and(|level| *level >= CIDR_ACL_LEVEL);
         if kafka_matches_ranges || Subnet::parse(acl.host).is_err() {

@@ -1,5 +1,6 @@
 //! Rules for the static keys, dynamic keys and topic keys of a cluster.
 
+use bytestring::ByteString;
 use milena_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 
 use super::{Code, KafkaRelease, Report, Target};
@@ -23,8 +24,6 @@ const OPTIONAL_OWN_KEYS: [&str; 7] = [
     "topic.names.words",
     stall_timeout::KEY,
 ];
-/// Keys that are dynamic in Apache Kafka, and that Milena reads only at startup.
-const STARTUP_KEYS: [&str; 2] = ["listeners", "listener.security.protocol.map"];
 /// Prefixes of the broker keys and topic keys that enable features of Kafka 4.4.
 const KAFKA_4_4_KEYS: [&str; 6] = [
     "errors.deadletterqueue.",
@@ -35,8 +34,6 @@ const KAFKA_4_4_KEYS: [&str; 6] = [
     "remote.copy.lag.",
 ];
 const AUTHORIZER_KEY: &str = "authorizer.class.name";
-/// Kafka 4 lowered the default of this key from unlimited to one hour.
-const FUTURE_TIMESTAMPS_KEY: &str = "log.message.timestamp.after.max.ms";
 /// Kafka can turn off dead-letter topics with this key.
 const DEAD_LETTER_CLASS_KEY: &str = "group.share.dlq.manager.class.name";
 const NO_EFFECT: &str = "This key has no effect in Milena. Make sure that you do not depend on it.";
@@ -64,6 +61,11 @@ impl Report {
     pub fn check_setting(&mut self, owner: &str, setting: Setting<'_>) {
         let verdict = match self.target {
             _ if is_state_key(setting.name) => None,
+            _ if is_applied_by_one_side(setting) => {
+                let remedy = "Kafka and Milena do not both apply this dynamic value. Put the value that clients need in the \
+                              properties file, delete the dynamic value, and restart the node.";
+                Some((Code::ConfigKey, remedy.to_owned()))
+            }
             Target::Kafka if enables_tier(setting) => Some((Code::MilenaOnly, TIERED_BY_MILENA.to_owned())),
             Target::Milena if enables_tier(setting) => Some((Code::ConfigKey, TIERED_BY_KAFKA.to_owned())),
             Target::Kafka if self.release.is_some_and(|release| lacks_key(release, setting.name)) => {
@@ -86,10 +88,7 @@ impl Report {
     /// Checks the values from `source` in a DescribeConfigs result, including overridden ones.
     pub fn check_configs(&mut self, owner: &str, configs: &[DescribeConfigsResourceResult], source: Source) {
         for config in configs {
-            let overridden =
-                config.synonyms.iter().find(|it| it.name == config.name && it.source == source as i8);
-            let effective = (config.config_source == source as i8).then_some(&config.value);
-            if let Some(value) = effective.or(overridden.map(|it| &it.value)) {
+            if let Some(value) = value_from(config, source) {
                 self.check_setting(owner, Setting { name: &config.name, value: value.as_deref(), source });
             }
         }
@@ -124,24 +123,33 @@ impl Report {
         let has_providers = value_of(configs, "config.providers").is_some_and(|value| !value.is_empty());
         for config in configs {
             let name: &str = &config.name;
-            let is_from = |source: Source| config.config_source == source as i8;
             if has_providers
-                && is_from(Source::DynamicBroker)
+                && config.config_source == Source::DynamicBroker as i8
                 && broker_key(name).is_some_and(Key::is_sensitive)
             {
                 let remedy =
                     "The value is hidden. If it refers to a config provider, move it to the properties file.";
                 self.add(Code::NotChecked, format!("broker {node} (dynamic): {name}"), remedy);
             }
-            if name == FUTURE_TIMESTAMPS_KEY
-                && is_from(Source::Default)
-                && config.value.as_deref() != broker_key(name).and_then(|key| key.default)
-            {
-                let remedy = "Like Kafka 4, Milena rejects timestamps more than one hour ahead. Set this key to allow them.";
-                self.add(Code::IgnoredKey, format!("default of {name}"), remedy);
-            }
         }
     }
+}
+
+/// Returns the value that `source` gives a key, even if another source overrides it. The inner `None` is a hidden value.
+pub(super) fn value_from(config: &DescribeConfigsResourceResult, source: Source) -> Option<&Option<ByteString>> {
+    let overridden = config.synonyms.iter().find(|it| it.name == config.name && it.source == source as i8);
+    (config.config_source == source as i8).then_some(&config.value).or(overridden.map(|it| &it.value))
+}
+
+/// Returns true for a dynamic value of a listener that only one of Kafka and Milena applies to an existing listener. Both reload
+/// key stores and trust stores (`SslConfigs.RECONFIGURABLE_CONFIGS` in Kafka's source).
+fn is_applied_by_one_side(Setting { name, source, .. }: Setting<'_>) -> bool {
+    source == Source::DynamicBroker
+        && broker_key(name).is_some_and(|key| {
+            key.update == Update::PerBroker
+                && effect::for_broker_key(key) == Effect::Supported
+                && !["cordoned.", "ssl.key", "ssl.truststore."].iter().any(|it| key.name.starts_with(it))
+        })
 }
 
 fn value_of<'a>(configs: &'a [DescribeConfigsResourceResult], name: &str) -> Option<&'a str> {
@@ -181,7 +189,7 @@ fn sasl_listeners<'a>(configs: &'a [DescribeConfigsResourceResult], mechanism: &
     pairs("listeners").map(|(listener, _)| listener).filter(has_mechanism).collect()
 }
 
-fn broker_key(name: &str) -> Option<&'static Key> {
+pub(super) fn broker_key(name: &str) -> Option<&'static Key> {
     broker::key(name).or_else(|| broker::listener_key(name).map(|(_, _, key)| key))
 }
 
@@ -234,7 +242,7 @@ fn for_broker(setting: Setting<'_>) -> Verdict {
     let has_reference = value.is_some_and(|value| value.contains("${"));
     if !is_static
         && effect == Effect::Supported
-        && (has_reference || key.update == Update::ReadOnly || STARTUP_KEYS.contains(&name))
+        && (has_reference || key.update == Update::ReadOnly)
     {
         let remedy = "Milena applies this value only from the properties file. Move it there, and delete the dynamic value.";
         return Some((Code::ConfigKey, remedy.to_owned()));

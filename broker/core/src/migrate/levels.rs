@@ -40,13 +40,14 @@ const RELEASES: [(&str, &[(&str, i16)]); 6] = [
 pub struct KafkaRelease(usize);
 
 impl KafkaRelease {
+    pub(super) const V4_1: Self = Self(2);
     pub(super) const V4_4: Self = Self(5);
 
     fn name(self) -> &'static str {
         RELEASES[self.0].0
     }
 
-    fn oldest_with(feature: &str, level: i16) -> Option<Self> {
+    pub(super) fn oldest_with(feature: &str, level: i16) -> Option<Self> {
         RELEASES
             .iter()
             .position(|(_, added)| added.iter().any(|(name, max)| *name == feature && level <= *max))

@@ -88,7 +88,7 @@ fn remedy_for_a_mirrored_topic_says_when_it_is_safe() {
 }
 
 #[test]
-fn overridden_values_and_defaults_of_a_broker_are_checked() {
+fn overridden_values_of_a_broker_are_checked() {
     let config = |name: &str, value: &str, source: Source| DescribeConfigsResourceResult {
         name: name.into(),
         value: Some(value.into()),
@@ -101,7 +101,6 @@ fn overridden_values_and_defaults_of_a_broker_are_checked() {
         config("listener.security.protocol.map", "A:SSL,B:SASL_SSL,C:SASL_SSL", StaticBroker),
         config("listener.name.b.sasl.enabled.mechanisms", "PLAIN", StaticBroker),
         config("sasl.enabled.mechanisms", "GSSAPI", Source::Default),
-        config("log.message.timestamp.after.max.ms", "9223372036854775807", Source::Default),
     ];
     let name = configs[0].name.clone();
     configs[0].synonyms.push(DescribeConfigsSynonym {
@@ -111,8 +110,7 @@ fn overridden_values_and_defaults_of_a_broker_are_checked() {
     });
     assert_eq!(
         summary(|report| report.check_broker_configs(1, &configs)),
-        "config-key broker 1: log.segment.bytes; config-key broker 1: sasl.enabled.mechanisms of listener C; \
-         ignored-key default of log.message.timestamp.after.max.ms"
+        "config-key broker 1: log.segment.bytes; config-key broker 1: sasl.enabled.mechanisms of listener C"
     );
 }
 
@@ -177,6 +175,54 @@ fn cidr_range_blocks_a_move_if_kafka_may_ignore_it() {
         report.check_acl(acl, &Levels::from([("metadata.version".to_owned(), level)]));
         let has_blocker = report.into_findings().iter().any(|it| it.code.is_blocker());
         assert_eq!(has_blocker, is_blocked, "{host} at {level} to {target:?} {release}");
+    }
+}
+
+#[test]
+fn dynamic_value_that_only_one_side_applies_blocks_both_moves() {
+    for target in [Target::Milena, Target::Kafka] {
+        for (line, expected) in [
+            ("listener.name.a.ssl.client.auth=required", "config-key"),
+            ("listener.name.a.plain.sasl.jaas.config", "config-key"),
+            ("listener.name.a.sasl.enabled.mechanisms=PLAIN", "config-key"),
+            ("listener.name.a.ssl.keystore.location=new.jks", ""),
+            ("listener.name.a.max.connections=5", ""),
+        ] {
+            assert_setting(target, DynamicBroker, line, expected);
+        }
+    }
+}
+
+#[test]
+fn two_phase_commit_acl_blocks_a_return_to_a_release_without_it() {
+    let acl = AclText { permission: 3, principal: "User:a", host: "*", operation: 15, kind: 5, pattern: 3, name: "t" };
+    for (release, level, count) in [("4.0", 25, 1), ("4.1", 25, 0), ("", 25, 1), ("", 27, 0)] {
+        let mut report = Report::for_release(Target::Kafka, release.parse().ok());
+        report.check_acl(acl, &Levels::from([("metadata.version".to_owned(), level)]));
+        assert_eq!(report.into_findings().len(), count, "{release} at {level}");
+    }
+}
+
+#[test]
+fn defaults_and_synonyms_are_compared_by_their_effect() {
+    let timestamps = "log.message.timestamp.after.max.ms";
+    for (source, running, file, expected) in [
+        (Source::Default, (timestamps, "9"), vec![], "config-difference"),
+        (Source::Default, (timestamps, "9"), vec![(timestamps, "+9")], ""),
+        (Source::Default, ("num.recovery.threads.per.data.dir", "1"), vec![], "minor-difference"),
+        (StaticBroker, ("log.roll.ms", "9"), vec![("log.roll.ms", "9"), ("log.roll.hours", "1")], ""),
+        (StaticBroker, ("ssl.endpoint.identification.algorithm", ""), vec![], "config-difference"),
+    ] {
+        let mut next = NextStart::default();
+        file.iter().for_each(|(name, value)| next.properties.set(name, value).unwrap());
+        let configs = [DescribeConfigsResourceResult {
+            name: running.0.into(),
+            value: Some(running.1.into()),
+            config_source: source as i8,
+            ..Default::default()
+        }];
+        let found = findings(Target::Milena, |report| report.compare(1, &next, &configs, Target::Kafka));
+        assert_eq!(found.first().map_or("", |it| it.code.name()), expected, "{running:?} and {file:?}");
     }
 }
 

@@ -2,42 +2,75 @@
 //!
 //! The file passes through the code that a startup uses. Nothing is locked or written, so the node may be running.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use milena_client::{Connection, Options, address};
 use milena_core::config::effective::Source;
-use milena_core::migrate::{Code, Report, Setting, Target};
+use milena_core::migrate::{Code, NextStart, Report, Setting, Target};
 use milena_protocol::NodeId;
 use milena_storage::{FsDisk, MetaProperties};
 
-use super::{Config, directories, node_id, providers, source};
+use super::{Config, dialer, directories, node_id, providers, source};
 
 mod segments;
 
 /// The JAAS parser continues this message with an option name, which can be a part of a password with wrong quotes.
 const JAAS_OPTION_ERROR: &str = "Value not specified for key";
 
+/// The node that a checked file configures.
+pub struct CheckedNode {
+    /// `node.id`.
+    pub id: NodeId,
+    /// The configuration of its next start.
+    pub next: NextStart,
+    config: Option<Config>,
+}
+
+impl CheckedNode {
+    /// Connects to the node with its own credentials if it is only a controller, because no broker reports its configuration.
+    ///
+    /// # Errors
+    /// Fails if the credentials cannot be loaded, or the node does not accept them.
+    pub async fn connect_to_controller(&self, options: Options) -> anyhow::Result<Option<Connection>> {
+        let Some(mut config) = self.config.clone().filter(|it| !it.roles.is_broker) else { return Ok(None) };
+        // The error can quote a password. It is already a finding, without the password.
+        anyhow::ensure!(config.load_security().is_ok(), "its TLS or SASL settings are invalid");
+        let name = config.controller_listener_name();
+        let Some(own) = config.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(&name)) else { return Ok(None) };
+        let address = address(&own.advertised_host, own.advertised_port.into());
+        Ok(Some(dialer::dialer(&config, &own.name, options).dial(&address).await?))
+    }
+}
+
 impl Config {
-    /// Adds the findings for the node that `file` and `environment` configure. Returns its id if the id is valid. Blocks while it
-    /// reads files.
+    /// Adds the findings for the node that `file`, `overrides` and `environment` configure. Returns the node if its id is valid.
+    /// Blocks while it reads files.
     ///
     /// # Errors
     /// Fails if `file` cannot be read.
     pub fn check_migration(
         file: &Path,
+        overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
         cluster_id: Option<&str>,
         report: &mut Report,
-    ) -> anyhow::Result<Option<NodeId>> {
+    ) -> anyhow::Result<Option<CheckedNode>> {
         let entries = source::read_properties_file(file)?;
-        let merged = source::read(Some(file), &[], environment)?;
+        // Kafka's start script passes the Java options, and converts no variable to a key.
+        let to_milena = report.target() == Target::Milena;
+        let environment = environment.filter(|(name, _)| to_milena || name == super::java_options::APPLIED);
+        let merged = source::read(Some(file), overrides, environment)?;
+        let next = next_start(&merged, &entries, overrides);
         let (node, owner) = (node_id(&merged.properties).ok(), file.display().to_string());
         let mut dirs = directories::parse_log_dirs(&merged.properties).unwrap_or_default();
         let metadata_dir =
             (!dirs.is_empty()).then(|| directories::parse_metadata_dir(&merged.properties, &dirs));
-        let mut errors = Vec::new();
-        if report.target() == Target::Milena {
+        let (config, mut errors) = load(merged);
+        if to_milena {
             segments::check(&dirs, segments::WALKED_BYTES_MAX, report);
-            errors = startup_errors(merged);
+        } else {
+            errors.clear();
         }
         dirs.extend(metadata_dir);
         for dir in &dirs {
@@ -64,21 +97,36 @@ impl Config {
         for error in errors {
             report.add(Code::ConfigKey, owner.as_str(), error);
         }
-        Ok(node)
+        Ok(node.map(|id| CheckedNode { id, next, config }))
     }
 }
 
-/// Returns the messages with which a startup would fail, without secrets.
-fn startup_errors(mut merged: source::MergedSettings) -> Vec<String> {
+fn next_start(merged: &source::MergedSettings, file: &BTreeMap<String, String>, overrides: &[String]) -> NextStart {
+    let (properties, provided) = (merged.properties.clone(), merged.provided.clone());
+    let mut next = NextStart { properties, provided, ..NextStart::default() };
+    for source::Entry { name, value, origin } in &merged.entries {
+        next.names.insert(name.clone());
+        if file.get(name).map(|it| it.trim()) != Some(value.trim()) {
+            next.origins.insert(name.clone(), origin.clone());
+            let is_override = overrides.iter().any(|it| it.split('=').next().map(str::trim) == Some(name));
+            next.replaced.extend((file.contains_key(name) && !is_override).then(|| name.clone()));
+        }
+    }
+    next
+}
+
+/// Returns the configuration, and the messages with which a startup would fail, without secrets.
+fn load(mut merged: source::MergedSettings) -> (Option<Config>, Vec<String>) {
     let provided = std::mem::take(&mut merged.provided);
-    let errors = Config::from_merged(merged).map_or_else(|errors| errors, |config| config.security_errors());
+    let config = Config::from_merged(merged);
+    let errors = config.as_ref().map_or_else(Vec::clone, Config::security_errors);
     let hide = |mut message: String| {
         if let Some(at) = message.find(JAAS_OPTION_ERROR) {
             message.replace_range(at.., "a JAAS option has no value: check the quotes");
         }
         providers::hide(&provided, &anyhow::Error::msg(message)).to_string()
     };
-    errors.into_iter().map(hide).collect()
+    (config.ok(), errors.into_iter().map(hide).collect())
 }
 
 fn check_identity(dir: &Path, cluster_id: Option<&str>, node: Option<NodeId>, report: &mut Report) {

@@ -107,11 +107,12 @@ impl RawTopicNames {
 }
 
 /// A key and its unparsed value.
-struct Entry {
-    name: String,
-    value: String,
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) value: String,
     /// The file, variable or option that sets the key, for error messages.
-    origin: String,
+    pub(super) origin: String,
 }
 
 /// The merged settings from all sources.
@@ -142,6 +143,8 @@ pub(super) struct MergedSettings {
     pub(super) has_default_console: bool,
     /// The values that contain text from a config provider.
     pub(super) provided: Vec<String>,
+    /// The entry that applies for each key.
+    pub(super) entries: Vec<Entry>,
     /// A message for each rejected setting. The node must not start if there are any.
     pub(super) errors: Vec<String>,
     /// True if a key that the roles or listeners depend on was rejected. Further errors about them would be misleading.
@@ -157,6 +160,7 @@ impl MergedSettings {
         let providers = ConfigProviders::new(entries.iter().map(|entry| (&entry.name, &entry.value)));
         let mut rejected = Vec::new();
         for (_, entry) in entries.iter().enumerate().filter(|(at, entry)| last[&*entry.name] == *at) {
+            self.entries.push(entry.clone());
             if let Err(error) = self.resolve_and_set(&providers, &entry.name, &entry.value) {
                 self.errors.push(format!("{}: {error:#}", entry.origin));
                 rejected.push(&*entry.name);

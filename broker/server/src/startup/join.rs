@@ -22,6 +22,14 @@ use crate::replica::registry::wake_fetches_on_stalls;
 use crate::replication::fetcher::{FetcherContext, Followers};
 use crate::runtime::task;
 
+/// The ACLs can be in the part of the metadata log that is not applied at the start.
+async fn warn_of_unenforced_acls(broker: Arc<Broker>) {
+    broker.quorum.loaded().await;
+    if broker.quorum.committed().acl_records().next().is_some() {
+        tracing::warn!("the cluster has ACLs, but they are not enforced because authorizer.class.name is not set");
+    }
+}
+
 impl Broker {
     /// Joins the cluster: registers the broker, recovers the partitions and waits until the broker is unfenced. Afterwards the
     /// broker can serve clients.
@@ -42,10 +50,9 @@ impl Broker {
                 stopped.run_until_cancelled(wake).await;
             });
         }
-        if self.config.access.is_none() && self.image().acl_records().next().is_some() {
-            tracing::warn!(
-                "the cluster has ACLs, but they are not enforced because authorizer.class.name is not set"
-            );
+        if self.config.access.is_none() {
+            let warned = stop.clone().run_until_cancelled_owned(warn_of_unenforced_acls(self.clone()));
+            task::spawn(async { _ = warned.await });
         }
         let (security, live, stopped) = (self.config.security.clone(), self.live.subscribe(), stop.clone());
         task::spawn_essential("certificates", async move {

@@ -33,9 +33,12 @@ const TIMEOUTS_MS: [(&str, &str); 3] = [
 pub(super) enum Command {
     /// List the problems that a move in place would have. Exits with 1 if one is a blocker
     Check {
-        /// Also check this server.properties and its log directories. The node may be running
+        /// Compare this server.properties with its running node, and check its log directories
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
+        /// A setting that the node will get on its command line after the move
+        #[arg(long = "override", value_name = "KEY=VALUE", requires = "config")]
+        overrides: Vec<String>,
         /// The broker that the nodes will run
         #[arg(long, value_parser = ["milena", "kafka"], default_value = "milena")]
         to: String,
@@ -65,14 +68,14 @@ pub(super) async fn run(
         properties.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
     match command {
-        Command::Check { config, to, kafka_version } => {
+        Command::Check { config, overrides, to, kafka_version } => {
             let cluster = Cluster::new(bootstrap, &properties, "milena")?;
             let target = if to == "kafka" { Target::Kafka } else { Target::Milena };
             if kafka_version.is_some() && target != Target::Kafka {
                 return Err(Failure::Failed("--kafka-version requires --to kafka.".to_owned()));
             }
             let findings =
-                check::run(&cluster, target, kafka_version, config.as_deref()).await?.into_findings();
+                check::run(&cluster, target, kafka_version, config.as_deref(), &overrides).await?.into_findings();
             let blockers = findings.iter().filter(|finding| finding.code.is_blocker()).count();
             let printed = print(findings, format, out);
             // A closed pipe must not hide the blockers from a script.

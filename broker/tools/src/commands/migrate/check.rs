@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use milena_broker::Config;
-use milena_client::{ClientError, Refused};
+use milena_broker::{CheckedNode, Config};
+use milena_client::{ClientError, Options, Refused};
 use milena_core::acl::AclText;
 use milena_core::config::effective::Source;
 use milena_core::config::topic::MIN_INSYNC_REPLICAS;
@@ -33,6 +33,7 @@ pub(super) async fn run(
     target: Target,
     release: Option<KafkaRelease>,
     file: Option<&Path>,
+    overrides: &[String],
 ) -> Result<Report, Failure> {
     let first_responses = cluster.retry(async || {
         let connection = cluster.admin.connection().await?;
@@ -49,8 +50,15 @@ pub(super) async fn run(
         report.check_release(&levels, release);
     }
     report.add_point_of_no_return(&levels);
-    let local_node = check_file(file, metadata.cluster_id.as_deref(), &mut report)?;
+    let local = check_file(file, overrides, metadata.cluster_id.as_deref(), &mut report)?;
     let check = Check { cluster, target, release, metadata, levels };
+    if let Some(node) = &local
+        && let Err(error) = check.compare(node, &mut report).await
+    {
+        let remedy = format!("The node must run, and allow DESCRIBE_CONFIGS on the cluster: {}", error.message());
+        report.add(Code::NotCompared, format!("node {}", node.id), remedy);
+    }
+    let local_node = local.map(|node| node.id.0);
     let brokers = stream::iter(&check.metadata.brokers).map(|broker| check.broker(broker));
     let brokers = brokers.buffer_unordered(CONCURRENT_BROKERS_MAX).collect::<Vec<_>>();
     // These share a connection, which a quorum without a leader would block.
@@ -60,24 +68,29 @@ pub(super) async fn run(
     Ok(report)
 }
 
-/// Returns the id of the node that `file` configures.
+/// Returns the node that `file` configures.
 fn check_file(
     file: Option<&Path>,
+    overrides: &[String],
     cluster_id: Option<&str>,
     report: &mut Report,
-) -> Result<Option<i32>, Failure> {
+) -> Result<Option<CheckedNode>, Failure> {
     let Some(file) = file else {
         report.add(
             Code::NotChecked,
             "files of the nodes",
-            "Run the check on each node with --config server.properties.",
+            "No configuration was compared. Run the check on each node with --config server.properties.",
         );
         return Ok(None);
     };
     let environment =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let node = Config::check_migration(file, environment, cluster_id, report);
-    Ok(node.map_err(|error| Failure::Failed(format!("{error:#}")))?.map(|node| node.0))
+    let node = Config::check_migration(file, overrides, environment, cluster_id, report);
+    let node = node.map_err(|error| Failure::Failed(format!("{error:#}")))?;
+    if node.is_none() {
+        report.add(Code::NotCompared, file.display().to_string(), "Set a valid node.id in the file.");
+    }
+    Ok(node)
 }
 
 struct Check<'a> {
@@ -91,6 +104,24 @@ struct Check<'a> {
 impl Check<'_> {
     fn new_report(&self) -> Report {
         Report::for_release(self.target, self.release)
+    }
+
+    async fn compare(&self, node: &CheckedNode, report: &mut Report) -> Result<(), Failure> {
+        let broker = self.metadata.brokers.iter().find(|it| it.node_id == node.id.0);
+        let connection = match broker {
+            Some(broker) => requests::connect(&self.cluster.admin, broker).await?,
+            None => node
+                .connect_to_controller(Options::default())
+                .await
+                .map_err(|error| Failure::Failed(format!("{error:#}")))?
+                .ok_or_else(|| Failure::Failed("it is not an unfenced broker, or its file is invalid".to_owned()))?,
+        };
+        let configs = requests::broker_configs(&connection, &node.id.to_string()).await?;
+        if broker.is_none() {
+            report.check_broker_configs(node.id.0, &configs);
+        }
+        report.compare(node.id.0, &node.next, &configs, requests::implementation(&connection));
+        Ok(())
     }
 
     async fn broker(&self, broker: &MetadataResponseBroker) -> Report {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use milena_client::admin::BrokerDescription;
 use milena_client::{Admin, ClientError, Connection, Refused};
 use milena_core::metadata::ResourceType;
-use milena_core::migrate::{CHECK_SOFTWARE_NAME, Levels};
+use milena_core::migrate::{CHECK_SOFTWARE_NAME, Levels, Target};
 use milena_protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use milena_protocol::messages::describe_quorum::{
     RequestPartitionData, RequestTopicData, ResponsePartitionData,
@@ -21,6 +21,8 @@ use milena_protocol::{ErrorCode, Message as _, NodeId, Request as _};
 use crate::connect::api_versions;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
+/// DescribeMirrors and DescribeHistory, which Apache Kafka does not have.
+const OWN_API_KEYS: [i16; 2] = [20_000, 20_001];
 
 /// The error for an item that a response omits.
 pub(super) fn omitted() -> ClientError {
@@ -67,6 +69,11 @@ pub(super) async fn levels(connection: &Connection) -> Result<Levels, ClientErro
 
 pub(super) fn has_quorum(connection: &Connection) -> bool {
     connection.versions().highest(DescribeQuorumRequest::KEY, DescribeQuorumRequest::VERSIONS).is_some()
+}
+
+pub(super) fn implementation(connection: &Connection) -> Target {
+    let has_own_api = OWN_API_KEYS.iter().any(|key| connection.versions().highest(*key, 0..=0).is_some());
+    if has_own_api { Target::Milena } else { Target::Kafka }
 }
 
 /// The broker forwards this request to the active controller, so the tool needs no access to the controllers.
