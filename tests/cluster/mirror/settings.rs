@@ -154,3 +154,14 @@ fn configs_with_synonyms(pair: &Pair) -> String {
     assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
     format!("{response:?}")
 }
+
+#[test]
+fn other_users_cannot_read_the_metadata_log() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let cluster = milena_tests::TestCluster::start(1, &[]).unwrap();
+    let dir = cluster.node(1).dir().join("data/__cluster_metadata-0");
+    for path in [dir.join("00000000000000000000.log"), dir] {
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o007, 0, "{path:?}");
+    }
+}

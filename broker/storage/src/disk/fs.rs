@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
@@ -29,10 +29,16 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FsDisk;
 
+/// The metadata log has the passwords of mirrors and listeners.
+fn has_secrets(dir: &Path) -> bool {
+    dir.ends_with("__cluster_metadata-0")
+}
+
 impl Disk for FsDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(open == Open::Create).truncate(false);
+        options.mode(if path.parent().is_some_and(has_secrets) { 0o660 } else { 0o666 });
         // An update of the access time can make a cached read wait for the file system's journal. Only the file's owner may
         // disable these updates.
         let file = match options.clone().custom_flags(OFlags::NOATIME.bits().cast_signed()).open(path) {
@@ -78,7 +84,17 @@ impl Disk for FsDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        fs::create_dir_all(path)?;
+        if !has_secrets(path) {
+            return Ok(());
+        }
+        // This also protects the files of earlier versions. It fails if another user owns the directory, and that user
+        // then decides on its mode.
+        let mode = fs::metadata(path)?.mode();
+        if mode & 0o007 != 0 {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o007)).ok();
+        }
+        Ok(())
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
