@@ -6,6 +6,7 @@ mod divergence;
 mod kafka;
 mod pair;
 mod promotion;
+mod retention;
 mod settings;
 
 /// The topic of most tests.

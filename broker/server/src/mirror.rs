@@ -57,6 +57,8 @@ pub(crate) struct PartitionStatus {
     pub(crate) error: Option<String>,
     /// The cause of a divergence.
     pub(crate) failure: Option<String>,
+    /// The offsets that the source has deleted before this leader copied them.
+    pub(crate) missed_count: i64,
 }
 
 #[derive(Default)]
@@ -230,6 +232,7 @@ impl Table {
             partition: led.leader.partition.clone(),
             source_end: None,
             error: None,
+            missed_count: 0,
             failure: led.topic.failures.get(&key.partition).map(ToString::to_string),
         };
         match (&led.stop_error, self.fetchers.get(&status.mirror)) {
@@ -241,6 +244,7 @@ impl Table {
             }
             _ if status.failure.is_some() => {}
             (None, Some(Ok(fetcher))) => {
+                status.missed_count = fetcher.missed_count(key);
                 let copy = fetcher.status(key);
                 (status.source_end, status.error) = (copy.source_end, copy.error);
                 status.failure = copy.failure.map(|cause| cause.to_string());

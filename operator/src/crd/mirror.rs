@@ -54,6 +54,9 @@ pub(crate) struct KafkaMirrorSpec {
     /// Whether the source's ACLs are copied. The source's administrators can then grant permissions in this cluster.
     #[serde(default)]
     pub(crate) acls: bool,
+    /// Whether the copies keep the records that the source deletes. Retention keys are then copied only to new topics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) own_retention: Option<bool>,
     /// Bytes per second that each broker may fetch from the source, such as 50Mi. Unlimited if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]

@@ -8,7 +8,7 @@ use milena_protocol::Timestamp;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_tests::{Flavor, ObjectStorage, eventually, now_ms, request};
 
-use super::data::{append, create_topic, only, read, topic_config, trim};
+use super::data::{append, create_topic, only, read, topic_config};
 use super::pair::Pair;
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
@@ -42,17 +42,6 @@ fn source_that_was_truncated_and_has_grown_again_fails() {
         restore_backup(pair);
         append(&pair.source, PARTITION, 6..9);
         append(&pair.source, PARTITION, 9..12);
-        pair.target.restart(1).unwrap();
-    });
-}
-
-#[test]
-fn source_that_deleted_uncopied_records_fails() {
-    check(Pair::following(), "before they were copied", |pair| {
-        pair.target.stop(1);
-        append(&pair.source, PARTITION, 3..6);
-        append(&pair.source, PARTITION, 6..9);
-        trim(&pair.source, TOPIC, 6);
         pair.target.restart(1).unwrap();
     });
 }

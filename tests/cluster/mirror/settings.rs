@@ -107,7 +107,7 @@ fn alter(pair: &Pair, key: &str, value: Option<&str>) -> Result<(), String> {
     if result.error_code == 0 { Ok(()) } else { Err(format!("{result:?}")) }
 }
 
-fn await_no_mirror(pair: &Pair) {
+pub(super) fn await_no_mirror(pair: &Pair) {
     eventually("a configuration without mirror keys", TIMEOUT, || {
         let stored = configs(&pair.target, ConfigResource::all_brokers());
         stored.keys().all(|key| !key.starts_with("mirror.")).then_some(())

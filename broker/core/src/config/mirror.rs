@@ -11,6 +11,8 @@ pub mod cluster {
         BOOTSTRAP_SERVERS "bootstrap.servers" List = None, Valid::SomeEntry, ClusterWide, High;
         /// Java regular expression that matches the whole id of each group whose offsets are copied.
         GROUPS "groups" String = Some(".*"), Valid::Any, ClusterWide, High;
+        /// Whether the copies ignore the source's deletions of records, and its later changes of retention and `cleanup.policy`.
+        OWN_RETENTION "own.retention" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
         /// Whether the mirror has stopped reading its source. A restore with `restore.from` or `restore.time` sets it.
         PAUSED "paused" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
         /// Bytes per second that each broker may fetch from the source; unlimited if not set.

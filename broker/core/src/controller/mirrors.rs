@@ -4,12 +4,14 @@
 //! - The mirror of every topic that is not promoted exists.
 //! - A topic is mirrored only from its creation, and keeps its mirror and its source topic id.
 //! - A topic gets the ends of all its partitions together with the state `promoted`, and the ends never change.
+//! - A mirror does not create a promoted topic again.
 
 use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 use milena_protocol::messages::alter_configs::AlterableConfig;
 use milena_protocol::messages::create_topics::CreatableTopic;
+use milena_protocol::messages::metadata_records::ConfigRecord;
 use milena_protocol::{ErrorCode, PartitionIndex};
 
 use super::Rejection;
@@ -46,7 +48,21 @@ pub(super) fn check_new_topic(image: &MetadataImage, topic: &CreatableTopic) -> 
     if !exists(image, &mirrored.mirror) {
         return invalid(format!("Mirror {} does not exist.", mirrored.mirror));
     }
+    if mirror::sync::cluster_values(image).contains_key(&*keys::deleted(&mirrored.mirror, &topic.name)) {
+        return invalid("The topic was promoted and deleted. Only another mirror can copy it again.");
+    }
     Ok(())
+}
+
+/// Returns the record that must accompany the deletion of a promoted topic while its mirror exists.
+pub(super) fn deletion_record(image: &MetadataImage, topic: &ByteString) -> Option<ConfigRecord> {
+    let mirrored = MirroredTopic::parse(image.config(&ConfigResource::new(ResourceType::Topic, topic.clone()))?)?;
+    (mirrored.state == TopicState::Promoted && exists(image, &mirrored.mirror)).then(|| ConfigRecord {
+        resource_type: ResourceType::Broker as i8,
+        resource_name: "".into(),
+        name: keys::deleted(&mirrored.mirror, topic).into(),
+        value: Some("true".into()),
+    })
 }
 
 /// Rejects new partitions while the final ends of a topic are being collected.
@@ -101,7 +117,10 @@ impl MirrorChange<'_> {
                 }
                 Some(old) => return self.detach(&old),
             },
-            ResourceType::Broker if self.resource.name.is_empty() => self.check_mirrors()?,
+            ResourceType::Broker if self.resource.name.is_empty() => {
+                self.check_mirrors()?;
+                return Ok(self.without_removed_mirrors());
+            }
             _ => self.check_none_set("a topic or on all brokers (--entity-default)")?,
         }
         Ok(self.after)
@@ -120,6 +139,12 @@ impl MirrorChange<'_> {
             }
         }
         self.after
+    }
+
+    fn without_removed_mirrors(self) -> Values {
+        let removed = &mirror::mirror_names(self.before) - &mirror::mirror_names(&self.after);
+        let prefixes = Vec::from_iter(removed.into_iter().map(|name| keys::deleted(name, "")));
+        self.after.into_iter().filter(|(key, _)| !prefixes.iter().any(|it| key.starts_with(it))).collect()
     }
 
     fn set_keys(&self) -> impl Iterator<Item = &ByteString> {

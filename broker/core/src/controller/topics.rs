@@ -10,7 +10,7 @@ use milena_protocol::messages::metadata_records::{
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
 
 use super::configs::check_sizes;
-use super::mirrors::check_new_topic;
+use super::mirrors::{check_new_topic, deletion_record};
 use super::partitions::{check_manual, new_partition};
 use super::{
     Controller, ControllerReply, CreatedTopic, Decision, DeletedTopic, RECORDS_PER_REQUEST_MAX, Rejection,
@@ -151,7 +151,8 @@ impl Controller {
             let found = found.map(|topic| (topic.name.clone(), topic.id));
             let result = self.check_delete(&reference, found.as_ref(), &deleted);
             let result = result.and_then(|()| self.mutations.charge(partitions));
-            if let (Ok(()), Some((_, id))) = (&result, &found) {
+            if let (Ok(()), Some((name, id))) = (&result, &found) {
+                records.extend(deletion_record(&self.image, name).map(Into::into));
                 deleted.insert(id.0);
                 records.push(RemoveTopicRecord { topic_id: id.0 }.into());
             }

@@ -5,10 +5,11 @@
 //! monotonic clock that starts at zero.
 //!
 //! `routes` finds the source's leaders, `link` exchanges requests with one of them, `copy` is the state machine of one partition,
-//! `batches` checks fetched bytes, `transactions` detects lost markers, `tombstones` limits the lag behind compaction, and
-//! `budget` limits the rate, the memory and the lag of followers.
+//! `batches` checks fetched bytes, `transactions` detects lost markers, `tombstones` limits the lag behind compaction,
+//! `missed` handles offsets that the source has deleted, and `budget` limits the rate, the memory and the lag of followers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytestring::ByteString;
 use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -25,6 +26,7 @@ mod batches;
 mod budget;
 mod copy;
 mod link;
+mod missed;
 mod routes;
 mod tombstones;
 mod transactions;
@@ -32,6 +34,7 @@ mod transactions;
 use budget::Budget;
 use copy::{PartitionCopy, Stage};
 use link::Link;
+pub use missed::is_local_marker;
 use routes::Routes;
 pub use transactions::OpenTransactions;
 
@@ -166,22 +169,25 @@ pub struct MirrorFetcher {
     /// The ends of the backoffs.
     delayed: BTreeSet<(Timestamp, Key)>,
     commands: Vec<Command>,
+    has_own_retention: bool,
+    missed: Vec<(Key, Range<Offset>)>,
     polled_at: Timestamp,
     last_ticket: u64,
     last_response: ResponseBuffer,
 }
 
 impl MirrorFetcher {
-    /// Creates a fetcher that reads at most `rate_bytes` per second.
-    pub fn new(rate_bytes: Option<u64>) -> Self {
-        Self { budget: Budget::new(rate_bytes), ..Self::default() }
+    /// Creates a fetcher that reads at most `rate_bytes` per second. With their own retention, the copies do not follow the
+    /// source's log start.
+    pub fn new(rate_bytes: Option<u64>, has_own_retention: bool) -> Self {
+        Self { budget: Budget::new(rate_bytes), has_own_retention, ..Self::default() }
     }
 
     /// Starts to copy a partition. Any earlier state of the partition is discarded.
     pub fn add(&mut self, assignment: Assignment) {
         let key = assignment.key;
         self.remove(key);
-        self.copies.insert(key, PartitionCopy::new(assignment.dir, self.last_ticket));
+        self.copies.insert(key, PartitionCopy::new(assignment.dir, self.last_ticket, self.has_own_retention));
         self.routes.add(assignment);
         self.delayed.insert((Timestamp(0), key));
     }
@@ -212,6 +218,16 @@ impl MirrorFetcher {
             status.error = of_source.or(status.error);
         }
         status
+    }
+
+    /// Returns the number of offsets that the source has deleted before they were copied, since the partition was added.
+    pub fn missed_count(&self, key: Key) -> i64 {
+        self.copies.get(&key).map_or(0, |copy| copy.missed.count)
+    }
+
+    /// Returns the offsets that were missed since the last call.
+    pub fn take_missed(&mut self) -> Vec<(Key, Range<Offset>)> {
+        std::mem::take(&mut self.missed)
     }
 
     /// Returns true if the connection to this source broker is still needed.
@@ -299,6 +315,7 @@ impl MirrorFetcher {
         let summary = |copy: &PartitionCopy| (copy.route, copy.stage, copy.fetch_offset(), copy.is_new);
         let (before, old_leader) = (summary(copy), copy.leader());
         change(copy);
+        self.missed.extend(copy.missed.unreported.take().map(|offsets| (key, offsets)));
         if let Some(work) = copy.work.take() {
             self.last_ticket += 1;
             copy.last_ticket = self.last_ticket;

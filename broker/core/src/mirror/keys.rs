@@ -39,6 +39,12 @@ pub fn setting(mirror: &str, setting: &str) -> String {
     format!("{PREFIX}{mirror}.{setting}")
 }
 
+/// Returns the cluster-wide key that records the deletion of a promoted topic, so that its mirror does not copy it again. It has
+/// no second dot, so no version reads it as a setting. With an empty `topic`, returns the prefix of these keys.
+pub fn deleted(mirror: &str, topic: &str) -> String {
+    format!("{PREFIX}deleted:{mirror}:{}", topic.replace('.', ":"))
+}
+
 /// Splits the broker key `mirror.NAME.SETTING` into the name and the setting. Neither is validated.
 pub fn split(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix(PREFIX)?.split_once('.')

@@ -30,12 +30,16 @@ pub struct MirrorSettings {
     pub bootstrap_servers: Vec<String>,
     /// Whether ACLs are copied.
     pub acls: bool,
+    /// Whether the copies keep the records that the source deletes.
+    pub has_own_retention: bool,
     /// Bytes per second that each broker may fetch. `None` is unlimited.
     pub rate_bytes: Option<u64>,
     /// The TLS and SASL keys, without the mirror's prefix. The values include credentials.
     pub client: BTreeMap<String, String>,
     topics: NameFilter,
     groups: NameFilter,
+    /// The keys of the promoted topics that were deleted.
+    deleted: BTreeSet<ByteString>,
 }
 
 /// Omits the client keys, because they contain credentials.
@@ -72,10 +76,13 @@ impl MirrorSettings {
             text(&client::SASL_JAAS_CONFIG)?;
         }
         let client_values = own.iter().filter(|(key, _)| keys::is_client_key(key));
+        let deleted = keys::deleted(name, "");
         Ok(Self {
+            deleted: cluster_wide.keys().filter(|key| key.starts_with(&deleted)).cloned().collect(),
             name: name.into(),
             bootstrap_servers: addresses(text(&cluster::BOOTSTRAP_SERVERS)?)?,
             acls: copies_acls(cluster_wide, name),
+            has_own_retention: is_true(cluster_wide, name, &cluster::OWN_RETENTION),
             rate_bytes: own.get(cluster::RATE_BYTES.name).and_then(|rate| rate.parse().ok()),
             client: client_values.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             topics: NameFilter::new(&cluster::TOPICS, text(&cluster::TOPICS)?)?,
@@ -85,7 +92,7 @@ impl MirrorSettings {
 
     /// Returns true if the mirror copies this topic.
     pub fn includes_topic(&self, name: &str) -> bool {
-        can_be_mirrored(name) && self.topics.includes(name)
+        can_be_mirrored(name) && self.topics.includes(name) && !self.deleted.contains(&*keys::deleted(&self.name, name))
     }
 
     /// Returns true if the mirror copies the offsets of this group.

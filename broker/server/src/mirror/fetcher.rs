@@ -53,7 +53,7 @@ struct State {
 impl FetcherTask {
     pub(super) fn start(settings: MirrorSettings, stop: &CancellationToken) -> Self {
         let span = tracing::info_span!(parent: None, "mirror", name = %settings.name);
-        let fetcher = MirrorFetcher::new(settings.rate_bytes);
+        let fetcher = MirrorFetcher::new(settings.rate_bytes, settings.has_own_retention);
         let state = Mutex::new(State { fetcher, leaders: BTreeMap::new(), options_error: None });
         let shared =
             Arc::new(Shared { settings, started_at: Instant::now(), state, assigned: Notify::new() });
@@ -71,6 +71,7 @@ impl FetcherTask {
         own.bootstrap_servers == settings.bootstrap_servers
             && own.client == settings.client
             && own.rate_bytes == settings.rate_bytes
+            && own.has_own_retention == settings.has_own_retention
     }
 
     /// Starts to copy a partition, unless it is already copied to the same replica in the same epoch. Applies its topic keys.
@@ -90,6 +91,10 @@ impl FetcherTask {
             state.fetcher.remove(key);
             self.shared.assigned.notify_one();
         }
+    }
+
+    pub(super) fn missed_count(&self, key: Key) -> i64 {
+        self.shared.state.lock().fetcher.missed_count(key)
     }
 
     pub(super) fn status(&self, key: Key) -> CopyStatus {
@@ -136,6 +141,11 @@ impl Shared {
         let (mut state, now) = (self.state.lock(), self.now());
         for event in events {
             state.fetcher.handle(now, event);
+        }
+        for (key, offsets) in state.fetcher.take_missed() {
+            let topic = state.leaders.get(&key).map(|leader| &**leader.partition.topic());
+            let (partition, from, to) = (key.partition.0, offsets.start.0, offsets.end.0);
+            tracing::warn!(topic, partition, from, to, "the source deleted offsets before they were copied");
         }
         let commands = state.fetcher.poll(now);
         links.retain(|node| state.fetcher.uses(node));

@@ -2,7 +2,7 @@
 //!
 //! | topic state | the leader appends |
 //! |---|---|
-//! | following, promoting | the source's batches at their offsets, with its own leader epoch; and padding |
+//! | following, promoting | the source's batches at their offsets, with its own leader epoch; padding; and markers at missed offsets |
 //! | stopped | abort markers for the open transactions |
 //! | promoted | the batches of clients and coordinators |
 
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use milena_core::config::effective::TopicConfig;
 use milena_core::mirror::TopicState;
+use milena_core::mirror::fetch::is_local_marker;
 use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::{Log, ReadLimits, StorageError};
@@ -21,7 +22,7 @@ use crate::runtime::clock::now;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MirrorTail {
     pub(crate) end: Offset,
-    /// `None` if the log is empty or ends with padding.
+    /// `None` if the log is empty or ends with a batch that the source does not have.
     pub(crate) last_batch: Option<RecordBatch>,
 }
 
@@ -178,5 +179,5 @@ fn read_tail(log: &Log) -> Result<MirrorTail, StorageError> {
             reason: format!("invalid batch before offset {end}: {error}"),
         }
     })?;
-    Ok(MirrorTail { end, last_batch: (!is_padding(batch.header())).then_some(batch) })
+    Ok(MirrorTail { end, last_batch: (!is_padding(batch.header()) && !is_local_marker(batch.header())).then_some(batch) })
 }

@@ -6,7 +6,7 @@
 //! | invariant | checked |
 //! |---|---|
 //! | a copy is a prefix of its source, followed by the abort markers of a failover | each read, and at the end |
-//! | a partition fails only if its source was deleted, or starts above the end of the copy | continuously |
+//! | a partition fails only if its source was deleted | continuously |
 //! | a group offset is never above the end of the copy | each read, and at the end |
 //! | a promoted copy has all records and group offsets | at the end |
 //! | local batches with copied producer ids and sequence numbers are stored once | each new leader, and at the end |

@@ -12,9 +12,8 @@
 //! | verifying, copying | a high watermark below the local end | behind, which fetches at the local end and copies nothing |
 //! | behind | the high watermark reaches the local end | verifying |
 //! | verifying, copying, behind | OFFSET_OUT_OF_RANGE | listing, which requests the source's log start |
-//! | listing | a start above the end of a copy that is not empty | failed |
-//! | listing | another start above the fetch offset | verifying, from that start |
-//! | verifying, copying | the batch at that start begins above the end of the copy, unless that is 0 | failed |
+//! | listing | a start above the fetch offset | verifying, from that start |
+//! | verifying, copying | the batch at that start begins above the end of the copy | copying, or failed: see `missed` |
 //! | listing | any other start, so the source is shorter | waiting, or failed if that is confirmed |
 //! | any but failed | another topic id | no leader, or failed if that is confirmed |
 //! | any but failed | an error | waiting |
@@ -27,6 +26,7 @@ use milena_protocol::records::RecordBatch;
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, Records, Timestamp};
 
 use super::budget::Window;
+use super::missed::{MissedOffsets, abort_markers};
 use super::tombstones::{TombstoneDeadline, lacks_offsets};
 use super::{CopyStatus, OpenTransactions, SILENCE_MS_MAX, Tail, Work, batches};
 use crate::mirror::IoError;
@@ -95,7 +95,9 @@ pub(super) struct PartitionCopy {
     /// The start of an open transaction that the source has reported as ended.
     ended_at_source: Option<Offset>,
     window: Window,
-    /// The offset at which an empty copy starts.
+    has_own_retention: bool,
+    pub(super) missed: MissedOffsets,
+    /// The log start that the source listed last. The copy continues there if it ends below.
     first_offset: Offset,
     source_start: Offset,
     applied_start: Offset,
@@ -108,8 +110,8 @@ pub(super) struct PartitionCopy {
 }
 
 impl PartitionCopy {
-    pub(super) fn new(dir: usize, added_after: u64) -> Self {
-        Self { dir, added_after, stage: Stage::Waiting(Timestamp(0)), ..Self::default() }
+    pub(super) fn new(dir: usize, added_after: u64, has_own_retention: bool) -> Self {
+        Self { dir, added_after, has_own_retention, stage: Stage::Waiting(Timestamp(0)), ..Self::default() }
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
@@ -264,11 +266,11 @@ impl PartitionCopy {
         if self.stage == Stage::Verifying {
             self.verify(batches.first());
         }
-        let skips = batches.first().map_or(high_watermark == offset, |it| it.header().base_offset > end);
-        if skips && end > Offset::ZERO && self.first_offset > end {
-            self.stage = Stage::Failed(Divergence::Overtaken { start: self.first_offset, end });
-        }
-        if self.stage == Stage::Copying {
+        let next = batches.first().map(|it| it.header().base_offset).or((high_watermark == offset).then_some(offset));
+        let gap_end = next.map_or(end, |next| next.min(self.first_offset));
+        if self.stage == Stage::Copying && end > Offset::ZERO && gap_end > end {
+            self.skip_deleted(now, gap_end, batches);
+        } else if self.stage == Stage::Copying {
             batches.retain(|batch| batch.header().next_offset() > end);
             match batches.first().map(|batch| (batch.header().base_offset, batch.header().next_offset())) {
                 // The padding shows that another replica of the source has removed this whole batch.
@@ -289,6 +291,21 @@ impl PartitionCopy {
         if let Some(error) = error.filter(|_| self.stage != Stage::Comparing) {
             self.retry(now, error);
         }
+    }
+
+    /// Continues after the offsets below `start`, which the source has deleted.
+    fn skip_deleted(&mut self, now: Timestamp, start: Offset, batches: Vec<RecordBatch>) {
+        let end = self.tail.end;
+        let mut all = abort_markers(self.transactions.producers(), end..start);
+        if self.has_own_retention && (self.tombstone_deadline.applies() || all.len() < self.transactions.producers().len()) {
+            self.stage = Stage::Failed(Divergence::Overtaken { start, end });
+            return;
+        }
+        self.missed.add(end..start);
+        self.tombstone_deadline.restart();
+        let skip_to = batches.is_empty().then_some(start);
+        all.extend(batches);
+        self.append(now, all, skip_to);
     }
 
     /// A copy that has reached the source's high watermark must have no open transaction below the source's last stable offset.
@@ -350,14 +367,8 @@ impl PartitionCopy {
                     self.retry(now, source_error(ErrorCode::OffsetOutOfRange));
                 }
             }
-            // The source can start inside the batch that begins at the end of an empty copy.
-            Ok(start) if start > offset.max(end) && self.tail.last.is_none() && !self.tail.is_padded => {
-                self.first_offset = start;
-                self.verify_again();
-            }
-            Ok(start) if start > end => self.stage = Stage::Failed(Divergence::Overtaken { start, end }),
             Ok(start) if start > offset => {
-                self.tail.last = None;
+                (self.first_offset, self.tail.last) = (start, None);
                 self.verify_again();
             }
             Ok(_) => {
@@ -387,7 +398,7 @@ impl PartitionCopy {
     /// A log start offset cannot pass the high watermark, so the source's start is final only in a fully committed log.
     fn follow_start(&mut self, now: Timestamp) {
         let start = self.source_start.min(self.tail.end);
-        if self.stage == Stage::Copying && self.window.pending == 0 && start > self.applied_start {
+        if !self.has_own_retention && self.stage == Stage::Copying && self.window.pending == 0 && start > self.applied_start {
             self.applied_start = start;
             self.append(now, Vec::new(), None);
         }
@@ -406,14 +417,15 @@ impl PartitionCopy {
         if !batches.is_empty() {
             self.tombstone_deadline.start(now);
         }
-        self.tail = match batches.last().map(RecordBatch::header) {
+        self.tail = match batches.last().map(RecordBatch::header).filter(|_| skip_to.is_none()) {
             Some(last) => Tail { end: last.next_offset(), last: Some(*last), is_padded: false, ..self.tail },
             None => Tail { end: skip_to.unwrap_or(offset), ..self.tail },
         };
         self.window.add(now, batches.iter().map(RecordBatch::size_bytes).sum());
         // The source can start inside its first batch, but an empty log must not move past the base offset of that batch.
         let start_max = batches.first().map_or(self.tail.end, |first| first.header().base_offset);
-        let source_start = self.source_start.min(start_max);
+        let follows_start = !self.has_own_retention || offset == Offset::ZERO;
+        let source_start = if follows_start { self.source_start.min(start_max) } else { Offset::ZERO };
         self.work = Some(Work::Append { offset, batches, skip_to, source_start });
     }
 

@@ -14,6 +14,7 @@ use crate::mirror::divergence::tests::{batch, without};
 mod compaction;
 mod expiry;
 mod limits;
+mod retention;
 mod verification;
 
 const TOPIC: &str = "orders";
@@ -147,7 +148,7 @@ impl World {
     fn new(sources: Vec<Log>, rate_bytes: Option<u64>) -> Self {
         let pairs = sources.into_iter().map(|source| Pair { source, ..Pair::default() }).collect();
         let mut world =
-            Self { fetcher: MirrorFetcher::new(rate_bytes), pairs, source_id: SOURCE_ID, ..Self::default() };
+            Self { fetcher: MirrorFetcher::new(rate_bytes, false), pairs, source_id: SOURCE_ID, ..Self::default() };
         (0..world.pairs.len()).for_each(|index| world.lead(index));
         world
     }

@@ -31,6 +31,15 @@ impl TombstoneDeadline {
         self.retention_ms = retention_ms.map(|ms| ms.max(RETENTION_MS_MIN));
     }
 
+    pub(super) fn applies(&self) -> bool {
+        self.retention_ms.is_some()
+    }
+
+    /// Records that the copy deletes all its records, so that it needs no earlier tombstone.
+    pub(super) fn restart(&mut self) {
+        *self = Self { retention_ms: self.retention_ms, ..Self::default() };
+    }
+
     /// Records that the copy had batches at this time. Only the first call has an effect.
     pub(super) fn start(&mut self, at: Timestamp) {
         self.since.get_or_insert(at);

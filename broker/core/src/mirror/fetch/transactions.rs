@@ -44,6 +44,10 @@ impl OpenTransactions {
         Self { open: open.collect(), ..Self::default() }
     }
 
+    pub(super) fn producers(&self) -> impl ExactSizeIterator<Item = (ProducerId, ProducerEpoch)> {
+        self.open.iter().map(|(id, transaction)| (*id, transaction.epoch))
+    }
+
     /// Applies the batches that follow the log end offset `end`. After an error, none of them may be appended.
     pub(super) fn apply(&mut self, mut end: Offset, batches: &[RecordBatch]) -> Result<(), Divergence> {
         for batch in batches {

@@ -85,3 +85,17 @@ fn mirror_keys_are_not_broker_properties() {
     let effective = Properties::default().with_dynamic_values(Some(&values("m", &[])), None);
     assert_eq!((effective.properties, effective.ignored), (Properties::default(), Vec::new()));
 }
+
+#[test]
+fn broker_keys_of_kip_1279_are_no_settings() {
+    for name in [
+        "coordinator.threads",
+        "failed.retry.max.attempts",
+        "metadata.refresh.interval.ms",
+        "num.replica.fetchers",
+        "state.topic.num.partitions",
+    ] {
+        let name = format!("mirror.{name}");
+        assert_eq!((keys::broker_key(&name), keys::topic_key(&name)), (None, None));
+    }
+}

@@ -1,7 +1,7 @@
 //! Merges the reports of all brokers into the description of a mirror.
 //!
 //! The metadata gives the topics, their states and the stored failures. A partition's progress counts only if its current leader
-//! reports it. Errors, warnings and the source ends of promoted topics come from the sync broker.
+//! reports it. Errors and the source ends of promoted topics come from the sync broker.
 
 use std::collections::BTreeMap;
 
@@ -69,9 +69,10 @@ pub fn merge(image: &MetadataImage, name: &ByteString, reports: &Reports) -> Des
         for topic in &report.topics {
             reported.extend(topic.partitions.iter().map(|it| ((*node, topic.name.clone(), it.index), it)));
         }
+        mirror.warnings.extend_from_slice(&report.warnings);
         if *node == syncing {
             notes.extend(report.topics.iter().map(|it| (it.name.clone(), it.error.clone())));
-            (mirror.error, mirror.warnings) = (report.error.clone(), report.warnings.clone());
+            mirror.error.clone_from(&report.error);
             mirror.skipped_topics.clone_from(&report.skipped_topics);
             mirror.last_sync_ms = report.last_sync_ms;
             mirror.topics_pattern = report.topics_pattern.clone();

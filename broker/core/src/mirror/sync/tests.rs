@@ -24,6 +24,7 @@ struct Fixture {
     progress: Progress,
     findings: Findings,
     state: SyncState,
+    has_tiered_storage: bool,
 }
 
 impl Fixture {

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use milena_protocol::messages::describe_configs::DescribeConfigsResult;
+use milena_protocol::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 
 use super::{
@@ -46,6 +46,10 @@ const NEVER_COPIED: [&str; 8] = [
     "internal.",
     "mirror.",
 ];
+/// The keys that a copy with its own retention gets only when it is created.
+const RETENTION_KEYS: [&str; 4] = ["cleanup.policy", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
+/// The keys that the copy of a tiered topic gets when it is created, if this cluster has tiered storage.
+const TIER_KEYS: [&str; 3] = ["local.retention.bytes", "local.retention.ms", "remote.storage.enable"];
 /// Maximum number of skipped topics that a mirror reports.
 const SKIPPED_MAX: usize = 10_000;
 
@@ -117,6 +121,7 @@ pub fn plan(
     image: &MetadataImage,
     source: &SourceTopics,
     configs: &SourceConfigs,
+    has_tiered_storage: bool,
     findings: &mut Findings,
 ) -> TopicPlan {
     let (copies, no_values, mut plan) = (copies(image, &settings.name), Values::new(), TopicPlan::default());
@@ -135,11 +140,16 @@ pub fn plan(
             plan.grow.push(CreatePartitionsTopic { name: name.clone(), count, assignments: None });
         }
         let Some(described) = configs.get(&name) else { continue };
-        match changed_keys(described, copy.map_or(&no_values, |copy| &copy.values), findings) {
+        let tier = tier_keys(described);
+        if !tier.is_empty() && !copy.map_or(has_tiered_storage, |it| it.values.contains_key(topic::REMOTE_STORAGE_ENABLE.name)) {
+            findings.warn(format!("topic {name} is tiered only at the source, so all its records are copied to the disks"));
+        }
+        match changed_keys(settings, described, copy.map_or(&no_values, |copy| &copy.values), findings) {
             Err(cause) => {
                 findings.warn(format!("cannot read the configuration of source topic {name}: {cause}"))
             }
-            Ok(changes) if copy.is_none() => {
+            Ok(mut changes) if copy.is_none() => {
+                changes.extend(tier.into_iter().filter(|_| has_tiered_storage));
                 plan.create.push(new_topic(&settings.name, name, topic, changes))
             }
             Ok(changes) if changes.is_empty() => {}
@@ -176,8 +186,28 @@ fn new_topic(
     }
 }
 
+/// Returns the [`TIER_KEYS`] of a source topic, or none if it is not tiered.
+fn tier_keys(source: &DescribeConfigsResult) -> Vec<AlterableConfig> {
+    let value = |name: &str| source.configs.iter().find(|it| it.name == name)?.value.as_deref();
+    let names = TIER_KEYS.into_iter().filter(|_| value(topic::REMOTE_STORAGE_ENABLE.name) == Some("true"));
+    names.filter_map(|name| Some(set(name, value(name)?))).collect()
+}
+
+/// Returns true if the copy follows this key of the source. `local` is empty for a new topic.
+pub(super) fn is_copied(settings: &MirrorSettings, entry: &DescribeConfigsResourceResult, local: &Values) -> bool {
+    let name: &str = &entry.name;
+    (entry.config_source == Source::Topic as i8 || ALWAYS_COPIED.contains(&name) || local.contains_key(name))
+        && !NEVER_COPIED.iter().any(|prefix| name.starts_with(*prefix))
+        && !is_own(settings, name, local)
+}
+
+fn is_own(settings: &MirrorSettings, name: &str, local: &Values) -> bool {
+    settings.has_own_retention && !local.is_empty() && RETENTION_KEYS.contains(&name)
+}
+
 /// Returns the values to set. A key that the source topic no longer sets gets the source's default.
 fn changed_keys(
+    settings: &MirrorSettings,
     source: &DescribeConfigsResult,
     local: &Values,
     findings: &mut Findings,
@@ -190,14 +220,9 @@ fn changed_keys(
         code => return Err(code.name()),
     }
     let mut desired: BTreeMap<&str, &str> = BTreeMap::from(UNLIMITED);
-    for entry in &source.configs {
+    desired.retain(|name, _| !is_own(settings, name, local));
+    for entry in source.configs.iter().filter(|entry| is_copied(settings, entry, local)) {
         let (name, topic_name): (&str, &str) = (&entry.name, &source.resource_name);
-        let is_wanted = entry.config_source == Source::Topic as i8
-            || ALWAYS_COPIED.contains(&name)
-            || local.contains_key(name);
-        if !is_wanted || NEVER_COPIED.iter().any(|prefix| name.starts_with(*prefix)) {
-            continue;
-        }
         match (topic::key(name), entry.value.as_deref()) {
             (Some(key), Some(value)) if key.parse(value).is_ok() => {
                 desired.insert(name, value);
@@ -208,7 +233,7 @@ fn changed_keys(
             (None, _) => findings.warn(format!("key {name} is skipped: it is unknown here")),
         }
     }
-    if !desired.contains_key(topic::CLEANUP_POLICY.name) {
+    if !desired.contains_key(topic::CLEANUP_POLICY.name) && !is_own(settings, topic::CLEANUP_POLICY.name, local) {
         return Err("it has no valid cleanup.policy");
     }
     desired.retain(|name, value| local.get(*name).is_none_or(|stored| stored.trim() != value.trim()));

@@ -30,6 +30,7 @@ const RETRYING: Family = family(
     "milena_mirror_retrying_partitions",
     "Mirrored partitions led by this broker that are retrying after an error",
 );
+const MISSED: Family = family("milena_mirror_missed_offsets", "Offsets that the source deleted before they were copied, since this broker leads their partitions");
 const SYNC_FAILING: Family = family(
     "milena_mirror_sync_failing",
     "1 while topics, configurations, ACLs or group offsets cannot be copied, or a state cannot be stored",
@@ -53,6 +54,7 @@ struct Summary {
     max_lag: Option<i64>,
     failed: i64,
     retrying: i64,
+    missed: i64,
     sync_failing: Option<i64>,
     sync_warnings: Option<i64>,
     skipped: Option<i64>,
@@ -75,6 +77,7 @@ impl Summary {
 
     fn add(&mut self, status: &PartitionStatus) {
         self.max_lag = self.max_lag.max(lag(status));
+        self.missed = self.missed.saturating_add(status.missed_count);
         if status.failure.is_some() {
             self.failed += 1;
         } else if status.error.is_some() {
@@ -93,6 +96,7 @@ pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result
     page.gauges(MAX_LAG, series(|it| it.max_lag))?;
     page.gauges(FAILED, series(|it| Some(it.failed)))?;
     page.gauges(RETRYING, series(|it| Some(it.retrying)))?;
+    page.gauges(MISSED, series(|it| Some(it.missed)))?;
     page.gauges(SYNC_FAILING, series(|it| it.sync_failing))?;
     page.gauges(SYNC_WARNINGS, series(|it| it.sync_warnings))?;
     page.gauges(SKIPPED, series(|it| it.skipped))?;

@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use futures::future::join_all;
 use milena_client::Refused;
 use milena_core::mirror::IoError;
-use milena_core::mirror::sync::copies;
+use milena_core::mirror::sync::{Findings, copies};
 use milena_core::mirror::sync::describe::{self, FAILED, Progress, Reports};
 use milena_protocol::messages::describe_mirrors::{
     DescribeMirrorsRequest, DescribedMirror, DescribedPartition,
@@ -26,13 +26,21 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn local(context: &SyncContext, names: &[ByteString]) -> Vec<DescribedMirror> {
     let image = context.quorum.image();
     let mut led: BTreeMap<ByteString, Progress> = BTreeMap::new();
+    let mut missed: BTreeMap<ByteString, Findings> = BTreeMap::new();
     for status in context.mirrors.partitions().into_iter().filter(|it| names.contains(&it.mirror)) {
+        if let count @ 1.. = status.missed_count {
+            let (topic, index) = (status.partition.topic(), status.partition.index());
+            let warning = format!("the source deleted {count} offset(s) of {topic}-{index} before they were copied");
+            missed.entry(status.mirror.clone()).or_default().warn(warning);
+        }
         let topics = led.entry(status.mirror.clone()).or_default();
         topics.entry(status.partition.topic().clone()).or_default().extend(partition(status));
     }
     let report = |name: &ByteString| {
         let (copies, led) = (copies(&image, name), led.remove(name).unwrap_or_default());
-        context.mirrors.sync.read(name, |state| describe::report(name, &copies, led, state))
+        let mut report = context.mirrors.sync.read(name, |state| describe::report(name, &copies, led, state));
+        report.warnings.extend(missed.remove(name).unwrap_or_default().warnings.into_iter().map(Into::into));
+        report
     };
     names.iter().map(report).collect()
 }

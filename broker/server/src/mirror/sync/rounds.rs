@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use milena_client::ClientError;
+use milena_core::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use milena_core::mirror::promotion::Observation;
 use milena_core::mirror::sync::describe::Progress;
 use milena_core::mirror::sync::topics::SourceConfigs;
@@ -211,6 +212,7 @@ impl Rounds<'_> {
             &context.quorum.committed(),
             &snapshot.topics,
             &snapshot.configs,
+            context.config.properties.boolean(&REMOTE_LOG_STORAGE_SYSTEM_ENABLE),
             findings,
         );
         acls::skip_unprotected(&mut plan.create, &missing_deny, findings);

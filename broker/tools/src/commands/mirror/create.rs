@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milena_core::config::mirror::cluster::{ACLS, BOOTSTRAP_SERVERS, GROUPS, RATE_BYTES, TOPICS};
+use milena_core::config::mirror::cluster::{ACLS, BOOTSTRAP_SERVERS, GROUPS, OWN_RETENTION, RATE_BYTES, TOPICS};
 use milena_protocol::STRING_BYTES_MAX;
 use milena_protocol::messages::describe_mirrors::DescribedMirror;
 use tokio::time::{Instant, sleep};
@@ -33,6 +33,9 @@ pub(in crate::commands) struct Arguments {
     /// Also copy ACLs
     #[arg(long)]
     acls: bool,
+    /// Keep the records that the source deletes. Retention keys are copied only when a topic is created
+    #[arg(long)]
+    own_retention: bool,
     /// Bytes per second that each broker may fetch [default: unlimited]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
     rate: Option<i64>,
@@ -50,6 +53,7 @@ impl Arguments {
             (TOPICS.name, self.topics.clone()),
             (GROUPS.name, self.groups.clone()),
             (ACLS.name, self.acls.then(|| "true".to_owned())),
+            (OWN_RETENTION.name, self.own_retention.then(|| "true".to_owned())),
             (RATE_BYTES.name, self.rate.map(|rate| rate.to_string())),
         ];
         settings.extend(options.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));

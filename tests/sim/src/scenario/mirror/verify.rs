@@ -18,9 +18,6 @@ use crate::node::Node;
 use crate::scenario::{LEDGER, TOPIC};
 use crate::storage::{CopyClient, is_abort};
 
-/// The beginning of the message of `Divergence::Overtaken`. Its last word is the end of the copy.
-const OVERTAKEN: &str = "the source deleted records before they were copied";
-
 pub(super) type Logs = BTreeMap<PartitionName, Vec<RecordBatch>>;
 
 /// Returns the logs of the topics without retention and compaction. The cluster must have converged.
@@ -49,14 +46,8 @@ pub(super) fn check_failures(mirror: &Mirror) {
         if copy.mirrored.source_id.is_none() {
             mirror.violated(format!("{name} does not store the id of its source"));
         }
-        let Some(source_id) = mirror.source_of(&copy) else { continue };
-        for (index, cause) in &copy.mirrored.failures {
-            let start = mirror.source.borrow().extent(source_id, *index).log_start.0;
-            let end =
-                cause.strip_prefix(OVERTAKEN).and_then(|rest| rest.rsplit(' ').next()?.parse::<i64>().ok());
-            if end.is_none_or(|end| end >= start) {
-                mirror.violated(format!("{name}-{index} has failed without a divergence: {cause}"));
-            }
+        for (index, cause) in copy.mirrored.failures.iter().filter(|_| mirror.source_of(&copy).is_some()) {
+            mirror.violated(format!("{name}-{index} has failed without a divergence: {cause}"));
         }
     }
 }

@@ -46,10 +46,6 @@ fn diverged_source_fails_the_partition_after_every_interruption() {
         (compacted, Divergence::Mismatch(Offset(1))),
         (log(&["a", "b"]), Divergence::Shorter(Offset(3))),
         (log(&[]), Divergence::Shorter(Offset(3))),
-        (
-            Log { start: 4, ..log(&["a", "b c", "d", "e"]) },
-            Divergence::Overtaken { start: Offset(4), end: Offset(3) },
-        ),
     ] {
         for interrupt in INTERRUPTIONS {
             let mut world = World::copied(&["a", "b c"]);
@@ -210,17 +206,4 @@ fn response_for_a_removed_partition_is_ignored() {
     world.run(100);
     assert_eq!(world.pairs[0].copy.end, 1);
     assert_eq!((world.fetcher.next_deadline(), world.fetcher.uses(NodeId(0))), (None, false));
-}
-
-#[test]
-fn empty_copy_is_overtaken_only_if_its_first_batch_is_deleted() {
-    for start in [2, 3, 4] {
-        let mut world = World::new(vec![Log { start, ..log(&["a", "b c", "d"]) }], None);
-        world.pairs[0].copy = Log { batches: Vec::new(), start: 1, end: 1 };
-        if start == 2 {
-            world.assert_catches_up(0);
-        } else {
-            assert_fails(&mut world, Divergence::Overtaken { start: Offset(start), end: Offset(1) });
-        }
-    }
 }
