@@ -47,6 +47,9 @@ async fn states_warnings_and_errors_are_shown_to_users_who_may_describe_the_clus
     assert_eq!(column(&found["partitions"], "/source_end"), [5]);
     assert_eq!(found["groups_pattern"], "shop");
     root.wait_for_data("mirror?name=old", |page| page["warnings"].to_string().contains("existing"));
+    let differences = root.data("mirror?name=old&verify=true")["differences"].take();
+    assert_eq!(column(&differences, "/severity"), ["blocker"; 2], "the topic and the pattern: {differences}");
+    assert!(root.request("GET /mirror?name=old&verify=true", "").body.contains("block a promotion: 2."));
     let rows =
         |part: i32| column(&root.data(&format!("mirror?name=old&part={part}"))["partitions"], "/topic").len();
     assert_eq!([1, 2].map(rows), [50, 11]);

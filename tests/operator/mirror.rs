@@ -93,6 +93,8 @@ async fn promoted_mirror_reports_skipped_topics_and_late_writes_and_copies_no_mo
     fixture.apply(KIND, "old", mirror(&source.bootstrap())).await?;
     fixture.await_ready(KIND, "old").await;
     fixture.merge(KIND, "old", state("Promoted")).await?;
+    await_reason(&fixture, "TopicsSkipped").await;
+    fixture.merge(KIND, "old", json!({"spec": {"acceptDifferences": true}})).await?;
     assert_eq!(fixture.await_ready(KIND, "old").await.data["status"]["state"], "Promoted");
     let warning = fixture.await_condition(KIND, "old", ("Degraded", "True", "MirrorIncomplete")).await;
     assert!(warning.contains("taken"), "{warning}");

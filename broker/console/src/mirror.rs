@@ -4,8 +4,10 @@
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
+use milena_client::{ClientError, Refused};
 use milena_core::acl::Operation;
 use milena_core::mirror::sync::describe::FAILED;
+use milena_core::mirror::verify::{QUICK, VerifyMirrorRequest};
 use milena_protocol::Offset;
 use milena_protocol::messages::describe_mirrors::{DescribedPartition, DescribedTopic};
 use serde::Serialize;
@@ -13,7 +15,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::form::Forms;
 use crate::mirrors::MirrorSummary;
-use crate::page::{Page, Pagination, fact, number, state_badge, table, topic_link};
+use crate::page::{Page, Pagination, fact, link, number, state_badge, table, topic_link};
 use crate::quantity::grouped;
 use crate::user::ConsoleUser;
 
@@ -27,6 +29,16 @@ pub(crate) struct Mirror {
     #[serde(flatten)]
     part: Pagination,
     partitions: Vec<Row>,
+    /// Only on request, because the comparison reads the source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    differences: Option<Vec<Difference>>,
+}
+
+#[derive(Debug, Serialize)]
+struct Difference {
+    severity: String,
+    text: String,
+    blocks: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -48,6 +60,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Mirror, Failure> {
     let described = user.admin().describe_mirrors(Some(&[name.as_str()])).await?;
     let mirror =
         described.first().ok_or_else(|| Failure::not_found(format!("There is no mirror {name}.")))?;
+    let differences = if user.fields.is_on("verify") { Some(verify(&user, &name).await?) } else { None };
     let matches_search = user.fields.search();
     let topics = mirror.topics.iter().filter(|topic| matches_search(&topic.name));
     let mut all: Vec<_> =
@@ -62,8 +75,23 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Mirror, Failure> {
         groups_pattern: mirror.groups_pattern.to_string(),
         acls: mirror.acls,
         part,
+        differences,
         partitions: displayed.into_iter().map(|(topic, partition)| Row::new(topic, partition)).collect(),
     })
+}
+
+async fn verify(user: &ConsoleUser, name: &str) -> Result<Vec<Difference>, ClientError> {
+    let request = VerifyMirrorRequest { name: name.into(), mode: QUICK, ..Default::default() };
+    let response = user.admin().connection().await?.send(&request).await?;
+    Refused::check(response.error_code, response.error_message.as_ref())?;
+    let all = response.differences.iter();
+    Ok(all
+        .map(|it| Difference {
+            severity: it.severity.to_string(),
+            text: it.text.to_string(),
+            blocks: it.blocks(),
+        })
+        .collect())
 }
 
 impl Row {
@@ -132,6 +160,12 @@ impl Page for Mirror {
                 (fact("Last sync, UTC", Some(summary.last_sync()), ""))
             }
             @if !summary.warnings.is_empty() { (table("Warnings", &["Skipped item"], &warnings)) }
+            p { a href=(link("mirror", &[("name", &summary.name), ("verify", &true)])) { "Compare with the source" } }
+            @if let Some(all) = &self.differences {
+                p role="status" { "Differences that block a promotion: " (all.iter().filter(|it| it.blocks).count()) "." }
+                @let rows = html! { @for it in all { tr { td { (it.severity) } td class="long" { (it.text) } } } };
+                @if !all.is_empty() { (table("Differences", &["Severity", "Difference"], &rows)) }
+            }
             form role="search" {
                 input type="hidden" name="name" value=(summary.name);
                 (forms.input("Part of the topic name", "search", ""))

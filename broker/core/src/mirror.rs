@@ -10,6 +10,7 @@ pub mod promotion;
 mod settings;
 pub mod sync;
 mod topic;
+pub mod verify;
 
 pub use keys::{is_client_key, is_mirror_key};
 pub use settings::{MIRRORS_MAX, MirrorSettings, can_be_mirrored, copies_acls, mirror_names, mirrors};

@@ -16,7 +16,7 @@ use milena_core::mirror::fetch::Assignment;
 use milena_core::mirror::{MirrorSettings, MirroredTopic, TopicState, keys, mirrors};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, TopicId};
 use milena_sync::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::partition::Partition;
@@ -32,7 +32,7 @@ pub(crate) mod source;
 pub(crate) mod sync;
 pub(crate) mod sync_status;
 
-use error::MirrorError;
+pub(crate) use error::MirrorError;
 use fetcher::FetcherTask;
 use local::Leader;
 use log::MirroredLog;
@@ -43,6 +43,8 @@ const STOP_BACKOFF: Duration = Duration::from_millis(200);
 /// All mirrors on this broker.
 pub(crate) struct Mirrors {
     pub(crate) sync: sync_status::SyncStatus,
+    /// Lets one request at a time compare the clusters.
+    pub(crate) comparisons: Semaphore,
     partitions: Partitions,
     table: Mutex<Table>,
 }
@@ -81,7 +83,12 @@ struct LedPartition {
 
 impl Mirrors {
     pub(crate) fn new(partitions: Partitions) -> Arc<Self> {
-        Arc::new(Self { sync: sync_status::SyncStatus::default(), partitions, table: Mutex::default() })
+        Arc::new(Self {
+            sync: sync_status::SyncStatus::default(),
+            comparisons: Semaphore::new(1),
+            partitions,
+            table: Mutex::default(),
+        })
     }
 
     /// Updates the fetchers to match the new image. All tasks end with `stop`. Makes no disk call.

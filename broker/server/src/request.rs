@@ -237,7 +237,14 @@ impl LocalChannel {
         let closed = |close: Close| ended(close.reason().as_deref().unwrap_or("no reason"));
         let response = handler.start(&self.origin, frame).map_err(closed)?.await.map_err(closed)?;
         let response = response.ok_or_else(|| ended("the request has no response"))?;
-        let bytes = response.into_bytes().map_err(|_| ended("the response cannot be read"))?;
+        // Fetched records can be slices of files.
+        let bytes = match R::KEY == milena_protocol::messages::FetchRequest::KEY {
+            true => {
+                crate::runtime::task::spawn_blocking(move || response.into_bytes().ok()).await.ok().flatten()
+            }
+            false => response.into_bytes().ok(),
+        };
+        let bytes = bytes.ok_or_else(|| ended("the response cannot be read"))?;
         frames::decode_response::<R>(bytes.slice(size_of::<i32>()..), version).map_err(ClientError::Decode)
     }
 }

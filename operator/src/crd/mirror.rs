@@ -68,6 +68,9 @@ pub(crate) struct KafkaMirrorSpec {
     /// again.
     #[serde(default)]
     pub(crate) state: MirrorTarget,
+    /// Whether a promotion completes although the clusters differ, as with a skipped topic or a group that is ahead here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) accept_differences: Option<bool>,
 }
 
 /// The address and the credentials of a source cluster.

@@ -61,7 +61,15 @@ pub(super) async fn apply(
 ) -> Result<(), ApplyError> {
     match action {
         Action::Configure(desired) => configure(operator, admin, mirror, desired).await?,
-        Action::Promote(topics) => admin.promote_topics(&names(topics), PROMOTE_TIMEOUT).await?,
+        Action::Promote(topics) => {
+            admin
+                .promote_topics_with(
+                    &names(topics),
+                    PROMOTE_TIMEOUT,
+                    mirror.spec.accept_differences == Some(true),
+                )
+                .await?
+        }
         Action::CancelPromotion(topics) => admin.cancel_promotion(&names(topics)).await?,
         Action::FailOver(topics) => admin.fail_over_topics(&names(topics)).await?,
         Action::Close => close(admin, &mirror.name_any()).await?,

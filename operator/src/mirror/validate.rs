@@ -44,6 +44,10 @@ pub(super) enum Rejection {
     AlreadyPromoted,
     #[error("the deletion waits for {0} topics that follow the source: set state to Promoted or FailedOver")]
     TopicsFollow(usize),
+    #[error(
+        "source topics have no copy, such as {0}: correct the cause, narrow topics, or set acceptDifferences"
+    )]
+    TopicsSkipped(String),
     #[error("the brokers do not support mirrors: upgrade the cluster")]
     MirrorsUnsupported,
 }
@@ -52,6 +56,7 @@ impl Rejection {
     pub(super) fn health(&self) -> Health {
         let reason = match self {
             Self::SecretMissing(_) => return Health::failing("SecretMissing", self.to_string()),
+            Self::TopicsSkipped(_) => return Health::failing("TopicsSkipped", self.to_string()),
             Self::NamespaceNotAllowed(_) => "NamespaceNotAllowed",
             Self::InvalidMirror(_) => "InvalidMirror",
             Self::InvalidSecret { .. } => "InvalidSecret",

@@ -2,6 +2,7 @@
 
 use milena_client::admin::ConfigResource;
 use milena_core::check_logs::CheckLogsRequest;
+use milena_core::mirror::verify::{QUICK, VerifyMirrorRequest};
 
 use super::calls::cluster;
 use super::*;
@@ -20,6 +21,11 @@ fn mirror_calls() -> Vec<Call> {
         call(&cluster(DESCRIBE), CheckLogsRequest::default()),
         call(&[alter], CheckLogsRequest { begins_check: true, ..Default::default() }),
         call(&[alter], CheckLogsRequest { accepted_losses: vec![Default::default()], ..Default::default() }),
+        call(&cluster(DESCRIBE), VerifyMirrorRequest::default()),
+        call(
+            &[cluster(DESCRIBE), cluster(DESCRIBE_CONFIGS)].concat(),
+            VerifyMirrorRequest { mode: QUICK, ..Default::default() },
+        ),
         call(&cluster(DESCRIBE), DescribeMirrorsRequest::default()),
         call(
             &cluster(CLUSTER_ACTION),

@@ -71,9 +71,11 @@ mod slow {
 
     fn copy_under_load() {
         let pair = Pair::prepare(Flavor::Milena, 1, &[("log.retention.check.interval.ms", "100")]).launch();
-        let topics = [client::topic("full", 8, None, &[("segment.bytes", "1048576"), ("retention.bytes", "2097152")])];
+        let topics =
+            [client::topic("full", 8, None, &[("segment.bytes", "1048576"), ("retention.bytes", "2097152")])];
         retry("create a topic", async || only(pair.source.admin().create_topics(&topics, false).await?));
-        let write = || (0..8).for_each(|index| _ = pair.source.append(("full", index), &["v".repeat(500_000)]));
+        let write =
+            || (0..8).for_each(|index| _ = pair.source.append(("full", index), &["v".repeat(500_000)]));
         (0..8).for_each(|_| write());
         pair.create(&["--rate", "4000000"]);
         eventually("missed offsets", TIMEOUT, || {

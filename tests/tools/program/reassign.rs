@@ -32,7 +32,10 @@ fn throttled_reassignment_replaces_a_dead_broker() {
 fn spare_brace_after_the_json_causes_a_warning() {
     let (shell, _cluster, tool) = start(2, &[1]);
     for (text, arguments) in [
-        (r#"{"version":1,"topics":[{"topic":"t"}]}"#, "--generate --broker-list 2 --topics-to-move-json-file"),
+        (
+            r#"{"version":1,"topics":[{"topic":"t"}]}"#,
+            "--generate --broker-list 2 --topics-to-move-json-file",
+        ),
         (PLAN, "--execute --reassignment-json-file"),
     ] {
         shell.write("file.json", &format!("{text}\n}}\n"));

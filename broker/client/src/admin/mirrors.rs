@@ -13,6 +13,7 @@ use crate::{ClientError, Refused};
 
 const STATE: &str = "mirror.state";
 const PROMOTE_TIMEOUT_MS: &str = "mirror.promote.timeout.ms";
+const ACCEPT_DIFFERENCES: &str = "mirror.promote.accept.differences";
 
 type Changes = BTreeMap<String, ConfigChange>;
 
@@ -67,12 +68,26 @@ impl Admin {
         self.replace_mirror(name, &BTreeMap::new(), false).await
     }
 
-    /// Starts to promote topics. Each becomes writable when its copy is complete, or follows its source again after `timeout`.
+    /// Starts to promote topics. Each becomes writable when it equals its source, or follows its source again after `timeout`.
     /// If topics are rejected, the others are still changed, and the first rejection is returned.
     pub async fn promote_topics(&self, topics: &[&str], timeout: Duration) -> Result<(), ClientError> {
+        self.promote_topics_with(topics, timeout, false).await
+    }
+
+    /// Like [`Admin::promote_topics`]. With `accepts_differences`, the brokers wait for a complete copy, but do not compare the
+    /// clusters.
+    pub async fn promote_topics_with(
+        &self,
+        topics: &[&str],
+        timeout: Duration,
+        accepts_differences: bool,
+    ) -> Result<(), ClientError> {
         let timeout_ms = i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX);
         let mut changes = state_change("promoting");
         changes.insert(PROMOTE_TIMEOUT_MS.to_owned(), ConfigChange::Set(timeout_ms.to_string()));
+        let accept =
+            if accepts_differences { ConfigChange::Set("true".to_owned()) } else { ConfigChange::Delete };
+        changes.insert(ACCEPT_DIFFERENCES.to_owned(), accept);
         self.change_mirrored_topics(topics, changes).await
     }
 

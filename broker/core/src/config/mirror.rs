@@ -70,6 +70,8 @@ pub mod topic {
         FAILED "mirror.failed.PARTITION" String = None, Valid::Any, ClusterWide, Medium;
         /// Mirror that created the topic. Once it and the copied records are deleted, deleting this key removes all mirror keys.
         NAME "mirror.name" String = None, Valid::NonEmpty, ClusterWide, High;
+        /// Whether the promotion completes although the clusters differ. The controller deletes it when the promotion ends.
+        ACCEPT_DIFFERENCES "mirror.promote.accept.differences" Boolean = Some("false"), Valid::Any, ClusterWide, Low;
         /// Time after which a promotion that is still waiting is cancelled.
         PROMOTE_TIMEOUT_MS "mirror.promote.timeout.ms" Long = Some("60000"), Valid::AtLeast(0), ClusterWide, Low;
         /// Id of the topic in the source cluster.

@@ -56,7 +56,8 @@ pub(super) fn check_new_topic(image: &MetadataImage, topic: &CreatableTopic) -> 
 
 /// Returns the record that must accompany the deletion of a promoted topic while its mirror exists.
 pub(super) fn deletion_record(image: &MetadataImage, topic: &ByteString) -> Option<ConfigRecord> {
-    let mirrored = MirroredTopic::parse(image.config(&ConfigResource::new(ResourceType::Topic, topic.clone()))?)?;
+    let mirrored =
+        MirroredTopic::parse(image.config(&ConfigResource::new(ResourceType::Topic, topic.clone()))?)?;
     (mirrored.state == TopicState::Promoted && exists(image, &mirrored.mirror)).then(|| ConfigRecord {
         resource_type: ResourceType::Broker as i8,
         resource_name: "".into(),
@@ -106,13 +107,18 @@ pub(super) struct MirrorChange<'a> {
 
 impl MirrorChange<'_> {
     /// Checks the change, and returns the values to store.
-    pub(super) fn decide(self) -> Result<Values, Rejection> {
+    pub(super) fn decide(mut self) -> Result<Values, Rejection> {
         match self.resource.resource_type {
             _ if self.touched.is_empty() => {}
             ResourceType::Topic => match MirroredTopic::parse(self.before) {
                 None => self.check_none_set("a topic that a mirror has created")?,
                 Some(old) if self.after.contains_key(keys::NAME) => {
                     self.check_topic(&old)?;
+                    if self.after.get(keys::STATE).and_then(|it| TopicState::parse(it))
+                        != Some(TopicState::Promoting)
+                    {
+                        self.after.remove(keys::ACCEPT_DIFFERENCES);
+                    }
                     return Ok(self.with_epochs(&old));
                 }
                 Some(old) => return self.detach(&old),

@@ -43,7 +43,8 @@ impl Report {
         let per_listener = Vec::from_iter(next.properties.listener_values());
         let mut values: BTreeMap<&str, &str> = next.properties.iter().collect();
         values.extend(per_listener.iter().map(|(name, value)| (&**name, *value)));
-        let names = reported.keys().chain(values.keys()).copied().chain(next.names.iter().map(String::as_str));
+        let names =
+            reported.keys().chain(values.keys()).copied().chain(next.names.iter().map(String::as_str));
         let mut hidden = Vec::new();
         for name in BTreeSet::from_iter(names).into_iter().filter(|name| is_compared(name)) {
             let (key, config) = (broker_key(name), reported.get(name).copied());
@@ -98,24 +99,38 @@ impl Report {
 impl NextStart {
     fn remedy(&self, name: &str, old: Side<'_>, new: Side<'_>) -> String {
         let quoted = |value: Option<&str>| match value {
-            Some(value) if self.provided.iter().any(|it| it == value) => "a value from a config provider".to_owned(),
+            Some(value) if self.provided.iter().any(|it| it == value) => {
+                "a value from a config provider".to_owned()
+            }
             Some(value) if !value.is_empty() => format!("{value:?}"),
             _ => "no value".to_owned(),
         };
         let change = match (self.origins.get(name), old.value) {
             (Some(origin), _) => format!("Remove or correct the {origin}."),
             (None, None) => "Remove the key from the file.".to_owned(),
-            (None, Some(value)) => format!("Put this line in the file: {}", file::line(name, value).trim_end()),
+            (None, Some(value)) => {
+                format!("Put this line in the file: {}", file::line(name, value).trim_end())
+            }
         };
-        format!("The node runs with {}, and would start with {}. {change}", quoted(old.value), quoted(new.value))
+        format!(
+            "The node runs with {}, and would start with {}. {change}",
+            quoted(old.value),
+            quoted(new.value)
+        )
     }
 
     fn remedy_for_hidden(&self, name: &str, old: Side<'_>, new: Side<'_>) -> String {
         let origin = self.origins.get(name).map_or("key from the file", String::as_str);
         match (old.is_set, new.is_set) {
-            (true, true) => format!("The {origin} replaces the value in the file, and the node hides its value. Remove one of them."),
-            (true, false) => format!("The node runs with this key, and would start without it. Put its hidden value in the file: {name}=VALUE"),
-            (false, _) => format!("The node runs without this key, and would start with it. Remove the {origin}."),
+            (true, true) => format!(
+                "The {origin} replaces the value in the file, and the node hides its value. Remove one of them."
+            ),
+            (true, false) => format!(
+                "The node runs with this key, and would start without it. Put its hidden value in the file: {name}=VALUE"
+            ),
+            (false, _) => {
+                format!("The node runs without this key, and would start with it. Remove the {origin}.")
+            }
         }
     }
 }
@@ -124,14 +139,17 @@ impl NextStart {
 fn is_compared(name: &str) -> bool {
     !name.contains(char::is_uppercase)
         && ![quorum::NODE_ID.name, quorum::BROKER_ID.name].contains(&name)
-        && broker_key(name).map_or(broker::is_security(name), |key| effect::for_broker_key(key) == Effect::Supported)
+        && broker_key(name)
+            .map_or(broker::is_security(name), |key| effect::for_broker_key(key) == Effect::Supported)
 }
 
 /// Returns true if both sides set a synonym with a higher precedence.
 fn is_shadowed(name: &str, properties: &Properties, reported: &BTreeMap<&str, &Described>) -> bool {
-    let set = properties.iter().filter(|(other, _)| reported.get(other).is_some_and(|it| running_side(it).is_set));
+    let set =
+        properties.iter().filter(|(other, _)| reported.get(other).is_some_and(|it| running_side(it).is_set));
     set.filter_map(|(other, _)| broker::key(other)).any(|other| {
-        *other == log::LOG_DIRS && name == log::LOG_DIR.name || broker::synonyms(other)[1..].iter().any(|it| it.name == name)
+        *other == log::LOG_DIRS && name == log::LOG_DIR.name
+            || broker::synonyms(other)[1..].iter().any(|it| it.name == name)
     })
 }
 

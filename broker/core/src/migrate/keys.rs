@@ -136,7 +136,10 @@ impl Report {
 }
 
 /// Returns the value that `source` gives a key, even if another source overrides it. The inner `None` is a hidden value.
-pub(super) fn value_from(config: &DescribeConfigsResourceResult, source: Source) -> Option<&Option<ByteString>> {
+pub(super) fn value_from(
+    config: &DescribeConfigsResourceResult,
+    source: Source,
+) -> Option<&Option<ByteString>> {
     let overridden = config.synonyms.iter().find(|it| it.name == config.name && it.source == source as i8);
     (config.config_source == source as i8).then_some(&config.value).or(overridden.map(|it| &it.value))
 }
@@ -240,10 +243,7 @@ fn for_broker(setting: Setting<'_>) -> Verdict {
     let Some(key) = broker_key(name) else { return for_unknown_broker_key(setting) };
     let (is_static, effect) = (source == Source::StaticBroker, effect::for_broker_key(key));
     let has_reference = value.is_some_and(|value| value.contains("${"));
-    if !is_static
-        && effect == Effect::Supported
-        && (has_reference || key.update == Update::ReadOnly)
-    {
+    if !is_static && effect == Effect::Supported && (has_reference || key.update == Update::ReadOnly) {
         let remedy = "Milena applies this value only from the properties file. Move it there, and delete the dynamic value.";
         return Some((Code::ConfigKey, remedy.to_owned()));
     }

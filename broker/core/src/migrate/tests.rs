@@ -195,7 +195,15 @@ fn dynamic_value_that_only_one_side_applies_blocks_both_moves() {
 
 #[test]
 fn two_phase_commit_acl_blocks_a_return_to_a_release_without_it() {
-    let acl = AclText { permission: 3, principal: "User:a", host: "*", operation: 15, kind: 5, pattern: 3, name: "t" };
+    let acl = AclText {
+        permission: 3,
+        principal: "User:a",
+        host: "*",
+        operation: 15,
+        kind: 5,
+        pattern: 3,
+        name: "t",
+    };
     for (release, level, count) in [("4.0", 25, 1), ("4.1", 25, 0), ("", 25, 1), ("", 27, 0)] {
         let mut report = Report::for_release(Target::Kafka, release.parse().ok());
         report.check_acl(acl, &Levels::from([("metadata.version".to_owned(), level)]));

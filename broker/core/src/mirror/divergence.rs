@@ -3,8 +3,13 @@
 //! Compaction removes records, sets a delete horizon and changes the CRC. It keeps the offset range, the producer and the
 //! sequence of a batch, and the contents of the remaining records. Source: `MemoryRecords.filterTo` of Apache Kafka.
 
-use milena_protocol::records::{BatchError, BatchHeader, RecordBatch};
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use milena_protocol::records::{BatchError, BatchHeader, RecordBatch, batches};
 use milena_protocol::{Offset, TopicId};
+
+use super::verify::OffsetRange;
 
 /// Why a copy cannot continue without removing or skipping records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -74,14 +79,15 @@ pub(super) fn compare(copied: &BatchHeader, source: &BatchHeader) -> Comparison 
     }
 }
 
-/// Returns true if the records are equal at every offset that both batches have. Decompresses both batches.
+/// Returns true if the records are equal at every offset that both batches have. Decompresses both batches. Ignores the
+/// headers of records, which can need many times their size in memory.
 ///
 /// # Errors
 /// As [`RecordBatch::records`].
 pub fn records_match(copied: &RecordBatch, source: &RecordBatch) -> Result<bool, BatchError> {
-    let mut others = source.records()?;
+    let mut others = source.records()?.without_headers();
     let mut other = others.next().transpose()?;
-    for record in copied.records()? {
+    for record in copied.records()?.without_headers() {
         let record = record?;
         while other.as_ref().is_some_and(|it| it.offset < record.offset) {
             other = others.next().transpose()?;
@@ -91,6 +97,46 @@ pub fn records_match(copied: &RecordBatch, source: &RecordBatch) -> Result<bool,
         }
     }
     Ok(true)
+}
+
+/// Compares the batches that the copy and the source return for the start of `range`. Returns the offset at which to continue.
+/// That is the start again if one of them has returned no batch.
+///
+/// # Errors
+/// Returns the first difference.
+pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offset, String> {
+    let [copied, source] = fetched.map(|bytes| {
+        let whole = batches(bytes).take_while(|it| !matches!(it, Err(BatchError::Truncated { .. })));
+        let checked =
+            whole.map(|it| it.and_then(|it| it.check_crc().map(|()| (it.header().base_offset, it))));
+        checked.collect::<Result<BTreeMap<_, _>, _>>()
+    });
+    let copied = copied.map_err(|error| format!("has an invalid batch here: {error}"))?;
+    let source = source.map_err(|error| format!("has an invalid batch at the source: {error}"))?;
+    let ends = [&copied, &source]
+        .map(|all| all.values().next_back().map_or(range.start, |it| it.header().next_offset()));
+    let end = range.end.min(ends[0]).min(ends[1]);
+    if end <= range.start {
+        return Ok(range.start);
+    }
+    let may_be_missing = |it: &RecordBatch| range.is_compacted || it.header().count == 0;
+    for offset in BTreeSet::from_iter(copied.keys().chain(source.keys()).filter(|it| **it < end)) {
+        let problem = match (copied.get(offset), source.get(offset)) {
+            (Some(copied), Some(source)) => match compare(copied.header(), source.header()) {
+                Comparison::Same => continue,
+                Comparison::Compacted if records_match(copied, source).map_err(|it| it.to_string())? => {
+                    continue;
+                }
+                _ if range.is_compacted && copied.header().count.min(source.header().count) == 0 => continue,
+                _ => "has different records",
+            },
+            (Some(only), None) if !may_be_missing(only) => "has records that the source lacks",
+            (None, Some(only)) if !may_be_missing(only) => "lacks records of the source",
+            _ => continue,
+        };
+        return Err(format!("{problem} at offset {offset}"));
+    }
+    Ok(end)
 }
 
 #[cfg(test)]
@@ -117,6 +163,25 @@ pub(super) mod tests {
         match batch.filter(DeleteHorizon { at: Timestamp(99), always: true }, |it| it.offset.0 != offset) {
             Ok(Filtered::Changed(batch)) => batch,
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn fetched_batches_may_differ_only_by_compaction() {
+        let [a, b, c] = [batch(0, "a"), batch(1, "b b"), batch(3, "c")];
+        for (copied, is_compacted, expected) in [
+            (vec![&a, &b, &c], false, Ok(4)),
+            (vec![&a], false, Ok(1)),
+            (vec![], false, Ok(0)),
+            (vec![&a, &c], false, Err("lacks records of the source at offset 1")),
+            (vec![&without(&b, 1), &c], true, Ok(4)),
+            (vec![&a, &batch(1, "b x")], true, Err("has different records at offset 1")),
+        ] {
+            let range =
+                OffsetRange { start: Offset(0), end: Offset(4), is_compacted, ..OffsetRange::default() };
+            let fetched =
+                [copied, vec![&a, &b, &c]].map(|all| all.iter().flat_map(|it| it.bytes().clone()).collect());
+            assert_eq!(compare_fetched(&range, fetched), expected.map(Offset).map_err(str::to_owned));
         }
     }
 

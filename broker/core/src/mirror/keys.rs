@@ -13,6 +13,8 @@ pub const STATE: &str = "mirror.state";
 pub const SOURCE_TOPIC_ID: &str = "mirror.source.topic.id";
 /// The topic key with the time limit of a promotion.
 pub const PROMOTE_TIMEOUT_MS: &str = "mirror.promote.timeout.ms";
+/// The topic key that lets a promotion complete without a comparison.
+pub const ACCEPT_DIFFERENCES: &str = "mirror.promote.accept.differences";
 
 const PREFIX: &str = "mirror.";
 pub(super) const END_PREFIX: &str = "mirror.end.";
@@ -73,6 +75,7 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
         STATE => Some(&topic::STATE),
         SOURCE_TOPIC_ID => Some(&topic::SOURCE_TOPIC_ID),
         PROMOTE_TIMEOUT_MS => Some(&topic::PROMOTE_TIMEOUT_MS),
+        ACCEPT_DIFFERENCES => Some(&topic::ACCEPT_DIFFERENCES),
         _ if partition(name, END_PREFIX).is_some() => Some(&topic::END),
         _ if partition(name, EPOCH_PREFIX).is_some() => Some(&topic::EPOCH),
         _ if partition(name, FAILED_PREFIX).is_some() => Some(&topic::FAILED),

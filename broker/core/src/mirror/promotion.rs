@@ -2,7 +2,7 @@
 //!
 //! | From | To | Condition |
 //! |---|---|---|
-//! | promoting | stopped | Every promoting topic of the mirror is complete, idle at the source, and has its group offsets. |
+//! | promoting | stopped | Every promoting topic of the mirror is complete, idle at the source, and equal to it. |
 //! | promoting | following | The timeout of any promoting topic has passed. All of them return. |
 //! | stopped | promoted | Every leader of the topic reports a final end, and all reported divergences are stored. |
 //!

@@ -92,7 +92,9 @@ impl MirrorSettings {
 
     /// Returns true if the mirror copies this topic.
     pub fn includes_topic(&self, name: &str) -> bool {
-        can_be_mirrored(name) && self.topics.includes(name) && !self.deleted.contains(&*keys::deleted(&self.name, name))
+        can_be_mirrored(name)
+            && self.topics.includes(name)
+            && !self.deleted.contains(&*keys::deleted(&self.name, name))
     }
 
     /// Returns true if the mirror copies the offsets of this group.

@@ -17,6 +17,7 @@ use crate::config::effective::Values;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
 pub mod acls;
+pub mod compare;
 pub mod describe;
 pub mod groups;
 pub mod offsets;
@@ -103,7 +104,8 @@ impl Findings {
     }
 }
 
-pub(super) fn shortened(text: impl Display) -> String {
+/// Limits a text that can come from the source, and removes its control characters.
+pub fn shortened(text: impl Display) -> String {
     text.to_string().chars().take(TEXT_CHARS_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
 }
 
@@ -123,6 +125,11 @@ impl TopicCopy {
     /// Returns true if the topic is in `state`.
     pub fn is(&self, state: TopicState) -> bool {
         self.mirrored.state == state
+    }
+
+    /// Returns true if the promotion of the topic needs no comparison.
+    pub fn accepts_differences(&self) -> bool {
+        self.values.get(keys::ACCEPT_DIFFERENCES).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Returns true if the leaders still copy records.

@@ -29,6 +29,7 @@ use crate::request::{
 /// The request types of the protocol table.
 mod messages {
     pub(super) use milena_core::check_logs::CheckLogsRequest;
+    pub(super) use milena_core::mirror::verify::VerifyMirrorRequest;
     pub(super) use milena_protocol::messages::kafka_4_4::{
         ApiVersionsRequest, DeleteGroupsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
         TxnOffsetCommitRequest,
@@ -355,6 +356,7 @@ apis! {
     DescribeHistoryRequest, 0..=0, BC => describe_history;
     CheckLogsRequest, 0..=0, B => check_logs;
     ReadReplicaRequest, 0..=0, B => read_replica;
+    VerifyMirrorRequest, 0..=0, B => verify_mirror;
 }
 
 /// Returns true if brokers forward requests with this API key to the active controller.

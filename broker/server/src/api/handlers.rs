@@ -94,5 +94,6 @@ pub(crate) mod unregister_broker;
 pub(crate) mod unregister_controller;
 pub(crate) mod update_features;
 pub(crate) mod update_raft_voter;
+pub(crate) mod verify_mirror;
 pub(crate) mod vote;
 pub(crate) mod write_txn_markers;

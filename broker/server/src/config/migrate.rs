@@ -37,7 +37,9 @@ impl CheckedNode {
         // The error can quote a password. It is already a finding, without the password.
         anyhow::ensure!(config.load_security().is_ok(), "its TLS or SASL settings are invalid");
         let name = config.controller_listener_name();
-        let Some(own) = config.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(&name)) else { return Ok(None) };
+        let Some(own) = config.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(&name)) else {
+            return Ok(None);
+        };
         let address = address(&own.advertised_host, own.advertised_port.into());
         Ok(Some(dialer::dialer(&config, &own.name, options).dial(&address).await?))
     }
@@ -101,7 +103,11 @@ impl Config {
     }
 }
 
-fn next_start(merged: &source::MergedSettings, file: &BTreeMap<String, String>, overrides: &[String]) -> NextStart {
+fn next_start(
+    merged: &source::MergedSettings,
+    file: &BTreeMap<String, String>,
+    overrides: &[String],
+) -> NextStart {
     let (properties, provided) = (merged.properties.clone(), merged.provided.clone());
     let mut next = NextStart { properties, provided, ..NextStart::default() };
     for source::Entry { name, value, origin } in &merged.entries {

@@ -15,6 +15,8 @@ pub(crate) enum MirrorError {
     Rejected(#[from] Refused),
     #[error("the request timed out")]
     Timeout,
+    #[error("the comparison was interrupted")]
+    Interrupted,
     /// The first few distinct messages of the attempts.
     #[error("{}", .0.join("; "))]
     AllFailed(Vec<String>),

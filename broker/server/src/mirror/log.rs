@@ -179,5 +179,8 @@ fn read_tail(log: &Log) -> Result<MirrorTail, StorageError> {
             reason: format!("invalid batch before offset {end}: {error}"),
         }
     })?;
-    Ok(MirrorTail { end, last_batch: (!is_padding(batch.header()) && !is_local_marker(batch.header())).then_some(batch) })
+    Ok(MirrorTail {
+        end,
+        last_batch: (!is_padding(batch.header()) && !is_local_marker(batch.header())).then_some(batch),
+    })
 }

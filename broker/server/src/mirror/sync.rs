@@ -29,9 +29,11 @@ mod changes;
 mod commits;
 pub(crate) mod reports;
 mod rounds;
+mod side;
 mod source;
 mod source_groups;
 mod transitions;
+pub(crate) mod verify;
 
 /// The minimum time between two searches for changed topic states.
 const SEARCH_PAUSE: Duration = Duration::from_millis(50);

@@ -26,7 +26,9 @@ use crate::runtime::task;
 async fn warn_of_unenforced_acls(broker: Arc<Broker>) {
     broker.quorum.loaded().await;
     if broker.quorum.committed().acl_records().next().is_some() {
-        tracing::warn!("the cluster has ACLs, but they are not enforced because authorizer.class.name is not set");
+        tracing::warn!(
+            "the cluster has ACLs, but they are not enforced because authorizer.class.name is not set"
+        );
     }
 }
 

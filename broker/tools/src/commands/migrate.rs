@@ -74,8 +74,9 @@ pub(super) async fn run(
             if kafka_version.is_some() && target != Target::Kafka {
                 return Err(Failure::Failed("--kafka-version requires --to kafka.".to_owned()));
             }
-            let findings =
-                check::run(&cluster, target, kafka_version, config.as_deref(), &overrides).await?.into_findings();
+            let findings = check::run(&cluster, target, kafka_version, config.as_deref(), &overrides)
+                .await?
+                .into_findings();
             let blockers = findings.iter().filter(|finding| finding.code.is_blocker()).count();
             let printed = print(findings, format, out);
             // A closed pipe must not hide the blockers from a script.

@@ -19,6 +19,7 @@ use crate::failure::Failure;
 mod create;
 mod promote;
 mod source_config;
+mod verify;
 
 /// The pause between two requests of a command that waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +30,9 @@ pub(super) enum Command {
     Create(create::Arguments),
     /// Show the state and the lag of each partition
     Describe { name: String },
-    /// Make topics writable when their source is idle and fully copied. Ctrl-C cancels the promotion
+    /// Compare topics, keys, offsets, groups, ACLs and records with the source. Exits with 1 if a difference blocks a promotion
+    Verify(verify::Arguments),
+    /// Make topics writable when their source is idle and equal to them. Ctrl-C cancels the promotion
     Promote {
         name: String,
         /// Java regular expression for whole topic names [default: all topics of the mirror]
@@ -38,6 +41,9 @@ pub(super) enum Command {
         /// Seconds after which the topics follow the source again. The source must be idle for 5 seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
         timeout: u32,
+        /// Promote although `verify` finds differences. The source must still be idle and fully copied
+        #[arg(long)]
+        accept_differences: bool,
     },
     /// Make topics writable now, without the records that are not copied yet. This cannot be undone
     Failover {
@@ -58,9 +64,28 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::Create(arguments) => create::run(cluster, &arguments).await,
-        Command::Describe { name } => print(&describe(cluster, &name).await?, format, out),
-        Command::Promote { name, topics, timeout } => {
-            promote::promote(cluster, &name, topics.as_deref(), Duration::from_secs(timeout.into())).await
+        Command::Describe { name } => {
+            let mirror = describe(cluster, &name).await?;
+            if !promote::following(&mirror).is_empty()
+                && let Some(groups) = verify::copied_groups(cluster, &name).await
+            {
+                eprintln!(
+                    "Copied groups: {}.",
+                    if groups.is_empty() { "none".to_owned() } else { groups.join(", ") }
+                );
+            }
+            print(&mirror, format, out)
+        }
+        Command::Verify(arguments) => verify::run(cluster, &arguments, format, out).await,
+        Command::Promote { name, topics, timeout, accept_differences } => {
+            promote::promote(
+                cluster,
+                &name,
+                topics.as_deref(),
+                Duration::from_secs(timeout.into()),
+                accept_differences,
+            )
+            .await
         }
         Command::Failover { name, topics } => promote::fail_over(cluster, &name, topics.as_deref()).await,
         Command::Delete { name } => {

@@ -54,12 +54,16 @@ fn other_value(key: &Key, file: &str) -> Option<&'static str> {
 fn every_key_with_an_effect_is_compared() {
     let cluster = TestCluster::start(1, &[]).unwrap();
     let unchanged = check(&cluster, 1, "", "");
-    assert_eq!(Vec::from_iter(unchanged.0.iter().map(|it| &it.code)), ["no-spare-replica", "point-of-no-return"]);
+    assert_eq!(
+        Vec::from_iter(unchanged.0.iter().map(|it| &it.code)),
+        ["no-spare-replica", "point-of-no-return"]
+    );
 
     let file = fs::read_to_string(cluster.node(1).dir().join("server.properties")).unwrap();
     // The ids select the node, and `log.dirs` replaces `log.dir`.
     let keys = Vec::from_iter(broker::keys().filter(|key| {
-        effect::for_broker_key(key) == Effect::Supported && !["node.id", "broker.id", "log.dir"].contains(&key.name)
+        effect::for_broker_key(key) == Effect::Supported
+            && !["node.id", "broker.id", "log.dir"].contains(&key.name)
     }));
     let lines = keys.iter().flat_map(|key| [key.name, "=", other_value(key, &file).expect(key.name), "\n"]);
     let found = check(&cluster, 1, &lines.collect::<String>(), "");
@@ -91,7 +95,8 @@ fn variable_counts_only_for_milena() {
     let (shell, cluster) = (Shell::new(), TestCluster::start(1, &[("ssl.key.password", "a")]).unwrap());
     let file = cluster.node(1).dir().join("server.properties");
     for (target, code) in [("milena", 1), ("kafka", 0)] {
-        let line = format!("migrate check -b {} --to {target} --config {}", cluster.bootstrap(), file.display());
+        let line =
+            format!("migrate check -b {} --to {target} --config {}", cluster.bootstrap(), file.display());
         let variables = [("KAFKA_LOG_RETENTION_MS", "5"), ("KAFKA_SSL_KEY_PASSWORD", "hunter2")];
         let output = shell.command(&line).envs(variables).output().unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
@@ -115,9 +120,15 @@ fn controller_is_compared_and_a_stopped_node_blocks() {
 #[test]
 fn start_without_an_authorizer_warns_of_acls_that_it_has_not_applied_yet() {
     let mut cluster = TestCluster::start(2, &[AUTHORIZER, ("super.users", "User:ANONYMOUS")]).unwrap();
-    Shell::new().check(&format!("acl create alice --operation read --topic t -b {}", cluster.bootstrap()), 0, "");
+    Shell::new().check(
+        &format!("acl create alice --operation read --topic t -b {}", cluster.bootstrap()),
+        0,
+        "",
+    );
     cluster.kill(1);
     cluster.configure(1, &[(AUTHORIZER.0, "")]).unwrap();
     cluster.launch(1).unwrap();
-    eventually("the warning", TIMEOUT, || cluster.node(1).lines().into_iter().find(|it| it.contains("not enforced")));
+    eventually("the warning", TIMEOUT, || {
+        cluster.node(1).lines().into_iter().find(|it| it.contains("not enforced"))
+    });
 }

@@ -266,7 +266,10 @@ impl PartitionCopy {
         if self.stage == Stage::Verifying {
             self.verify(batches.first());
         }
-        let next = batches.first().map(|it| it.header().base_offset).or((high_watermark == offset).then_some(offset));
+        let next = batches
+            .first()
+            .map(|it| it.header().base_offset)
+            .or((high_watermark == offset).then_some(offset));
         let gap_end = next.map_or(end, |next| next.min(self.first_offset));
         if self.stage == Stage::Copying && end > Offset::ZERO && gap_end > end {
             self.skip_deleted(now, gap_end, batches);
@@ -297,7 +300,9 @@ impl PartitionCopy {
     fn skip_deleted(&mut self, now: Timestamp, start: Offset, batches: Vec<RecordBatch>) {
         let end = self.tail.end;
         let mut all = abort_markers(self.transactions.producers(), end..start);
-        if self.has_own_retention && (self.tombstone_deadline.applies() || all.len() < self.transactions.producers().len()) {
+        if self.has_own_retention
+            && (self.tombstone_deadline.applies() || all.len() < self.transactions.producers().len())
+        {
             self.stage = Stage::Failed(Divergence::Overtaken { start, end });
             return;
         }
@@ -398,7 +403,11 @@ impl PartitionCopy {
     /// A log start offset cannot pass the high watermark, so the source's start is final only in a fully committed log.
     fn follow_start(&mut self, now: Timestamp) {
         let start = self.source_start.min(self.tail.end);
-        if !self.has_own_retention && self.stage == Stage::Copying && self.window.pending == 0 && start > self.applied_start {
+        if !self.has_own_retention
+            && self.stage == Stage::Copying
+            && self.window.pending == 0
+            && start > self.applied_start
+        {
             self.applied_start = start;
             self.append(now, Vec::new(), None);
         }

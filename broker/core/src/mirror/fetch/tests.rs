@@ -147,8 +147,12 @@ fn key(index: usize) -> Key {
 impl World {
     fn new(sources: Vec<Log>, rate_bytes: Option<u64>) -> Self {
         let pairs = sources.into_iter().map(|source| Pair { source, ..Pair::default() }).collect();
-        let mut world =
-            Self { fetcher: MirrorFetcher::new(rate_bytes, false), pairs, source_id: SOURCE_ID, ..Self::default() };
+        let mut world = Self {
+            fetcher: MirrorFetcher::new(rate_bytes, false),
+            pairs,
+            source_id: SOURCE_ID,
+            ..Self::default()
+        };
         (0..world.pairs.len()).for_each(|index| world.lead(index));
         world
     }

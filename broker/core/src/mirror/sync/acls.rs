@@ -15,9 +15,9 @@ use crate::acl::{ANY, DENY, Kind, LITERAL, Subnet, WILDCARD_PRINCIPAL};
 use crate::metadata::MetadataImage;
 use crate::mirror::MirrorSettings;
 
-const TOPIC: i8 = Kind::Topic as i8;
-const GROUP: i8 = Kind::Group as i8;
-const TRANSACTIONAL_ID: i8 = Kind::TransactionalId as i8;
+pub(super) const TOPIC: i8 = Kind::Topic as i8;
+pub(super) const GROUP: i8 = Kind::Group as i8;
+pub(super) const TRANSACTIONAL_ID: i8 = Kind::TransactionalId as i8;
 
 /// The missing ACLs.
 #[derive(Debug, Default, PartialEq)]
@@ -34,10 +34,8 @@ impl AclPlan {
     /// Kafka 4.3 and older store a host such as `/10.0.0.1`, which the controller rejects. It matches no client, so it restricts
     /// no other ACL. That is not certain for IPv6, for which Java accepts more forms.
     fn withhold_invalid_ranges(&mut self, findings: &mut Findings) {
-        let is_invalid =
-            |host: &str| host.contains('/') && !host.contains(':') && Subnet::parse(host).is_err();
         for acls in [&mut self.deny, &mut self.allow] {
-            for acl in acls.extract_if(.., |acl| is_invalid(&acl.host)) {
+            for acl in acls.extract_if(.., |acl| is_invalid_range(&acl.host)) {
                 findings.warn(format!(
                     "an ACL for {} on {} is skipped: its host {} is not a valid CIDR range",
                     acl.principal, acl.resource_name, acl.host
@@ -179,11 +177,15 @@ pub fn skip_without_acls(
     });
 }
 
+pub(super) fn is_invalid_range(host: &str) -> bool {
+    host.contains('/') && !host.contains(':') && Subnet::parse(host).is_err()
+}
+
 fn covers(acl: &AclCreation, name: &ByteString) -> bool {
     is_match(acl.resource_pattern_type, &acl.resource_name, name)
 }
 
-fn is_match(pattern_type: i8, pattern: &str, name: &str) -> bool {
+pub(super) fn is_match(pattern_type: i8, pattern: &str, name: &str) -> bool {
     match pattern_type {
         LITERAL => pattern == ANY || pattern == name,
         _ => name.starts_with(pattern),

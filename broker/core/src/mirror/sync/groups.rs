@@ -14,6 +14,7 @@ use milena_protocol::messages::{
 use milena_protocol::{Decoder, Message as _};
 
 use super::Findings;
+use crate::mirror::MirrorSettings;
 
 /// The selected groups of one source broker.
 #[derive(Debug, Default)]
@@ -25,6 +26,8 @@ pub struct SourceGroups {
     pub offsets: Vec<OffsetFetchResponseGroup>,
     /// The ids of the share groups.
     pub share_groups: Vec<ByteString>,
+    /// The groups that the pattern excludes.
+    pub excluded: Vec<ByteString>,
 }
 
 impl SourceGroups {
@@ -96,6 +99,13 @@ impl SourceGroups {
             findings.warn(format!("group {group} is skipped: the state of share groups is not copied"));
         }
     }
+}
+
+/// Returns a message if a user has chosen groups, and the source has none of them. An empty pattern chooses none on purpose.
+pub fn unmatched_pattern(settings: &MirrorSettings, matched: usize) -> Option<String> {
+    let pattern = settings.groups_pattern();
+    (matched == 0 && !["", ".*"].contains(&pattern))
+        .then(|| format!("no source group matches the pattern {pattern}; it must match whole ids, as in a|b"))
 }
 
 /// Reads the topics of a subscription. All versions start with the fields of version 0.

@@ -65,6 +65,11 @@ impl KnownOffsets {
         }
     }
 
+    /// Returns the groups that have offsets.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        self.groups.keys().map(String::as_str)
+    }
+
     /// Returns the commits for `copies`. Omits each partition that has failed, or that its leader cannot verify.
     pub fn commits(&self, copies: &Copies, progress: &Progress) -> Vec<OffsetCommitRequest> {
         let unpromoted = copies.iter().filter(|(_, copy)| !copy.is(TopicState::Promoted));

@@ -47,7 +47,8 @@ const NEVER_COPIED: [&str; 8] = [
     "mirror.",
 ];
 /// The keys that a copy with its own retention gets only when it is created.
-const RETENTION_KEYS: [&str; 4] = ["cleanup.policy", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
+const RETENTION_KEYS: [&str; 4] =
+    ["cleanup.policy", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 /// The keys that the copy of a tiered topic gets when it is created, if this cluster has tiered storage.
 const TIER_KEYS: [&str; 3] = ["local.retention.bytes", "local.retention.ms", "remote.storage.enable"];
 /// Maximum number of skipped topics that a mirror reports.
@@ -141,8 +142,13 @@ pub fn plan(
         }
         let Some(described) = configs.get(&name) else { continue };
         let tier = tier_keys(described);
-        if !tier.is_empty() && !copy.map_or(has_tiered_storage, |it| it.values.contains_key(topic::REMOTE_STORAGE_ENABLE.name)) {
-            findings.warn(format!("topic {name} is tiered only at the source, so all its records are copied to the disks"));
+        if !tier.is_empty()
+            && !copy
+                .map_or(has_tiered_storage, |it| it.values.contains_key(topic::REMOTE_STORAGE_ENABLE.name))
+        {
+            findings.warn(format!(
+                "topic {name} is tiered only at the source, so all its records are copied to the disks"
+            ));
         }
         match changed_keys(settings, described, copy.map_or(&no_values, |copy| &copy.values), findings) {
             Err(cause) => {
@@ -194,7 +200,11 @@ fn tier_keys(source: &DescribeConfigsResult) -> Vec<AlterableConfig> {
 }
 
 /// Returns true if the copy follows this key of the source. `local` is empty for a new topic.
-pub(super) fn is_copied(settings: &MirrorSettings, entry: &DescribeConfigsResourceResult, local: &Values) -> bool {
+pub(super) fn is_copied(
+    settings: &MirrorSettings,
+    entry: &DescribeConfigsResourceResult,
+    local: &Values,
+) -> bool {
     let name: &str = &entry.name;
     (entry.config_source == Source::Topic as i8 || ALWAYS_COPIED.contains(&name) || local.contains_key(name))
         && !NEVER_COPIED.iter().any(|prefix| name.starts_with(*prefix))
@@ -233,7 +243,9 @@ fn changed_keys(
             (None, _) => findings.warn(format!("key {name} is skipped: it is unknown here")),
         }
     }
-    if !desired.contains_key(topic::CLEANUP_POLICY.name) && !is_own(settings, topic::CLEANUP_POLICY.name, local) {
+    if !desired.contains_key(topic::CLEANUP_POLICY.name)
+        && !is_own(settings, topic::CLEANUP_POLICY.name, local)
+    {
         return Err("it has no valid cleanup.policy");
     }
     desired.retain(|name, value| local.get(*name).is_none_or(|stored| stored.trim() != value.trim()));

@@ -2,6 +2,7 @@
 
 use milena_core::acl::{CLUSTER, Kind, Operation};
 use milena_core::check_logs::{CheckLogsRequest, CheckLogsResponse};
+use milena_core::mirror::verify::{GROUPS, VerifyMirrorRequest, VerifyMirrorResponse};
 use milena_protocol::messages::alter_client_quotas::{ResponseEntityData, ResponseEntryData};
 use milena_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -101,6 +102,17 @@ impl Guard for DescribeMirrorsRequest {
             error_message: message(CLUSTER_DENIED),
             ..Default::default()
         })
+    }
+}
+
+impl Guard for VerifyMirrorRequest {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<VerifyMirrorResponse> {
+        match access.authorize_cluster(Operation::Describe)
+            && (self.mode == GROUPS || access.authorize_cluster(Operation::DescribeConfigs))
+        {
+            true => GuardOutcome::Proceed(None),
+            false => GuardOutcome::Rejected(whole_request!(@response [error_message] VerifyMirrorRequest)),
+        }
     }
 }
 

@@ -30,7 +30,10 @@ const RETRYING: Family = family(
     "milena_mirror_retrying_partitions",
     "Mirrored partitions led by this broker that are retrying after an error",
 );
-const MISSED: Family = family("milena_mirror_missed_offsets", "Offsets that the source deleted before they were copied, since this broker leads their partitions");
+const MISSED: Family = family(
+    "milena_mirror_missed_offsets",
+    "Offsets that the source deleted before they were copied, since this broker leads their partitions",
+);
 const SYNC_FAILING: Family = family(
     "milena_mirror_sync_failing",
     "1 while topics, configurations, ACLs or group offsets cannot be copied, or a state cannot be stored",

@@ -7,8 +7,8 @@ use bytestring::ByteString;
 use futures::future::join_all;
 use milena_client::Refused;
 use milena_core::mirror::IoError;
-use milena_core::mirror::sync::{Findings, copies};
 use milena_core::mirror::sync::describe::{self, FAILED, Progress, Reports};
+use milena_core::mirror::sync::{Findings, copies};
 use milena_protocol::messages::describe_mirrors::{
     DescribeMirrorsRequest, DescribedMirror, DescribedPartition,
 };
@@ -30,7 +30,8 @@ pub(crate) fn local(context: &SyncContext, names: &[ByteString]) -> Vec<Describe
     for status in context.mirrors.partitions().into_iter().filter(|it| names.contains(&it.mirror)) {
         if let count @ 1.. = status.missed_count {
             let (topic, index) = (status.partition.topic(), status.partition.index());
-            let warning = format!("the source deleted {count} offset(s) of {topic}-{index} before they were copied");
+            let warning =
+                format!("the source deleted {count} offset(s) of {topic}-{index} before they were copied");
             missed.entry(status.mirror.clone()).or_default().warn(warning);
         }
         let topics = led.entry(status.mirror.clone()).or_default();

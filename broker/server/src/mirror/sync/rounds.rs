@@ -4,15 +4,19 @@
 //!    value of a recreated topic reaches the copy.
 //! 2. Changes are planned from the newest local metadata, because a topic can be promoted while the source is slow.
 //! 3. ACLs are created before the topics that they protect.
-//! 4. Group offsets are stored before the source's ends are read. The stop follows that last read directly.
+//! 4. Group offsets are stored before the source's ends are read.
+//! 5. If the topics could stop, the clusters are compared, and the ends are read again. The stop follows that last read directly.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytestring::ByteString;
 use futures::future::join_all;
 use milena_client::ClientError;
 use milena_core::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use milena_core::mirror::promotion::Observation;
 use milena_core::mirror::sync::describe::Progress;
+use milena_core::mirror::sync::groups::unmatched_pattern;
 use milena_core::mirror::sync::topics::SourceConfigs;
 use milena_core::mirror::sync::{
     Copies, Findings, SourceTopics, acls, has_ended, source_topics, states_differ, topics,
@@ -21,11 +25,13 @@ use milena_core::mirror::{MirrorSettings, TopicState};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::MetadataResponse;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
+use milena_protocol::messages::incremental_alter_configs::AlterConfigsResource;
 use milena_protocol::messages::offset_fetch::OffsetFetchResponseGroup;
 use tokio::time::Instant;
 
 use super::commits::Committer;
 use super::source::Source;
+use super::verify::Verifier;
 use super::{Mirror, changes, reports, source_groups};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::mirror::MirrorError;
@@ -159,7 +165,7 @@ impl Rounds<'_> {
             snapshot.offsets = self.read_groups(source, is_promoting(copies)).await;
         }
         let after = source.metadata().await?;
-        if coordinators(metadata).contains(&-1) || coordinators(metadata) != coordinators(&after) {
+        if !has_stable_coordinators(metadata, &after) {
             self.findings
                 .fail("cannot list all groups of the source: a group coordinator is offline or has moved");
         }
@@ -192,6 +198,11 @@ impl Rounds<'_> {
                     self.findings.fail(format!("cannot read the groups of source broker {node}: {error}"))
                 }
             }
+        }
+        if let Some(warning) =
+            unmatched_pattern(settings, offsets.len()).filter(|_| self.findings.error.is_none())
+        {
+            self.findings.warn(warning);
         }
         offsets
     }
@@ -233,14 +244,43 @@ impl Rounds<'_> {
         copies: &Copies,
         progress: &Progress,
     ) -> Result<(), MirrorError> {
+        let mut stops = self.stops(source, topics, copies, progress).await;
+        let mut names = BTreeSet::from_iter(stops.iter().map(|it| it.resource_name.clone()));
+        names.retain(|name| !copies.get(name).is_some_and(|copy| copy.accepts_differences()));
+        if !names.is_empty() {
+            if let Some(cause) = self.difference(&names).await? {
+                self.mirror.state.lock().promotion.record_error(&cause);
+                return Ok(());
+            }
+            stops = self.stops(source, topics, copies, progress).await;
+        }
+        changes::store_states(&self.controller, stops).await
+    }
+
+    /// Compares the clusters, and returns the reason against a promotion of `topics`.
+    async fn difference(&self, topics: &BTreeSet<ByteString>) -> Result<Option<String>, MirrorError> {
+        let verifier = Verifier::connect(&self.mirror.context, self.settings, self.servers()).await?;
+        let mut all = verifier.quick(Some(topics)).await?.differences;
+        all.retain(|it| it.blocks());
+        Ok(all.first().map(|it| {
+            format!("`milena mirror verify` lists {} difference(s), such as: {}", all.len(), it.text)
+        }))
+    }
+
+    async fn stops(
+        &self,
+        source: &Source,
+        topics: &SourceTopics,
+        copies: &Copies,
+        progress: &Progress,
+    ) -> Vec<AlterConfigsResource> {
         let (mirror, asked_at) = (self.mirror, self.mirror.now());
         let ends = source.ends(copies, topics).await;
         let current = mirror.copies();
         let seen =
             Observation { copies, progress, findings: &self.findings, source: topics, ends: &ends, asked_at };
         mirror.state.lock().promotion.record_ends(mirror.now(), copies, &ends);
-        let stops = mirror.state.lock().promotion.stop(&seen, &current);
-        changes::store_states(&self.controller, stops).await
+        mirror.state.lock().promotion.stop(&seen, &current)
     }
 
     fn publish(&mut self, result: Result<bool, MirrorError>) {
@@ -269,6 +309,11 @@ impl Rounds<'_> {
 
 fn is_promoting(copies: &Copies) -> bool {
     copies.values().any(|copy| copy.is(TopicState::Promoting))
+}
+
+/// Returns true if the groups that were listed between two Metadata responses are complete.
+pub(super) fn has_stable_coordinators(before: &MetadataResponse, after: &MetadataResponse) -> bool {
+    !coordinators(before).contains(&-1) && coordinators(before) == coordinators(after)
 }
 
 /// Returns the leaders of the source's offsets topic in partition order, if the mirror may describe that topic.

@@ -13,25 +13,21 @@ use milena_core::mirror::promotion::SourceEnds;
 use milena_core::mirror::sync::topics::SourceConfigs;
 use milena_core::mirror::sync::{Copies, SourceTopics};
 use milena_core::mirror::{MirrorSettings, TopicState};
+use milena_protocol::NodeId;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use milena_protocol::messages::{
-    DescribeConfigsRequest, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse,
-};
-use milena_protocol::{NodeId, Offset, PartitionIndex};
+use milena_protocol::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
 
+use super::side::{LATEST, Side};
 use crate::mirror::MirrorError;
 use crate::mirror::source::{addresses, dial, first_success, metadata, options};
 
 /// The longest wait for a connection or a response, because a silent broker delays the whole round.
-const TIMEOUT_MAX_MS: u16 = 10_000;
+pub(super) const TIMEOUT_MAX_MS: u16 = 10_000;
 /// The time after which the next bootstrap address is tried as well.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST_MAX: usize = 1_000;
-/// The timestamp with which ListOffsets returns the high watermark.
-const LATEST: i64 = -1;
 
 /// Connections to the source cluster.
 pub(super) struct Source {
@@ -98,41 +94,13 @@ impl Source {
         Ok(response.resources)
     }
 
-    /// Returns the source ends of all topics that have left the state `following`, with one request per leader.
+    /// Returns the source ends of all topics that have left the state `following`.
     pub(super) async fn ends(&self, copies: &Copies, topics: &SourceTopics) -> SourceEnds {
-        let requests = end_requests(copies, topics);
-        let sent: Vec<_> =
-            requests.iter().map(|(leader, request)| self.list_offsets(*leader, request)).collect();
-        let responses = join_all(sent).await;
-        let mut ends = SourceEnds::new();
-        for (request, response) in requests.values().zip(responses) {
-            let mut found = BTreeMap::new();
-            for topic in response.iter().flat_map(|it| &it.topics) {
-                found.extend(topic.partitions.iter().map(|it| ((&topic.name, it.partition_index), it)));
-            }
-            for topic in &request.topics {
-                for index in topic.partitions.iter().map(|it| it.partition_index) {
-                    let end = match (&response, found.get(&(&topic.name, index))) {
-                        (Err(error), _) => Err(error.clone().into()),
-                        (_, Some(it)) => Refused::check(it.error_code, None)
-                            .map(|()| Offset(it.offset))
-                            .map_err(Into::into),
-                        (_, None) => continue,
-                    };
-                    ends.insert((topic.name.clone(), PartitionIndex(index)), end);
-                }
-            }
-        }
-        ends
-    }
-
-    async fn list_offsets(
-        &self,
-        leader: NodeId,
-        request: &ListOffsetsRequest,
-    ) -> Result<ListOffsetsResponse, MirrorError> {
-        let connection = self.brokers.get(&leader).ok_or(MirrorError::NoLeader)?.clone()?;
-        Ok(connection.send(request).await?)
+        let mut topics = topics.clone();
+        topics.retain(|name, topic| {
+            copies.get(name).is_some_and(|it| !it.is(TopicState::Following) && it.is_copy_of(topic))
+        });
+        Side::Source(self).offsets(&topics, LATEST).await
     }
 }
 
@@ -153,23 +121,4 @@ fn config_resource(topic: &ByteString) -> DescribeConfigsResource {
         resource_name: topic.clone(),
         configuration_keys: None,
     }
-}
-
-fn end_requests(copies: &Copies, topics: &SourceTopics) -> BTreeMap<NodeId, ListOffsetsRequest> {
-    let empty =
-        || ListOffsetsRequest { replica_id: -1, timeout_ms: TIMEOUT_MAX_MS.into(), ..Default::default() };
-    let mut requests: BTreeMap<NodeId, ListOffsetsRequest> = BTreeMap::new();
-    for (name, copy) in copies.iter().filter(|(_, copy)| !copy.is(TopicState::Following)) {
-        let Some(topic) = topics.get(name).filter(|it| copy.is_copy_of(it)) else { continue };
-        for (index, leader) in &topic.leaders {
-            let partition =
-                ListOffsetsPartition { partition_index: index.0, timestamp: LATEST, ..Default::default() };
-            let listed = &mut requests.entry(*leader).or_insert_with(empty).topics;
-            match listed.last_mut() {
-                Some(last) if last.name == *name => last.partitions.push(partition),
-                _ => listed.push(ListOffsetsTopic { name: name.clone(), partitions: vec![partition] }),
-            }
-        }
-    }
-    requests
 }

@@ -17,7 +17,7 @@ use milena_protocol::messages::{
 use crate::mirror::MirrorError;
 
 /// Maximum number of groups in one request.
-const GROUPS_PER_REQUEST_MAX: usize = 200;
+pub(super) const GROUPS_PER_REQUEST_MAX: usize = 200;
 /// The versions of OffsetFetch that have several groups (KIP-709), and topic names.
 const BATCH_VERSIONS: std::ops::RangeInclusive<i16> = 8..=9;
 
@@ -29,7 +29,8 @@ pub(super) async fn read(
     let (broker, mut groups) = (broker?, SourceGroups::default());
     let mut listed = broker.send(&ListGroupsRequest::default()).await?;
     Refused::check(listed.error_code, None)?;
-    listed.groups.retain(|group| settings.includes_group(&group.group_id));
+    let excluded = listed.groups.extract_if(.., |group| !settings.includes_group(&group.group_id));
+    groups.excluded.extend(excluded.map(|group| group.group_id));
     let mut count = 0;
     for chunk in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
         if is_promoting {

@@ -55,7 +55,8 @@ pub(super) async fn run(
     if let Some(node) = &local
         && let Err(error) = check.compare(node, &mut report).await
     {
-        let remedy = format!("The node must run, and allow DESCRIBE_CONFIGS on the cluster: {}", error.message());
+        let remedy =
+            format!("The node must run, and allow DESCRIBE_CONFIGS on the cluster: {}", error.message());
         report.add(Code::NotCompared, format!("node {}", node.id), remedy);
     }
     let local_node = local.map(|node| node.id.0);
@@ -114,7 +115,9 @@ impl Check<'_> {
                 .connect_to_controller(Options::default())
                 .await
                 .map_err(|error| Failure::Failed(format!("{error:#}")))?
-                .ok_or_else(|| Failure::Failed("it is not an unfenced broker, or its file is invalid".to_owned()))?,
+                .ok_or_else(|| {
+                    Failure::Failed("it is not an unfenced broker, or its file is invalid".to_owned())
+                })?,
         };
         let configs = requests::broker_configs(&connection, &node.id.to_string()).await?;
         if broker.is_none() {

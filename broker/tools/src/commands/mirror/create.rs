@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use milena_core::config::mirror::cluster::{ACLS, BOOTSTRAP_SERVERS, GROUPS, OWN_RETENTION, RATE_BYTES, TOPICS};
+use milena_core::config::mirror::cluster::{
+    ACLS, BOOTSTRAP_SERVERS, GROUPS, OWN_RETENTION, RATE_BYTES, TOPICS,
+};
 use milena_protocol::STRING_BYTES_MAX;
 use milena_protocol::messages::describe_mirrors::DescribedMirror;
 use tokio::time::{Instant, sleep};

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_core::mirror::TopicState::{self, Following, Promoted, Promoting};
+use milena_core::mirror::verify::{BLOCKER, PENDING};
 use milena_protocol::messages::describe_mirrors::{DescribedMirror, DescribedTopic};
 use tokio::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, describe, matching, matching_names, print_warnings};
+use super::{POLL_INTERVAL, describe, matching, matching_names, print_warnings, verify};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -30,13 +31,20 @@ pub(super) async fn promote(
     name: &str,
     pattern: Option<&str>,
     timeout: Duration,
+    accepts_differences: bool,
 ) -> Result<(), Failure> {
     let mirror = select(cluster, name, pattern).await?;
-    check_not_skipped(&mirror, pattern, "The promotion was not started")?;
+    if !accepts_differences {
+        check_not_skipped(&mirror, pattern, "The promotion was not started")?;
+    }
     let topics = following(&mirror);
+    if !topics.is_empty() && print_differences(cluster, name, &topics).await && !accepts_differences {
+        let message = "The promotion was not started. Remove the blockers, or add --accept-differences.";
+        return Err(Failure::Failed(message.to_owned()));
+    }
     let mut signals = Signals::new()?;
     // The request is not dropped at a signal, because it could then take effect after its cancellation.
-    let start = cluster.retry(|| cluster.admin.promote_topics(&topics, timeout));
+    let start = cluster.retry(|| cluster.admin.promote_topics_with(&topics, timeout, accepts_differences));
     let started = signals.cancel_after(GRACE_PERIOD, start).await;
     let result = match started {
         Some(Ok(())) => signals.cancel(wait(cluster, &mirror, Some(timeout))).await,
@@ -44,7 +52,10 @@ pub(super) async fn promote(
         None => None,
     };
     match result {
-        Some(Ok(promoted)) => return check_complete(&promoted, pattern),
+        Some(Ok(mut promoted)) => {
+            promoted.skipped_topics.retain(|it| !accepts_differences || !mirror.skipped_topics.contains(it));
+            return check_complete(&promoted, pattern);
+        }
         Some(Err(failure)) => eprintln!("{}", failure.message()),
         None => {}
     }
@@ -59,6 +70,18 @@ pub(super) async fn promote(
     }
     signals.exit_if_received();
     Err(Failure::Reported)
+}
+
+/// Prints the differences that waiting does not remove, and returns true if one is a blocker. An error is only a warning, because
+/// the sync broker compares again before the topics stop.
+async fn print_differences(cluster: &Cluster, name: &str, topics: &[&str]) -> bool {
+    let response = verify::quick(cluster, name, Some(topics.iter().map(|it| (*it).into()).collect())).await;
+    let differences =
+        response.inspect_err(|error| eprintln!("warning: {error}")).unwrap_or_default().differences;
+    for it in differences.iter().filter(|it| it.severity != PENDING) {
+        eprintln!("{}: {}", it.severity, it.text);
+    }
+    differences.iter().any(|it| it.severity == BLOCKER)
 }
 
 /// Fails if a source topic that matches `pattern` has no copy.
@@ -130,7 +153,7 @@ fn has_state(topic: &DescribedTopic, state: TopicState) -> bool {
 }
 
 /// Returns the topics that still copy records.
-fn following(mirror: &DescribedMirror) -> Vec<&str> {
+pub(super) fn following(mirror: &DescribedMirror) -> Vec<&str> {
     let topics = mirror.topics.iter().filter(|it| has_state(it, Following) || has_state(it, Promoting));
     topics.map(|it| &*it.name).collect()
 }

@@ -6,7 +6,8 @@ use super::*;
 
 fn with_own_retention(source: Log, delete_retention_ms: Option<i64>) -> World {
     let mut world = World::new(vec![source], None);
-    (world.fetcher, world.pairs[0].delete_retention_ms) = (MirrorFetcher::new(None, true), delete_retention_ms);
+    (world.fetcher, world.pairs[0].delete_retention_ms) =
+        (MirrorFetcher::new(None, true), delete_retention_ms);
     world.lead(0);
     world.run(1_000);
     world

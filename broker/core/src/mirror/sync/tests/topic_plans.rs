@@ -72,7 +72,7 @@ fn new_topic_gets_effective_retention_and_no_cluster_specific_keys() {
         fixture.warns("vendor.key")
             && fixture.warns("retention.bytes")
             && fixture.warns("tiered only at the source")
-&& fixture.findings.warnings.len() == 3
+            && fixture.findings.warnings.len() == 3
     );
 }
 
@@ -83,7 +83,10 @@ fn copy_of_a_tiered_topic_is_tiered_if_this_cluster_can() {
     let entries = [("remote.storage.enable", "true", OWN), ("local.retention.ms", "5", INHERITED)];
     let configs = plan(&mut fixture, &entries).create.remove(0).configs;
     for (name, value, _) in entries {
-        assert!(configs.iter().any(|it| it.name == name && it.value.as_deref() == Some(value)), "{configs:?}");
+        assert!(
+            configs.iter().any(|it| it.name == name && it.value.as_deref() == Some(value)),
+            "{configs:?}"
+        );
     }
     assert!(fixture.findings.warnings.is_empty());
 }
@@ -95,7 +98,9 @@ fn own_retention_is_copied_only_to_a_new_topic() {
     fixture.add_source("b", 1);
     let plan = plan(&mut fixture, &[("retention.ms", "1", OWN), ("delete.retention.ms", "8", OWN)]);
     assert_eq!(values(&plan.alter), ["a delete.retention.ms=8"]);
-    assert!(plan.create[0].configs.iter().any(|it| it.name == "retention.ms" && it.value.as_deref() == Some("1")));
+    assert!(
+        plan.create[0].configs.iter().any(|it| it.name == "retention.ms" && it.value.as_deref() == Some("1"))
+    );
 }
 
 #[test]

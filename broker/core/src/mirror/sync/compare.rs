@@ -1,0 +1,321 @@
+//! Compares the topics that follow with their source. `milena mirror verify`, the console and each promotion use these rules.
+//!
+//! The caller reads each value here before it reads the source. A value that is higher here is then no effect of the mirror.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use bytestring::ByteString;
+use milena_protocol::messages::MetadataResponse;
+use milena_protocol::messages::describe_acls::DescribeAclsResource;
+use milena_protocol::messages::offset_fetch::OffsetFetchResponseGroup;
+use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
+
+use super::groups::{SourceGroups, unmatched_pattern};
+use super::topics::{self, SourceConfigs};
+use super::{Copies, SourceTopics, acls, copies, shortened, source_topics};
+use crate::acl::{ANY, AclText, Kind, LITERAL};
+use crate::config::{Properties, topic};
+use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
+use crate::mirror::MirrorSettings;
+use crate::mirror::promotion::SourceEnds;
+use crate::mirror::verify::{BLOCKER, Difference, INFO, OffsetRange, PENDING};
+
+/// Maximum number of listed differences of each severity.
+const DIFFERENCES_MAX: usize = 20_000;
+/// The codes of the ACL operations `All` and `ClusterAction`.
+const NODE_OPERATIONS: [i8; 2] = [2, 9];
+
+/// The texts of the differences, by severity.
+#[derive(Debug, Default)]
+pub struct Differences(BTreeMap<&'static str, BTreeSet<String>>);
+
+impl Differences {
+    /// Adds a difference, unless it is known.
+    pub fn add(&mut self, severity: &'static str, text: impl Display) {
+        let texts = self.0.entry(severity).or_default();
+        texts.insert(if texts.len() < DIFFERENCES_MAX {
+            shortened(text)
+        } else {
+            "further differences are omitted".to_owned()
+        });
+    }
+
+    /// Returns the differences, most severe first.
+    pub fn into_list(mut self) -> Vec<Difference> {
+        let of_severity = |severity: &'static str| {
+            let texts = self.0.remove(severity).into_iter().flatten();
+            texts.map(move |text| Difference {
+                severity: ByteString::from_static(severity),
+                text: text.into(),
+            })
+        };
+        [BLOCKER, PENDING, INFO].into_iter().flat_map(of_severity).collect()
+    }
+}
+
+/// One comparison. Call its methods in their order.
+pub struct Comparison<'a> {
+    /// The result so far.
+    pub differences: Differences,
+    /// The selected topics that follow, and whose source still exists.
+    pub copies: Copies,
+    /// All topics of the source.
+    pub source: SourceTopics,
+    settings: &'a MirrorSettings,
+    image: &'a MetadataImage,
+    compacted: BTreeSet<ByteString>,
+}
+
+/// Committed offsets by group, topic and partition.
+type GroupOffsets = BTreeMap<(ByteString, ByteString, PartitionIndex), i64>;
+
+impl<'a> Comparison<'a> {
+    /// Compares the `selected` topics, or all of them, and their partitions.
+    pub fn new(
+        settings: &'a MirrorSettings,
+        image: &'a MetadataImage,
+        metadata: &MetadataResponse,
+        selected: Option<&BTreeSet<ByteString>>,
+    ) -> Self {
+        let is_selected = |name: &ByteString| selected.is_none_or(|all| all.contains(name));
+        let (source, mut differences) = (source_topics(metadata), Differences::default());
+        for name in topics::skipped(settings, image, &source).into_iter().filter(is_selected) {
+            match image.topic(&name) {
+                Some(_) => differences
+                    .add(BLOCKER, format!("topic {name} has no copy: another topic has its name here")),
+                None => differences.add(PENDING, format!("topic {name} has no copy")),
+            }
+        }
+        let mut copies = copies(image, &settings.name);
+        copies.retain(|name, copy| copy.follows() && is_selected(name));
+        copies.retain(|name, copy| {
+            for (index, cause) in &copy.mirrored.failures {
+                differences.add(BLOCKER, format!("{name}-{index} has failed: {cause}"));
+            }
+            let there = source.get(name).filter(|it| copy.is_copy_of(it)).map(|it| it.leaders.len());
+            match (there, copy.partition_count) {
+                (None, _) => differences
+                    .add(BLOCKER, format!("topic {name} was deleted, recreated or hidden at the source")),
+                (Some(there), here) if there == here => {}
+                (Some(there), here) => differences.add(
+                    if here < there { PENDING } else { BLOCKER },
+                    format!("topic {name} has {there} partition(s) at the source and {here} here"),
+                ),
+            }
+            there.is_some()
+        });
+        let factors = metadata.topics.iter().filter_map(|topic| {
+            let name = topic.name.as_ref().filter(|name| copies.contains_key(*name))?;
+            Some((
+                name,
+                topic.partitions.first()?.replica_nodes.len(),
+                image.topic(name)?.partitions().next()?.1.replicas.len(),
+            ))
+        });
+        for (name, there, here) in factors.filter(|(_, there, here)| there != here) {
+            differences
+                .add(INFO, format!("topic {name} has {there} replica(s) at the source and {here} here"));
+        }
+        Self { differences, copies, source, settings, image, compacted: BTreeSet::new() }
+    }
+
+    /// Compares the effective topic keys. `node` and `file` give the defaults of this cluster.
+    pub fn configs(&mut self, source: &SourceConfigs, node: NodeId, file: &Properties) {
+        for (name, copy) in &self.copies {
+            let Some(described) = source.get(name).filter(|it| it.error_code == 0) else {
+                self.differences
+                    .add(PENDING, format!("the source does not describe the configuration of topic {name}"));
+                continue;
+            };
+            let resource = ConfigResource::new(ResourceType::Topic, name.clone());
+            let layers = self.image.layers(node, Some(&resource), file);
+            for entry in &described.configs {
+                let (Some(key), Some(there)) = (topic::key(&entry.name), &entry.value) else { continue };
+                let here = layers.topic(key).into_iter().find_map(|it| it.value).unwrap_or_default();
+                if *key == topic::CLEANUP_POLICY && (here.contains("compact") || there.contains("compact")) {
+                    self.compacted.insert(name.clone());
+                }
+                let severity = match topics::is_copied(self.settings, entry, &copy.values) {
+                    _ if key.display_value(there) == key.display_value(&here) => continue,
+                    true if key.parse(there).is_ok() => PENDING,
+                    true => BLOCKER,
+                    false => INFO,
+                };
+                self.differences.add(
+                    severity,
+                    format!("topic {name} has {}={there} at the source and {here} here", key.name),
+                );
+            }
+        }
+    }
+
+    /// Compares the log starts and the high watermarks. Returns the offsets that both clusters have.
+    pub fn offsets(&mut self, here: &[SourceEnds; 2], source: &[SourceEnds; 2]) -> Vec<OffsetRange> {
+        let mut ranges = Vec::new();
+        for (name, copy) in &self.copies {
+            for &index in self.source[name].leaders.keys().take(copy.partition_count) {
+                let mut add =
+                    |severity, text: String| self.differences.add(severity, format!("{name}-{index} {text}"));
+                let read = |all: &SourceEnds| all.get(&(name.clone(), index))?.as_ref().ok().copied();
+                let [here, there] = [here, source].map(|[starts, ends]| Some(read(starts)?..read(ends)?));
+                let (Some(here), Some(there)) = (&here, &there) else {
+                    add(
+                        PENDING,
+                        format!(
+                            "has no known offsets {}",
+                            if here.is_none() { "here" } else { "at the source" }
+                        ),
+                    );
+                    continue;
+                };
+                if here.end != there.end {
+                    let severity = if here.end < there.end { PENDING } else { BLOCKER };
+                    add(
+                        severity,
+                        format!("ends at offset {} at the source and at {} here", there.end, here.end),
+                    );
+                }
+                if here.start != there.start {
+                    add(
+                        INFO,
+                        format!("starts at offset {} at the source and at {} here", there.start, here.start),
+                    );
+                }
+                let (start, end, is_compacted) =
+                    (here.start.max(there.start), here.end.min(there.end), self.compacted.contains(name));
+                ranges.extend((start < end).then(|| OffsetRange {
+                    topic: name.clone(),
+                    index,
+                    start,
+                    end,
+                    is_compacted,
+                }));
+            }
+        }
+        ranges
+    }
+
+    /// Compares the committed offsets of the groups that the mirror copies.
+    pub fn groups(&mut self, here: &[OffsetFetchResponseGroup], source: &[SourceGroups], ends: &SourceEnds) {
+        let matched = source.iter().map(|it| it.offsets.len() + it.share_groups.len()).sum();
+        if let Some(text) = unmatched_pattern(self.settings, matched) {
+            self.differences.add(BLOCKER, text);
+        }
+        for group in source.iter().flat_map(|it| it.excluded.iter().chain(&it.share_groups)) {
+            self.differences.add(INFO, format!("group {group} is not copied"));
+        }
+        let here = self.committed(here.iter(), "here");
+        let there = self.committed(source.iter().flat_map(|it| &it.offsets), "at the source");
+        let readers = BTreeSet::from_iter(there.keys().map(|(group, topic, _)| (group, topic)));
+        for key @ (group, topic, index) in BTreeSet::from_iter(here.keys().chain(there.keys())) {
+            let (here, there) = (here.get(key), there.get(key));
+            let end = ends.get(&(topic.clone(), *index)).and_then(|it| it.as_ref().ok());
+            let (severity, advice) = match (here, there) {
+                _ if here == there => continue,
+                // The mirror deletes no offsets, so those that have expired at the source stay here.
+                _ if !readers.contains(&(group, topic)) => (INFO, ""),
+                _ if here > there => {
+                    (BLOCKER, ", so it would skip records; delete the group here to copy it again")
+                }
+                (Some(here), _) if end == Some(&Offset(*here)) => (INFO, ", which is the end of the log"),
+                _ => (PENDING, ""),
+            };
+            let [here, there] = [here, there].map(|it| it.map_or("none".to_owned(), i64::to_string));
+            let text = format!(
+                "group {group} has the offset {there} for {topic}-{index} at the source and {here} here{advice}"
+            );
+            self.differences.add(severity, text);
+        }
+    }
+
+    fn committed<'g>(
+        &mut self,
+        groups: impl Iterator<Item = &'g OffsetFetchResponseGroup>,
+        place: &str,
+    ) -> GroupOffsets {
+        let mut offsets = GroupOffsets::new();
+        for group in groups {
+            let mut codes = BTreeSet::from([group.error_code]);
+            for topic in &group.topics {
+                // The responses of this cluster have topic ids.
+                let name = self.image.topic_by_id(TopicId(topic.topic_id)).map_or(&topic.name, |it| &it.name);
+                for it in topic.partitions.iter().filter(|_| self.copies.contains_key(name)) {
+                    let key = (group.group_id.clone(), name.clone(), PartitionIndex(it.partition_index));
+                    codes.insert(it.error_code);
+                    offsets.extend((it.committed_offset >= 0).then_some((key, it.committed_offset)));
+                }
+            }
+            for code in codes
+                .into_iter()
+                .map(ErrorCode::from)
+                .filter(|it| !it.is_none() && *it != ErrorCode::GroupIdNotFound)
+            {
+                self.differences.add(
+                    PENDING,
+                    format!("group {} has no known offsets {place}: {}", group.group_id, code.name()),
+                );
+            }
+        }
+        offsets
+    }
+
+    /// Compares the ACLs of the selected topics, of the copied groups and of transactional ids.
+    pub fn acls(&mut self, resources: &[DescribeAclsResource]) {
+        let mut there = BTreeMap::new();
+        for resource in resources {
+            let (kind, pattern, name) =
+                (resource.resource_type, resource.pattern_type, &*resource.resource_name);
+            for it in &resource.acls {
+                let acl = AclText {
+                    permission: it.permission_type,
+                    principal: &it.principal,
+                    host: &it.host,
+                    operation: it.operation,
+                    kind,
+                    pattern,
+                    name,
+                };
+                there.extend(self.is_compared(acl).then(|| (acl.to_string(), acl)));
+            }
+        }
+        // The brokers and administrators of this cluster need ACLs that the source does not have.
+        let of_cluster = self.image.acl_records().filter(|it| it.resource_type == Kind::Cluster as i8);
+        let nodes = BTreeSet::from_iter(
+            of_cluster.filter(|it| NODE_OPERATIONS.contains(&it.operation)).map(|it| &it.principal),
+        );
+        for it in self.image.acl_records() {
+            let (kind, pattern, name) = (it.resource_type, it.pattern_type, &*it.resource_name);
+            let acl = AclText {
+                permission: it.permission_type,
+                principal: &it.principal,
+                host: &it.host,
+                operation: it.operation,
+                kind,
+                pattern,
+                name,
+            };
+            if self.is_compared(acl) && there.remove(&acl.to_string()).is_none() {
+                let severity = if nodes.contains(&it.principal) { INFO } else { BLOCKER };
+                self.differences.add(
+                    severity,
+                    format!("ACL {acl} exists only here; delete it if the source has revoked it"),
+                );
+            }
+        }
+        for (text, acl) in there {
+            let severity = if acls::is_invalid_range(acl.host) { INFO } else { PENDING };
+            self.differences.add(severity, format!("ACL {text} exists only at the source"));
+        }
+    }
+
+    fn is_compared(&self, AclText { kind, pattern, name, .. }: AclText<'_>) -> bool {
+        let is_one_name = pattern == LITERAL && name != ANY;
+        match kind {
+            acls::TOPIC if is_one_name => self.copies.contains_key(name),
+            acls::TOPIC => self.copies.keys().any(|topic| acls::is_match(pattern, name, topic)),
+            acls::GROUP => !is_one_name || self.settings.includes_group(name),
+            _ => kind == acls::TRANSACTIONAL_ID,
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Reads both clusters for a comparison. `milena_core::mirror::sync::compare` has the rules.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use futures::future::{join, join_all, try_join_all};
+use milena_client::{ClientError, Refused};
+use milena_core::metadata::MetadataImage;
+use milena_core::mirror::MirrorSettings;
+use milena_core::mirror::divergence::compare_fetched;
+use milena_core::mirror::sync::compare::{Comparison, Differences};
+use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, source_topics};
+use milena_core::mirror::verify::{BLOCKER, OffsetRange, PENDING, VerifyMirrorResponse};
+use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
+use milena_protocol::messages::{ListGroupsRequest, MetadataResponse, OffsetFetchRequest};
+use milena_protocol::{ErrorCode, Offset};
+use tokio::time::Instant;
+
+use super::side::{EARLIEST, LATEST, Side};
+use super::source::Source;
+use super::source_groups::{self, GROUPS_PER_REQUEST_MAX};
+use super::{SyncContext, rounds};
+use crate::mirror::MirrorError;
+use crate::rpc::broker_channel::BrokerChannel;
+use crate::runtime::task;
+
+/// One request starts to read no further records after this time.
+const RECORDS_TIME_MAX: Duration = Duration::from_secs(3);
+/// The number of ranges that are read at the same time.
+const CONCURRENT_RANGES_MAX: usize = 4;
+/// The size of a fetch for a sample, and for a comparison of all records.
+const FETCH_BYTES: [i32; 2] = [16 << 10, 512 << 10];
+/// The offsets of one sample.
+const SAMPLE_OFFSETS: i64 = 16;
+
+/// Connections to both clusters, and their metadata.
+pub(crate) struct Verifier<'a> {
+    context: &'a SyncContext,
+    settings: &'a MirrorSettings,
+    channel: BrokerChannel,
+    source: Source,
+    image: Arc<MetadataImage>,
+    metadata: MetadataResponse,
+}
+
+impl<'a> Verifier<'a> {
+    pub(crate) async fn connect(
+        context: &'a SyncContext,
+        settings: &'a MirrorSettings,
+        servers: Vec<String>,
+    ) -> Result<Self, MirrorError> {
+        let image = context.quorum.image();
+        let mut source = Source::connect(settings, servers).await?;
+        let metadata = source.metadata().await?;
+        source.connect_brokers(&metadata).await;
+        let channel = BrokerChannel::new(context.local.clone(), context.quorum.clone(), &context.config);
+        Ok(Self { context, settings, channel, source, image, metadata })
+    }
+
+    /// Compares everything except records, of which it takes samples. The groups are last, because they change most often.
+    pub(crate) async fn quick(
+        &self,
+        selected: Option<&BTreeSet<ByteString>>,
+    ) -> Result<VerifyMirrorResponse, MirrorError> {
+        let (mut comparison, config) =
+            (Comparison::new(self.settings, &self.image, &self.metadata, selected), &self.context.config);
+        let configs = self.source.configs(&Vec::from_iter(comparison.copies.keys().cloned())).await?;
+        comparison.configs(&configs, config.node_id, &config.properties);
+        drop(configs);
+        let ([here, there], topics) = (self.sides(), self.topics(&comparison.copies));
+        let here = [here.offsets(&topics[0], EARLIEST).await, here.offsets(&topics[0], LATEST).await];
+        let there = [there.offsets(&topics[1], EARLIEST).await, there.offsets(&topics[1], LATEST).await];
+        let ranges = comparison.offsets(&here, &there);
+        self.compare_ranges(&topics, samples(&ranges), FETCH_BYTES[0], &mut comparison.differences).await;
+        if self.settings.acls {
+            match self.source.acls().await {
+                Err(ClientError::Refused(it)) if it.code == ErrorCode::SecurityDisabled => {}
+                acls => comparison.acls(&acls?),
+            }
+        }
+        let offsets = self.local_group_offsets().await?;
+        let reads = Vec::from_iter(
+            self.source.brokers.values().map(|it| source_groups::read(it.clone(), self.settings, false)),
+        );
+        comparison.groups(&offsets, &try_join_all(reads).await?, &there[1]);
+        if !rounds::has_stable_coordinators(&self.metadata, &self.source.metadata().await?) {
+            comparison.differences.add(PENDING, "a group coordinator of the source is offline or has moved");
+        }
+        Ok(VerifyMirrorResponse {
+            differences: comparison.differences.into_list(),
+            ranges,
+            ..Default::default()
+        })
+    }
+
+    /// Compares the first records of `ranges`. The response has the rest.
+    pub(crate) async fn records(&self, ranges: Vec<OffsetRange>) -> VerifyMirrorResponse {
+        let (topics, mut differences) =
+            (self.topics(&copies(&self.image, &self.settings.name)), Differences::default());
+        let ranges = self.compare_ranges(&topics, ranges, FETCH_BYTES[1], &mut differences).await;
+        VerifyMirrorResponse { differences: differences.into_list(), ranges, ..Default::default() }
+    }
+
+    fn sides(&self) -> [Side<'_>; 2] {
+        [Side::Here(&self.channel), Side::Source(&self.source)]
+    }
+
+    /// Returns the leaders of `copies` on each side.
+    fn topics(&self, copies: &Copies) -> [SourceTopics; 2] {
+        let mut source = source_topics(&self.metadata);
+        source.retain(|name, topic| copies.get(name).is_some_and(|copy| copy.is_copy_of(topic)));
+        let here = copies.keys().filter_map(|name| self.image.topic(name)).map(|topic| {
+            let leaders = topic.partitions().map(|(index, it)| (index, it.leader)).collect();
+            (topic.name.clone(), SourceTopic { id: topic.id, leaders })
+        });
+        [here.collect(), source]
+    }
+
+    /// Returns the offsets that remain. A range ends at its first difference.
+    async fn compare_ranges(
+        &self,
+        topics: &[SourceTopics; 2],
+        ranges: Vec<OffsetRange>,
+        fetch_bytes: i32,
+        differences: &mut Differences,
+    ) -> Vec<OffsetRange> {
+        let (started_at, mut waiting) = (Instant::now(), ranges.into_iter());
+        let (mut active, mut stalled) = (Vec::new(), Vec::new());
+        loop {
+            active.extend(waiting.by_ref().take(CONCURRENT_RANGES_MAX - active.len()));
+            if active.is_empty() || started_at.elapsed() >= RECORDS_TIME_MAX {
+                return active.into_iter().chain(waiting).chain(stalled).collect();
+            }
+            let steps = Vec::from_iter(active.iter().map(|range| self.step(topics, range, fetch_bytes)));
+            for (result, range) in join_all(steps).await.into_iter().zip(std::mem::take(&mut active)) {
+                let partition = format!("{}-{}", range.topic, range.index);
+                match result {
+                    Ok(Ok(start)) if start <= range.start => stalled.push(range),
+                    Ok(Ok(start)) => {
+                        active.extend((start < range.end).then_some(OffsetRange { start, ..range }))
+                    }
+                    Ok(Err(difference)) => differences.add(BLOCKER, format!("{partition} {difference}")),
+                    Err(error) => {
+                        differences.add(
+                            PENDING,
+                            format!("{partition} cannot be read at offset {}: {error}", range.start),
+                        );
+                        stalled.push(range);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Compares one fetch from each side. Returns the next offset, or the difference.
+    async fn step(
+        &self,
+        topics: &[SourceTopics; 2],
+        range: &OffsetRange,
+        fetch_bytes: i32,
+    ) -> Result<Result<Offset, String>, MirrorError> {
+        let sides = self.sides();
+        let fetched: [_; 2] = join(
+            sides[0].fetch(&topics[0], range, fetch_bytes),
+            sides[1].fetch(&topics[1], range, fetch_bytes),
+        )
+        .await
+        .into();
+        for side in 0..2 {
+            // Retention continues during a comparison.
+            if matches!(&fetched[side], Err(MirrorError::Rejected(it)) if it.code == ErrorCode::OffsetOutOfRange)
+            {
+                let mut topic = topics[side][&range.topic].clone();
+                topic.leaders.retain(|index, _| *index == range.index);
+                let starts = sides[side].offsets(&[(range.topic.clone(), topic)].into(), EARLIEST).await;
+                if let Some(start) = starts.into_values().flatten().find(|start| *start > range.start) {
+                    return Ok(Ok(start));
+                }
+            }
+        }
+        let [here, there] = fetched;
+        let (range, fetched) = (range.clone(), [here?, there?]);
+        task::spawn_blocking(move || compare_fetched(&range, fetched))
+            .await
+            .map_err(|_| MirrorError::Interrupted)
+    }
+
+    async fn local_group_offsets(&self) -> Result<Vec<OffsetFetchResponseGroup>, ClientError> {
+        let mut offsets = Vec::new();
+        for node in Vec::from_iter(self.image.brokers().filter(|it| !it.fenced).map(|it| it.id)) {
+            let mut listed = self.channel.send(node, &ListGroupsRequest::default()).await?;
+            Refused::check(listed.error_code, None)?;
+            listed.groups.retain(|it| self.settings.includes_group(&it.group_id));
+            for chunk in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
+                let groups = chunk
+                    .iter()
+                    .map(|it| OffsetFetchRequestGroup {
+                        group_id: it.group_id.clone(),
+                        topics: None,
+                        ..Default::default()
+                    })
+                    .collect();
+                offsets.extend(
+                    self.channel
+                        .send(node, &OffsetFetchRequest { groups, ..Default::default() })
+                        .await?
+                        .groups,
+                );
+            }
+        }
+        Ok(offsets)
+    }
+}
+
+/// Returns the ends of all ranges, then their middles, then their starts. Those are the most likely to be in a bucket.
+fn samples(ranges: &[OffsetRange]) -> Vec<OffsetRange> {
+    let at = |place: usize| {
+        ranges.iter().filter_map(move |range| {
+            let rest = (range.end - range.start - SAMPLE_OFFSETS).max(0);
+            let start = range.start + [rest, rest / 2, 0][place];
+            (rest > 0 || place == 0).then(|| OffsetRange {
+                start,
+                end: range.end.min(start + SAMPLE_OFFSETS),
+                ..range.clone()
+            })
+        })
+    };
+    (0..3).flat_map(at).collect()
+}
