@@ -8,6 +8,7 @@ mod pair;
 mod promotion;
 mod retention;
 mod settings;
+mod verify;
 
 /// The topic of most tests.
 const TOPIC: &str = "orders";

@@ -14,6 +14,7 @@ use crate::{TIMEOUT, runtime};
 
 mod assignment;
 mod in_place;
+mod mirror;
 
 const STREAMS_PROTOCOL: &[&str] = &["group.protocol=streams"];
 /// The shortest session. An instance whose session expires becomes a second owner, so this must suffice on a busy machine.

@@ -12,7 +12,7 @@ use crate::word_count::{BROKER_SETTINGS, BROKERS, Fixture, GROUP, is_healthy};
 
 const RELEASE: Release = Release::V4_4;
 /// These only make Kafka cheaper to start.
-const KAFKA_SETTINGS: &[(&str, &str)] =
+pub(super) const KAFKA_SETTINGS: &[(&str, &str)] =
     &[("log.cleaner.dedupe.buffer.size", "2097152"), ("num.network.threads", "1"), ("num.io.threads", "4")];
 /// An instance rejoins after a transaction timeout, which raises the group epoch. Streams' default is only 10 s.
 const INSTANCE_SETTINGS: &[&str] = &["group.protocol=streams", "producer.transaction.timeout.ms=60000"];

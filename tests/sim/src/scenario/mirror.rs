@@ -8,6 +8,7 @@
 //! | a copy is a prefix of its source, followed by the abort markers of a failover | each read, and at the end |
 //! | a partition fails only if its source was deleted | continuously |
 //! | a group offset is never above the end of the copy | each read, and at the end |
+//! | VerifyMirror finds no blocker | before the last promotion |
 //! | a promoted copy has all records and group offsets | at the end |
 //! | local batches with copied producer ids and sequence numbers are stored once | each new leader, and at the end |
 //! | all copies become writable, and no transaction stays open | at the end |

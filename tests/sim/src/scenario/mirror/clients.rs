@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use milena_client::Admin;
 use milena_core::mirror::TopicState;
+use milena_core::mirror::verify::{BLOCKER, QUICK, RECORDS, VerifyMirrorRequest};
 use milena_protocol::NodeId;
 use milena_sim_runtime::Random;
 use tokio::time::{sleep, timeout};
@@ -81,8 +82,29 @@ pub(super) async fn request_promotion(mirror: Rc<Mirror>, source: Client) {
         sleep(PAUSE).await;
     }
     ends.retain(|(topic, _), _| mirror.copy(topic).is_some_and(|copy| copy.is(TopicState::Following)));
+    verify(&mirror, ends.keys().map(|(topic, _)| topic.as_str())).await;
     mirror.final_ends.replace(ends);
     mirror.goal.set(Goal::Promote);
+}
+
+/// Compares all records of the topics whose source still exists. The brokers run the quick form again before each stop.
+async fn verify(mirror: &Mirror, topics: impl Iterator<Item = &str>) {
+    let topics = topics.filter(|it| mirror.copy(it).and_then(|copy| mirror.source_of(&copy)).is_some());
+    let (admin, topics) = (mirror.client.admin("comparison"), Some(topics.map(Into::into).collect()));
+    let mut request = VerifyMirrorRequest { name: NAME.into(), mode: QUICK, topics, ranges: Vec::new() };
+    for mode in [QUICK, RECORDS] {
+        request.mode = mode;
+        let Ok(connection) = admin.connection().await else { return };
+        let Ok(response) = connection.send(&request).await else { return };
+        for difference in response.differences.iter().filter(|it| it.severity == BLOCKER) {
+            mirror.violated(format!("verify reports a blocker: {}", difference.text));
+        }
+        count(
+            "mirrored partitions compared",
+            request.ranges.len().saturating_sub(response.ranges.len()) as u64,
+        );
+        request.ranges = response.ranges;
+    }
 }
 
 /// Reads group offsets and storage topics at the target, and moves their replicas, until the client is stopped.
