@@ -40,7 +40,7 @@ impl CheckedNode {
         let Some(own) = config.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(&name)) else {
             return Ok(None);
         };
-        let address = address(&own.advertised_host, own.advertised_port.into());
+        let address = address(&own.advertised_host, own.advertised_port);
         Ok(Some(dialer::dialer(&config, &own.name, options).dial(&address).await?))
     }
 }
