@@ -70,18 +70,45 @@ fn replica_that_missed_a_failover_leads_without_the_records_above_the_end() {
     java::run(lower, "").unwrap();
     pair.run("failover", &[]);
 
-    pair.target.stop(2);
-    pair.target.launch(1).unwrap();
-    let unclean = ElectLeadersRequest { election_type: 1, topic_partitions: None, timeout_ms: 10_000 };
-    eventually("an unclean election", TIMEOUT, || {
-        pair.target.node(1).send(2, &unclean).ok()?;
-        pair.target.leader(PARTITION).filter(|node| node.id() == 1).map(drop)
-    });
+    replace_leader(&mut pair.target, 2, 1);
     assert_eq!(read(&pair.target, PARTITION), expected);
     assert_eq!(produce_first_batch(&pair.target, producer), 3);
     pair.target.stop(1);
     pair.target.launch(1).unwrap();
     assert_eq!(read(&pair.target, PARTITION).len(), 4, "the local record stays");
+}
+
+#[test]
+fn copied_batch_that_an_unclean_election_restores_makes_no_local_batch_a_duplicate() {
+    let nodes = [Role::Broker, Role::Broker, Role::Controller].map(|role| (role, Flavor::Milena));
+    let target = TestCluster::prepare(&nodes, &[SETTINGS, &[("default.replication.factor", "2")]].concat()).unwrap();
+    let mut pair = Pair { target, ..Pair::prepare(Flavor::Milena, 1, &[]) }.launch();
+    let [first, second] = [(); 2].map(|()| new_producer(&pair.target));
+    append(&pair.source, PARTITION, 0..3);
+    pair.create(&[]);
+    pair.await_copy(PARTITION);
+    pair.target.stop(2);
+    assert_eq!([first, second].map(|id| produce_first_batch(&pair.source, id)), [3, 4]);
+    pair.await_copy(PARTITION);
+    pair.source.kill(1);
+
+    replace_leader(&mut pair.target, 1, 2);
+    pair.run("failover", &[]);
+    replace_leader(&mut pair.target, 2, 1);
+    assert_eq!(produce_first_batch(&pair.target, first), 5);
+    replace_leader(&mut pair.target, 1, 1);
+    assert_eq!([second, first].map(|id| produce_first_batch(&pair.target, id)), [6, 5]);
+}
+
+/// Stops one node, starts another, and forces its election.
+fn replace_leader(cluster: &mut TestCluster, old: i32, new: i32) {
+    cluster.stop(old);
+    cluster.launch(new).unwrap();
+    let unclean = ElectLeadersRequest { election_type: 1, topic_partitions: None, timeout_ms: 10_000 };
+    eventually("an unclean election", TIMEOUT, || {
+        cluster.node(new).send(2, &unclean).ok()?;
+        cluster.leader(PARTITION).filter(|node| node.id() == new).map(drop)
+    });
 }
 
 #[test]

@@ -2,11 +2,12 @@
 //!
 //! A promoted leader may lack mirrored records, after an unclean election or a loss of data. It then aborts the source's open
 //! transactions and pads the log to the mirror end before it serves, so that local batches are never below that end.
-//! A replica that missed a failover may instead have mirrored records above that end. It truncates them before it leads.
+//! A replica that missed a failover may instead have mirrored records above that end. It truncates them before it leads. If they
+//! were committed, it keeps them, and removes the state of their producers.
 
 use milena_core::config::effective::TopicConfig;
 use milena_core::mirror::TopicState;
-use milena_core::partition::{Replica, UNKNOWN_MIRROR_END};
+use milena_core::partition::{Replica, ReplicaSettings, UNKNOWN_MIRROR_END};
 use milena_protocol::messages::control_records::EndTxnMarker;
 use milena_protocol::records::{BatchBuilder, ControlRecordType, RecordBatch, Rejection};
 use milena_protocol::{ErrorCode, Message as _, Offset, PartitionIndex};
@@ -50,6 +51,15 @@ impl Promotion<'_> {
             .then_some(end)
     }
 
+    /// Returns the end of the copied batches if an unclean election has restored some above the mirror end.
+    fn end_of_kept_batches(&self) -> Option<Offset> {
+        let mirror = self.0.config.load().mirror.clone()?;
+        let (epoch, all) = (*mirror.epochs.get(&self.0.index)?, self.0.log().epochs());
+        let copied_count = all.partition_point(|it| it.epoch < epoch);
+        let end = all.get(copied_count).map_or_else(|| self.0.log_end_offset(), |it| it.start_offset);
+        (copied_count > 0 && end > *mirror.ends.get(&self.0.index)?).then_some(end)
+    }
+
     /// Resigns, and truncates the log to [`Promotion::exceeded_end`]. `lower` first lowers the checkpoints to the new log end.
     /// After a failure, it closes the replica and returns false. Blocks.
     pub(crate) fn truncate_to_end(&self, lower: impl FnOnce(Offset) -> bool) -> bool {
@@ -78,6 +88,9 @@ impl Promotion<'_> {
         debug_assert!(self.0.writes.is_locked(), "the caller holds the `writes` lock");
         if mirror_state(&self.0.config.load()) != Some(TopicState::Promoted) || !self.0.lock().is_leader() {
             return;
+        }
+        if let Some(mirror_end) = self.end_of_kept_batches() {
+            self.0.lock().set_settings(ReplicaSettings { mirror_end, ..self.0.settings() }, now());
         }
         let (markers, epoch) = (self.0.with_state(abort_markers), self.0.lock().leader_epoch());
         let (from, end) = (self.0.log_end_offset(), mirror_end(&self.0.config.load(), self.0.index));
