@@ -4,11 +4,12 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
+use milena_client::admin::ConfigResource;
 use milena_protocol::Timestamp;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_tests::{Flavor, ObjectStorage, eventually, now_ms, request};
 
-use super::data::{append, create_topic, only, read, topic_config};
+use super::data::{append, configs, create_topic, only, read, topic_config};
 use super::pair::Pair;
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
@@ -17,6 +18,8 @@ use crate::retried::{retry, send};
 
 /// A partition of the same mirror that does not diverge.
 const HEALTHY: (&str, i32) = ("healthy", 0);
+const COMPACT: [(&str, &str); 3] =
+    [("cleanup.policy", "compact"), ("segment.index.bytes", "12"), ("min.cleanable.dirty.ratio", "0.01")];
 
 #[test]
 fn recreated_source_fails_although_it_starts_with_the_same_batch() {
@@ -56,24 +59,50 @@ fn restored_copy_counts_the_outage_from_its_last_records() {
     compact_during_an_outage(Some(&ObjectStorage::directory().unwrap()));
 }
 
+#[test]
+fn outage_counts_from_the_stored_time_although_the_segment_is_new() {
+    let mut pair = Pair::prepare(Flavor::Milena, 1, &[("log.cleaner.backoff.ms", "200")]).launch();
+    let partition = ("compacted", 0);
+    create_topic(&pair.source, partition.0, &COMPACT);
+    overwrite_at(&pair, partition.0, now_ms());
+    pair.create(&[]);
+    pair.await_copy(partition);
+    let key = "mirror.complete.timestamp";
+    eventually("the time", TIMEOUT, || configs(&pair.target, ConfigResource::topic(partition.0)).remove(key));
+    pair.source.stop(1);
+    pair.await_row(partition, |row| row.error.is_some());
+    send(&pair.target, 1, &request::set_config(2, partition.0, key, "1"), |it| it.responses[0].error_code);
+
+    pair.target.stop(1);
+    pair.source.restart(1).unwrap();
+    (0..3).for_each(|_| overwrite_at(&pair, partition.0, now_ms()));
+    eventually("the compaction", TIMEOUT, || (read(&pair.source, partition).len() <= 2).then_some(()));
+    pair.target.restart(1).unwrap();
+    assert_contains(
+        &pair.await_row(partition, |row| row.state == "failed").error.unwrap(),
+        "delete.retention.ms",
+    );
+}
+
+fn overwrite_at(pair: &Pair, topic: &str, time_ms: i64) {
+    let (mut batch, timestamp) = (BatchBuilder::default(), Timestamp(time_ms));
+    batch.push(NewRecord { timestamp, key: Some(b"key"), value: Some(b"value"), ..NewRecord::default() });
+    let request = request::produce((topic, 0), 1, batch.build().into_bytes());
+    send(&pair.source, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
+}
+
 /// With a `backup`, the target loses its disk in the outage.
 fn compact_during_an_outage(backup: Option<&ObjectStorage>) {
     const OUTAGE_MS: i64 = 100_000_000;
     let mut pair = Pair::prepare(Flavor::Milena, 1, &[("log.cleaner.backoff.ms", "200")]);
     pair.target.configure(1, &backup.map(ObjectStorage::keys).unwrap_or_default()).unwrap();
     let mut pair = pair.launch();
-    let compact =
-        [("cleanup.policy", "compact"), ("segment.index.bytes", "12"), ("min.cleanable.dirty.ratio", "0.01")];
     let (expired, topics) = (("expired", 0), ["expired", HEALTHY.0]);
     let overwrite = |pair: &Pair, topic: &str| {
-        let timestamp = Timestamp(now_ms() - if topic == expired.0 { OUTAGE_MS } else { 0 });
-        let mut batch = BatchBuilder::default();
-        batch.push(NewRecord { timestamp, key: Some(b"key"), value: Some(b"value"), ..NewRecord::default() });
-        let request = request::produce((topic, 0), 1, batch.build().into_bytes());
-        send(&pair.source, 9, &request, |response| response.responses[0].partition_responses[0].error_code);
+        overwrite_at(pair, topic, now_ms() - if topic == expired.0 { OUTAGE_MS } else { 0 });
     };
     for topic in topics {
-        create_topic(&pair.source, topic, &compact);
+        create_topic(&pair.source, topic, &COMPACT);
         overwrite(&pair, topic);
     }
     pair.create(&[]);

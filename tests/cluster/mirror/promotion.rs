@@ -81,7 +81,8 @@ fn replica_that_missed_a_failover_leads_without_the_records_above_the_end() {
 #[test]
 fn copied_batch_that_an_unclean_election_restores_makes_no_local_batch_a_duplicate() {
     let nodes = [Role::Broker, Role::Broker, Role::Controller].map(|role| (role, Flavor::Milena));
-    let target = TestCluster::prepare(&nodes, &[SETTINGS, &[("default.replication.factor", "2")]].concat()).unwrap();
+    let target =
+        TestCluster::prepare(&nodes, &[SETTINGS, &[("default.replication.factor", "2")]].concat()).unwrap();
     let mut pair = Pair { target, ..Pair::prepare(Flavor::Milena, 1, &[]) }.launch();
     let [first, second] = [(); 2].map(|()| new_producer(&pair.target));
     append(&pair.source, PARTITION, 0..3);

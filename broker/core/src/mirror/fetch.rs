@@ -123,7 +123,7 @@ pub struct Tail {
     pub last: Option<BatchHeader>,
     /// True if the log ends with padding, at an offset where a replica of the source had no records.
     pub is_padded: bool,
-    /// The time since the last append when the log was read. `None` if the log has no batches.
+    /// How long the copy may have been behind when the log was read. `None` if the log has no batches.
     pub idle_ms: Option<i64>,
 }
 

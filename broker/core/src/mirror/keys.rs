@@ -15,6 +15,8 @@ pub const SOURCE_TOPIC_ID: &str = "mirror.source.topic.id";
 pub const PROMOTE_TIMEOUT_MS: &str = "mirror.promote.timeout.ms";
 /// The topic key that lets a promotion complete without a comparison.
 pub const ACCEPT_DIFFERENCES: &str = "mirror.promote.accept.differences";
+/// The topic key with the time at which the copy of a compacted topic was last complete.
+pub const COMPLETE_TIMESTAMP: &str = "mirror.complete.timestamp";
 
 const PREFIX: &str = "mirror.";
 pub(super) const END_PREFIX: &str = "mirror.end.";
@@ -76,6 +78,7 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
         SOURCE_TOPIC_ID => Some(&topic::SOURCE_TOPIC_ID),
         PROMOTE_TIMEOUT_MS => Some(&topic::PROMOTE_TIMEOUT_MS),
         ACCEPT_DIFFERENCES => Some(&topic::ACCEPT_DIFFERENCES),
+        COMPLETE_TIMESTAMP => Some(&topic::COMPLETE_TIMESTAMP),
         _ if partition(name, END_PREFIX).is_some() => Some(&topic::END),
         _ if partition(name, EPOCH_PREFIX).is_some() => Some(&topic::EPOCH),
         _ if partition(name, FAILED_PREFIX).is_some() => Some(&topic::FAILED),

@@ -18,6 +18,7 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 
 pub mod acls;
 pub mod compare;
+pub mod completeness;
 pub mod describe;
 pub mod groups;
 pub mod offsets;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use bytestring::ByteString;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, ids};
+use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, ids};
 
 use super::keys;
 use crate::config::effective::Values;
@@ -77,6 +77,8 @@ pub struct MirroredTopic {
     pub failures: BTreeMap<PartitionIndex, ByteString>,
     /// How long the topic may stay in the state `Promoting`.
     pub promote_timeout_ms: i64,
+    /// When the copy of a compacted topic was last known to be complete.
+    pub complete_at: Option<Timestamp>,
 }
 
 impl MirroredTopic {
@@ -99,6 +101,7 @@ impl MirroredTopic {
             failures: by_partition(keys::FAILED_PREFIX)
                 .map(|(index, cause)| (index, cause.clone()))
                 .collect(),
+            complete_at: text(keys::COMPLETE_TIMESTAMP).and_then(|at| at.parse().ok()).map(Timestamp),
             promote_timeout_ms: text(keys::PROMOTE_TIMEOUT_MS)
                 .and_then(|timeout| timeout.parse().ok())
                 .unwrap_or(PROMOTE_TIMEOUT_MS_DEFAULT),

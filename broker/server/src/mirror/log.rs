@@ -108,10 +108,12 @@ impl MirroredLog<'_> {
         self.0.enqueue_read(read).wait().await?
     }
 
-    /// Returns the time since the last append. `None` if the log has no batches, or the disk has no clock.
+    /// Returns the time since the last append, or since the copy was last complete if that is longer. `None` if
+    /// the log has no batches, or the disk has no clock.
     pub(crate) async fn idle_ms(&self) -> Result<Option<i64>, ErrorCode> {
         let queued = self.0.enqueue_read(|partition| partition.read_log(Log::last_modified));
-        Ok(queued.wait().await??.map(|at| now().ms_since(at)))
+        let complete_at = self.0.config().mirror.as_ref().and_then(|it| it.complete_at);
+        Ok(queued.wait().await??.map(|at| now().ms_since(at.min(complete_at.unwrap_or(at)))))
     }
 
     /// Queues an append at once. The future returns the new log end. After an error, the log may have some of the batches.

@@ -66,6 +66,7 @@ fn topic_config_contains_the_mirror_keys() {
         source_id: Some(TopicId(Uuid::from_u128(7))),
         ends: [(PartitionIndex(0), Offset(5)), (PartitionIndex(1), Offset(0))].into(),
         epochs: [].into(),
+        complete_at: None,
         failures: [(PartitionIndex(1), "shorter".into())].into(),
         promote_timeout_ms: 9,
     };

@@ -61,7 +61,7 @@ pub(super) async fn store_states(
     findings.warnings.pop_first().map(MirrorError::StoreRejected).map_or(Ok(()), Err)
 }
 
-async fn alter(
+pub(super) async fn alter(
     controller: &ControllerChannel,
     changes: Vec<AlterConfigsResource>,
     findings: &mut Findings,

@@ -15,6 +15,7 @@ use futures::future::join_all;
 use milena_client::ClientError;
 use milena_core::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use milena_core::mirror::promotion::Observation;
+use milena_core::mirror::sync::completeness::Completeness;
 use milena_core::mirror::sync::describe::Progress;
 use milena_core::mirror::sync::groups::unmatched_pattern;
 use milena_core::mirror::sync::topics::SourceConfigs;
@@ -49,6 +50,7 @@ struct Rounds<'a> {
     settings: &'a MirrorSettings,
     controller: ControllerChannel,
     committer: Committer,
+    completeness: Completeness,
     /// The connections of the last round, if it had no error.
     source: Option<Source>,
     /// The addresses that the source last advertised. They are used if no bootstrap server responds.
@@ -74,6 +76,7 @@ pub(super) async fn run(mirror: &Mirror, settings: &MirrorSettings) {
         settings,
         controller: mirror.context.controller.with_separate_connection(),
         committer: Committer::new(&mirror.context),
+        completeness: Completeness::default(),
         source: None,
         advertised: Vec::new(),
         failures: 0,
@@ -110,6 +113,10 @@ impl Rounds<'_> {
         let progress = reports::progress(&mirror.context, &mirror.name).await;
         let commits = mirror.state.lock().offsets.commits(copies, &progress);
         self.committer.commit(commits, &mut self.findings).await;
+        let times = self.completeness.update(now(), copies, &progress);
+        changes::alter(&self.controller, times, &mut self.findings)
+            .await
+            .map_err(MirrorError::StoreFailed)?;
         let topics =
             if is_promoting(copies) { source_topics(&source.metadata().await?) } else { snapshot.topics };
         self.check_ends(&source, &topics, copies, &progress).await?;

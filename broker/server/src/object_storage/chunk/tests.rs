@@ -123,6 +123,7 @@ fn last_segment_of_a_mirror_is_in_no_chunk() {
         source_id: None,
         ends: BTreeMap::new(),
         epochs: BTreeMap::new(),
+        complete_at: None,
         failures: BTreeMap::new(),
         promote_timeout_ms: 60_000,
     }));

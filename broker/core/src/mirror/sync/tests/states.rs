@@ -164,3 +164,26 @@ fn failed_partition_has_no_lag_and_keeps_its_cause_in_a_failover() {
     assert_eq!(partition.lag(), None);
     assert!(partition.error.unwrap().ends_with("shorter"));
 }
+
+#[test]
+fn time_of_a_compacted_copy_advances_only_when_it_has_the_records_of_that_time() {
+    let mut fixture = Fixture::new(&[("a", "following"), ("b", "following")]);
+    for (key, value) in
+        [("cleanup.policy", "compact"), ("delete.retention.ms", "3200"), (keys::COMPLETE_TIMESTAMP, "0")]
+    {
+        fixture.configure("a", key, value);
+    }
+    let mut times = completeness::Completeness::default();
+    for (now, source_end, end, expected) in [
+        (99, 10, 10, ""),
+        (100, 20, 10, ""),
+        (200, 30, 19, ""),
+        (300, 40, 20, "a mirror.complete.timestamp=100"),
+    ] {
+        (fixture.partition("a").source_end, fixture.partition("a").end) = (Offset(source_end), Offset(end));
+        assert_eq!(
+            values(&times.update(Timestamp(now), &fixture.track(0), &fixture.progress)).concat(),
+            expected
+        );
+    }
+}

@@ -22,6 +22,7 @@ fn mirrored(state: TopicState, end: i64) -> impl Fn(&mut TopicConfig) {
             source_id: None,
             ends: BTreeMap::from([(PartitionIndex(0), Offset(end))]),
             epochs: BTreeMap::new(),
+            complete_at: None,
             failures: BTreeMap::new(),
             promote_timeout_ms: 60_000,
         }));
