@@ -51,6 +51,11 @@ spec:
           spec:
             description: Copies topics from another Kafka cluster and keeps their offsets.
             properties:
+              acceptDifferences:
+                description: >-
+                  Whether a promotion completes although the clusters differ, as with a skipped
+                  topic or a group that is ahead here.
+                type: boolean
               acls:
                 default: false
                 description: >-
@@ -84,6 +89,11 @@ spec:
                   are copied.
                 maxLength: 8000
                 type: string
+              ownRetention:
+                description: >-
+                  Whether the copies keep the records that the source deletes. Retention keys are
+                  then copied only to new topics.
+                type: boolean
               rate:
                 description: >-
                   Bytes per second that each broker may fetch from the source, such as 50Mi.
