@@ -10,8 +10,10 @@ use crate::retried::{open_transaction, retry};
 
 #[test]
 fn copy_continues_after_the_source_has_deleted_records_during_an_outage() {
-    let mut pair = Pair::following();
+    let mut pair = Pair::start();
     open_transaction(&pair.source, TOPIC);
+    append(&pair.source, PARTITION, 1..4);
+    pair.create(&[]);
     pair.await_copy(PARTITION);
     pair.target.stop(1);
     append(&pair.source, PARTITION, 4..6);

@@ -155,3 +155,31 @@ fn pattern_without_a_group_blocks_the_promotion_until_it_is_accepted() {
     assert_contains(&pair.run("promote", &["--accept-differences"]), "group billing is not copied");
     assert_eq!(topic_config(&pair.target, "mirror.promote.accept.differences"), None);
 }
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn quick_form_compares_10_000_partitions() {
+        let pair = Pair::start();
+        let records = Vec::from_iter((0..500).map(|index| format!(r#"{{"partition":{index},"value":"v"}}"#)));
+        for number in 0..20 {
+            tool(&pair.source, &format!("topic create t{number} --partitions 500"));
+            let mut produce = Command::new(paths::binary("milena"));
+            produce.args([
+                "produce",
+                &format!("t{number}"),
+                "--json",
+                "--keep-partitions",
+                "-b",
+                &pair.source.bootstrap(),
+            ]);
+            java::run(produce, &records.join("\n")).unwrap();
+        }
+        pair.create(&[]);
+        await_differences(&pair, &[]);
+        let started = std::time::Instant::now();
+        assert_contains(&pair.run("verify", &[]), "Topics: 21.");
+        eprintln!("mirror verify of 10,000 partitions: {:.1?}", started.elapsed());
+    }
+}

@@ -99,20 +99,31 @@ pub fn records_match(copied: &RecordBatch, source: &RecordBatch) -> Result<bool,
     Ok(true)
 }
 
+/// A difference between fetched batches. Its text follows the name of the partition.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordDifference {
+    /// A batch cannot be read at this place.
+    #[error("has an invalid batch {0}: {1}")]
+    Invalid(&'static str, BatchError),
+    /// The batches at this offset differ in this way.
+    #[error("{0} at offset {1}")]
+    Unequal(&'static str, Offset),
+}
+
 /// Compares the batches that the copy and the source return for the start of `range`. Returns the offset at which to continue.
 /// That is the start again if one of them has returned no batch.
 ///
 /// # Errors
 /// Returns the first difference.
-pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offset, String> {
+pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offset, RecordDifference> {
     let [copied, source] = fetched.map(|bytes| {
         let whole = batches(bytes).take_while(|it| !matches!(it, Err(BatchError::Truncated { .. })));
         let checked =
             whole.map(|it| it.and_then(|it| it.check_crc().map(|()| (it.header().base_offset, it))));
         checked.collect::<Result<BTreeMap<_, _>, _>>()
     });
-    let copied = copied.map_err(|error| format!("has an invalid batch here: {error}"))?;
-    let source = source.map_err(|error| format!("has an invalid batch at the source: {error}"))?;
+    let copied = copied.map_err(|error| RecordDifference::Invalid("here", error))?;
+    let source = source.map_err(|error| RecordDifference::Invalid("at the source", error))?;
     let ends = [&copied, &source]
         .map(|all| all.values().next_back().map_or(range.start, |it| it.header().next_offset()));
     let end = range.end.min(ends[0]).min(ends[1]);
@@ -124,7 +135,7 @@ pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offse
         let problem = match (copied.get(offset), source.get(offset)) {
             (Some(copied), Some(source)) => match compare(copied.header(), source.header()) {
                 Comparison::Same => continue,
-                Comparison::Compacted if records_match(copied, source).map_err(|it| it.to_string())? => {
+                Comparison::Compacted if records_match(copied, source).unwrap_or(false) => {
                     continue;
                 }
                 _ if range.is_compacted && copied.header().count.min(source.header().count) == 0 => continue,
@@ -134,7 +145,7 @@ pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offse
             (None, Some(only)) if !may_be_missing(only) => "lacks records of the source",
             _ => continue,
         };
-        return Err(format!("{problem} at offset {offset}"));
+        return Err(RecordDifference::Unequal(problem, *offset));
     }
     Ok(end)
 }
@@ -181,7 +192,10 @@ pub(super) mod tests {
                 OffsetRange { start: Offset(0), end: Offset(4), is_compacted, ..OffsetRange::default() };
             let fetched =
                 [copied, vec![&a, &b, &c]].map(|all| all.iter().flat_map(|it| it.bytes().clone()).collect());
-            assert_eq!(compare_fetched(&range, fetched), expected.map(Offset).map_err(str::to_owned));
+            assert_eq!(
+                compare_fetched(&range, fetched).map_err(|it| it.to_string()),
+                expected.map(Offset).map_err(str::to_owned)
+            );
         }
     }
 

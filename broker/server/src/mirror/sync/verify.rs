@@ -9,7 +9,7 @@ use futures::future::{join, join_all, try_join_all};
 use milena_client::{ClientError, Refused};
 use milena_core::metadata::MetadataImage;
 use milena_core::mirror::MirrorSettings;
-use milena_core::mirror::divergence::compare_fetched;
+use milena_core::mirror::divergence::{RecordDifference, compare_fetched};
 use milena_core::mirror::sync::compare::{Comparison, Differences};
 use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, source_topics};
 use milena_core::mirror::verify::{BLOCKER, OffsetRange, PENDING, VerifyMirrorResponse};
@@ -160,7 +160,7 @@ impl<'a> Verifier<'a> {
         topics: &[SourceTopics; 2],
         range: &OffsetRange,
         fetch_bytes: i32,
-    ) -> Result<Result<Offset, String>, MirrorError> {
+    ) -> Result<Result<Offset, RecordDifference>, MirrorError> {
         let sides = self.sides();
         let fetched: [_; 2] = join(
             sides[0].fetch(&topics[0], range, fetch_bytes),
