@@ -55,6 +55,7 @@ pub(crate) struct KafkaMirrorSpec {
     #[serde(default)]
     pub(crate) acls: bool,
     /// Whether the copies keep the records that the source deletes. Retention keys are then copied only to new topics.
+    /// Removing the field changes nothing. A change to false deletes those records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) own_retention: Option<bool>,
     /// Bytes per second that each broker may fetch from the source, such as 50Mi. Unlimited if unset.

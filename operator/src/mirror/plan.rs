@@ -159,27 +159,20 @@ fn plan_existing(
         {
             Plan::new(MirrorState::Promoting, None)
         }
-        MirrorTarget::Promoted => {
-            Plan::new(state, topics(states_to_promote(mirror, observed)?).map(Action::Promote))
-        }
+        MirrorTarget::Promoted => plan_promotion(mirror, observed, topics),
     })
 }
 
 /// The brokers compare the topics that they promote, so only the skipped ones are checked here.
-fn states_to_promote(
-    mirror: &KafkaMirror,
-    observed: &ObservedMirror,
-) -> Result<&'static [TopicState], Rejection> {
-    if let Some(name) = observed
-        .skipped_topics
-        .first()
-        .filter(|_| mirror.spec.accept_differences != Some(true) && !has_ended(observed))
-    {
-        return Err(Rejection::TopicsSkipped(name.to_string()));
+fn plan_promotion(mirror: &KafkaMirror, observed: &ObservedMirror, topics: impl Fn(&[TopicState]) -> Option<Vec<String>>) -> Plan {
+    let is_checked = mirror.spec.accept_differences != Some(true) && !has_ended(observed);
+    if let Some(name) = observed.skipped_topics.first().filter(|_| is_checked) {
+        let action = topics(&[TopicState::Promoting]).map(Action::CancelPromotion);
+        return Plan { action, ..Plan::blocked(mirror, Rejection::TopicsSkipped(name.to_string()).health()) };
     }
     // A running promotion must get a changed `acceptDifferences`.
     let is_new = mirror.status.as_ref().and_then(|it| it.observed_generation) != mirror.metadata.generation;
-    Ok(if is_new { &COPYING } else { &[TopicState::Following] })
+    Plan::new(mirror.state(), topics(if is_new { &COPYING } else { &[TopicState::Following] }).map(Action::Promote))
 }
 
 fn configure(mirror: &KafkaMirror, desired: ValidatedMirror) -> Plan {

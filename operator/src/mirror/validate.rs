@@ -82,10 +82,7 @@ pub(super) fn validate(
         ("groups".to_owned(), spec.groups.trim().to_owned()),
         ("acls".to_owned(), spec.acls.to_string()),
     ]);
-    // Brokers of commit 086d483 reject this key.
-    if spec.own_retention == Some(true) {
-        settings.insert("own.retention".to_owned(), "true".to_owned());
-    }
+    settings.extend(spec.own_retention.map(|it| ("own.retention".to_owned(), it.to_string())));
     if let Some(rate) = &spec.rate {
         // The cast saturates. A rate below one byte becomes 0, which the check below rejects.
         let bytes = quantity::bytes(rate).unwrap_or_default() as i64;

@@ -23,7 +23,7 @@ fn mirror_calls() -> Vec<Call> {
         call(&[alter], CheckLogsRequest { accepted_losses: vec![Default::default()], ..Default::default() }),
         call(&cluster(DESCRIBE), VerifyMirrorRequest::default()),
         call(
-            &[cluster(DESCRIBE), cluster(DESCRIBE_CONFIGS)].concat(),
+            &[cluster(DESCRIBE), [alter_configs]].concat(),
             VerifyMirrorRequest { mode: QUICK, ..Default::default() },
         ),
         call(&cluster(DESCRIBE), DescribeMirrorsRequest::default()),

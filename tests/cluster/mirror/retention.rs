@@ -37,6 +37,7 @@ fn copy_with_its_own_retention_keeps_deleted_records() {
     pair.create(&["--own-retention"]);
     pair.await_copy(PARTITION);
     trim(&pair.source, TOPIC, 3);
+    pair.create(&["--replace"]);
     append(&pair.source, PARTITION, 3..4);
     pair.run("promote", &[]);
     assert_eq!(read(&pair.target, PARTITION).len(), 4);

@@ -113,9 +113,39 @@ fn each_planted_difference_is_listed() {
 }
 
 #[test]
+fn records_that_a_group_would_skip_and_acls_of_future_topics_are_blockers() {
+    let pair = Pair::prepare(Flavor::Milena, 1, AUTHORIZER).launch();
+    create_topic(&pair.source, "tried", &[]);
+    [PARTITION, ("tried", 0)].into_iter().for_each(|it| _ = append(&pair.source, it, 0..3));
+    commit(&pair.source, 1);
+    pair.create(&["--acls", "--own-retention"]);
+    await_differences(&pair, &[]);
+
+    trim(&pair.target, TOPIC, 2);
+    for line in [
+        "topic config tried cleanup.policy=compact",
+        "kafka-consumer-groups --reset-offsets --group billing --topic tried --to-latest --execute",
+        "kafka-acls --add --allow-principal User:eve --operation Read --topic future",
+        "kafka-acls --add --allow-principal User:eve --operation Read --topic pay- --resource-pattern-type prefixed",
+        "kafka-acls --add --deny-principal User:eve --operation All --cluster",
+    ] {
+        tool(&pair.target, line);
+    }
+    await_differences(&pair, &[
+        "blocker orders-0 starts at offset 0 at the source and at 2 here",
+        "blocker group billing has the offset 1 for orders-0 at the source and 1 here, so it would skip",
+        "blocker topic tried has cleanup.policy=delete",
+        "blocker group billing has the offset none for tried-0",
+        "blocker ACL Allow User:eve from * to Read on Topic Literal:future",
+        "blocker ACL Allow User:eve from * to Read on Topic Prefixed:pay-",
+    ]);
+}
+
+#[test]
 fn record_outside_the_samples_is_found_with_all_records() {
     let mut pair = Pair::start();
     [0..25, 25..26, 26..100].into_iter().for_each(|numbers| _ = append(&pair.source, PARTITION, numbers));
+    commit(&pair.source, 0);
     pair.create(&[]);
     await_differences(&pair, &[]);
     assert_contains(&pair.run("verify", &["--all-records"]), "Compared 100 of 100 offsets.");
@@ -138,7 +168,7 @@ fn group_that_is_ahead_blocks_the_promotion_of_every_client() {
     });
     pair.await_row(PARTITION, |row| row.error.as_ref().is_some_and(|it| it.contains("would skip records")));
     pair.assert_read_only();
-    retry("delete the group", async || Ok(pair.target.admin().delete_group(GROUP).await?));
+    tool(&pair.target, &format!("kafka-consumer-groups --delete-offsets --group {GROUP} --topic {TOPIC}"));
     pair.await_row(PARTITION, |row| row.state == "promoted");
     await_committed(&pair.target, 1);
 }
@@ -177,7 +207,7 @@ mod slow {
             java::run(produce, &records.join("\n")).unwrap();
         }
         pair.create(&[]);
-        await_differences(&pair, &[]);
+        retry("see equal clusters", async || java::run(pair.command("verify", &[]), ""));
         let started = std::time::Instant::now();
         assert_contains(&pair.run("verify", &[]), "Topics: 21.");
         eprintln!("mirror verify of 10,000 partitions: {:.1?}", started.elapsed());

@@ -54,7 +54,7 @@ impl Admin {
     }
 
     /// Creates a mirror, or replaces all its settings. The keys have no prefix: `bootstrap.servers`, `sasl.mechanism`.
-    /// A paused mirror stays paused, unless `settings` has `paused=false`.
+    /// A paused mirror stays paused, unless `settings` has `paused=false`. The same holds for `own.retention`.
     pub async fn set_mirror(
         &self,
         name: &str,
@@ -153,6 +153,7 @@ fn replacement(
         stored.filter(|key| key.starts_with(&prefix)).map(|key| (key, ConfigChange::Delete)).collect();
     if !settings.is_empty() {
         changes.remove(&format!("{prefix}paused"));
+        changes.remove(&format!("{prefix}own.retention"));
     }
     changes.extend(
         settings.iter().map(|(key, value)| (format!("{prefix}{key}"), ConfigChange::Set(value.clone()))),

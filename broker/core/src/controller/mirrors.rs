@@ -125,7 +125,7 @@ impl MirrorChange<'_> {
             },
             ResourceType::Broker if self.resource.name.is_empty() => {
                 self.check_mirrors()?;
-                return Ok(self.without_removed_mirrors());
+                return Ok(self.without_old_deletions());
             }
             _ => self.check_none_set("a topic or on all brokers (--entity-default)")?,
         }
@@ -147,9 +147,10 @@ impl MirrorChange<'_> {
         self.after
     }
 
-    fn without_removed_mirrors(self) -> Values {
-        let removed = &mirror::mirror_names(self.before) - &mirror::mirror_names(&self.after);
-        let prefixes = Vec::from_iter(removed.into_iter().map(|name| keys::deleted(name, "")));
+    /// Forgets the deleted topics of each mirror that is deleted or new. A controller of commit 086d483 leaves them behind.
+    fn without_old_deletions(self) -> Values {
+        let changed = &mirror::mirror_names(self.before) ^ &mirror::mirror_names(&self.after);
+        let prefixes = Vec::from_iter(changed.into_iter().map(|name| keys::deleted(name, "")));
         self.after.into_iter().filter(|(key, _)| !prefixes.iter().any(|it| key.starts_with(it))).collect()
     }
 

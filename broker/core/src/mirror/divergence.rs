@@ -23,7 +23,7 @@ pub enum Divergence {
     /// The source topic has this new id.
     #[error("the source topic was recreated: it has the new topic id {0}")]
     Recreated(TopicId),
-    /// The source's log starts above the end of a copy that keeps its records, and that may have missed a tombstone or a marker.
+    /// The source's log starts above the end of a copy that keeps its records, and that may have missed a tombstone.
     #[error(
         "the source deleted records before they were copied: it starts at offset {start}, and the copy ends at {end}"
     )]

@@ -180,3 +180,17 @@ fn rate_and_patterns_are_validated() {
     mirror.spec.topics = "(".to_owned();
     assert_eq!(summary(planned(&mirror, None)), "InvalidMirror");
 }
+
+#[test]
+fn skipped_topic_stops_a_promotion_unless_it_is_accepted() {
+    for (accepts, states, expected) in [
+        (None, "following", "TopicsSkipped"),
+        (None, "promoting", "Promoting CancelPromotion(promoting)"),
+        (Some(true), "following", "Promoting Promote(following)"),
+    ] {
+        let mut mirror = resource("Promoted", "Promoting");
+        mirror.spec.accept_differences = accepts;
+        let observed = ObservedMirror { skipped_topics: vec!["a".into()], ..observed(states) };
+        assert_eq!(summary(planned(&mirror, Some(&observed))), expected);
+    }
+}

@@ -13,7 +13,7 @@
 //! | behind | the high watermark reaches the local end | verifying |
 //! | verifying, copying, behind | OFFSET_OUT_OF_RANGE | listing, which requests the source's log start |
 //! | listing | a start above the fetch offset | verifying, from that start |
-//! | verifying, copying | the batch at that start begins above the end of the copy | copying, or failed: see `missed` |
+//! | verifying, copying | the batch at that start begins above the end of the copy | copying, waiting or failed: see `missed` |
 //! | listing | any other start, so the source is shorter | waiting, or failed if that is confirmed |
 //! | any but failed | another topic id | no leader, or failed if that is confirmed |
 //! | any but failed | an error | waiting |
@@ -300,9 +300,11 @@ impl PartitionCopy {
     fn skip_deleted(&mut self, now: Timestamp, start: Offset, batches: Vec<RecordBatch>) {
         let end = self.tail.end;
         let mut all = abort_markers(self.transactions.producers(), end..start);
-        if self.has_own_retention
-            && (self.tombstone_deadline.applies() || all.len() < self.transactions.producers().len())
-        {
+        if all.len() < self.transactions.producers().len() {
+            let error = format!("the missed offsets below {start} are too few to end the open transactions; delete more records at the source");
+            return self.retry(now, error);
+        }
+        if self.has_own_retention && self.tombstone_deadline.applies() {
             self.stage = Stage::Failed(Divergence::Overtaken { start, end });
             return;
         }

@@ -2,10 +2,9 @@
 //!
 //! Like a follower, the copy continues at the source's log start, and then deletes its own records below that start. The missed
 //! offsets can have had markers, so the copy aborts its open transactions there. One that is still open at the source begins
-//! again with its next batch.
+//! again with its next batch. If the offsets are too few for these markers, the copy waits until the source has deleted more.
 //!
-//! A copy with its own retention keeps the earlier records. It therefore fails if it may have missed a tombstone, or if the
-//! offsets do not suffice for its markers.
+//! A copy with its own retention keeps the earlier records. It therefore fails if it may have missed a tombstone.
 
 use std::ops::Range;
 

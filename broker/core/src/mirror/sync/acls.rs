@@ -185,7 +185,7 @@ fn covers(acl: &AclCreation, name: &ByteString) -> bool {
     is_match(acl.resource_pattern_type, &acl.resource_name, name)
 }
 
-pub(super) fn is_match(pattern_type: i8, pattern: &str, name: &str) -> bool {
+fn is_match(pattern_type: i8, pattern: &str, name: &str) -> bool {
     match pattern_type {
         LITERAL => pattern == ANY || pattern == name,
         _ => name.starts_with(pattern),

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::ops::Range;
 
 use bytestring::ByteString;
 use milena_protocol::messages::MetadataResponse;
@@ -14,7 +15,7 @@ use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 use super::groups::{SourceGroups, unmatched_pattern};
 use super::topics::{self, SourceConfigs};
 use super::{Copies, SourceTopics, acls, copies, shortened, source_topics};
-use crate::acl::{ANY, AclText, Kind, LITERAL};
+use crate::acl::{ANY, AclText, DENY, Kind, LITERAL};
 use crate::config::{Properties, topic};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 use crate::mirror::MirrorSettings;
@@ -65,6 +66,8 @@ pub struct Comparison<'a> {
     settings: &'a MirrorSettings,
     image: &'a MetadataImage,
     compacted: BTreeSet<ByteString>,
+    /// The offsets that the source has below the log start of the copy.
+    deleted_here: BTreeMap<(ByteString, PartitionIndex), Range<i64>>,
 }
 
 /// Committed offsets by group, topic and partition.
@@ -89,6 +92,9 @@ impl<'a> Comparison<'a> {
         }
         let mut copies = copies(image, &settings.name);
         copies.retain(|name, copy| copy.follows() && is_selected(name));
+        if copies.is_empty() {
+            differences.add(PENDING, "no selected topic follows the source, so no topic was compared");
+        }
         copies.retain(|name, copy| {
             for (index, cause) in &copy.mirrored.failures {
                 differences.add(BLOCKER, format!("{name}-{index} has failed: {cause}"));
@@ -117,7 +123,7 @@ impl<'a> Comparison<'a> {
             differences
                 .add(INFO, format!("topic {name} has {there} replica(s) at the source and {here} here"));
         }
-        Self { differences, copies, source, settings, image, compacted: BTreeSet::new() }
+        Self { differences, copies, source, settings, image, compacted: BTreeSet::new(), deleted_here: BTreeMap::new() }
     }
 
     /// Compares the effective topic keys. `node` and `file` give the defaults of this cluster.
@@ -140,6 +146,7 @@ impl<'a> Comparison<'a> {
                     _ if key.display_value(there) == key.display_value(&here) => continue,
                     true if key.parse(there).is_ok() => PENDING,
                     true => BLOCKER,
+                    false if *key == topic::CLEANUP_POLICY && here.contains("compact") && !there.contains("compact") => BLOCKER,
                     false => INFO,
                 };
                 self.differences.add(
@@ -176,10 +183,12 @@ impl<'a> Comparison<'a> {
                         format!("ends at offset {} at the source and at {} here", there.end, here.end),
                     );
                 }
+                if here.start > there.start {
+                    self.deleted_here.insert((name.clone(), index), there.start.0..here.start.0);
+                }
                 if here.start != there.start {
-                    add(
-                        INFO,
-                        format!("starts at offset {} at the source and at {} here", there.start, here.start),
+                    let severity = if self.settings.has_own_retention && here.start > there.start { BLOCKER } else { INFO };
+                    add(severity, format!("starts at offset {} at the source and at {} here", there.start, here.start),
                     );
                 }
                 let (start, end, is_compacted) =
@@ -201,22 +210,27 @@ impl<'a> Comparison<'a> {
         let matched = source.iter().map(|it| it.offsets.len() + it.share_groups.len()).sum();
         if let Some(text) = unmatched_pattern(self.settings, matched) {
             self.differences.add(BLOCKER, text);
+        } else if matched == 0 && !self.settings.groups_pattern().is_empty() {
+            self.differences.add(INFO, "the source has no groups, or hides them because the mirror lacks DESCRIBE on them");
         }
         for group in source.iter().flat_map(|it| it.excluded.iter().chain(&it.share_groups)) {
             self.differences.add(INFO, format!("group {group} is not copied"));
         }
         let here = self.committed(here.iter(), "here");
         let there = self.committed(source.iter().flat_map(|it| &it.offsets), "at the source");
-        let readers = BTreeSet::from_iter(there.keys().map(|(group, topic, _)| (group, topic)));
+        let existing = BTreeSet::from_iter(source.iter().flat_map(|it| &it.offsets).map(|it| &it.group_id));
         for key @ (group, topic, index) in BTreeSet::from_iter(here.keys().chain(there.keys())) {
             let (here, there) = (here.get(key), there.get(key));
             let end = ends.get(&(topic.clone(), *index)).and_then(|it| it.as_ref().ok());
             let (severity, advice) = match (here, there) {
+                (_, Some(there)) if self.deleted_here.get(&(topic.clone(), *index)).is_some_and(|it| it.contains(there)) => {
+                    (BLOCKER, ", so it would skip records that only the source still has")
+                }
                 _ if here == there => continue,
-                // The mirror deletes no offsets, so those that have expired at the source stay here.
-                _ if !readers.contains(&(group, topic)) => (INFO, ""),
+                // The mirror deletes no groups, so those that have expired at the source stay here.
+                _ if !existing.contains(group) => (INFO, ""),
                 _ if here > there => {
-                    (BLOCKER, ", so it would skip records; delete the group here to copy it again")
+                    (BLOCKER, ", so it would skip records; run kafka-consumer-groups --delete-offsets here for this topic")
                 }
                 (Some(here), _) if end == Some(&Offset(*here)) => (INFO, ", which is the end of the log"),
                 _ => (PENDING, ""),
@@ -260,7 +274,7 @@ impl<'a> Comparison<'a> {
         offsets
     }
 
-    /// Compares the ACLs of the selected topics, of the copied groups and of transactional ids.
+    /// Compares the ACLs that the mirror copies, except those that name another existing topic.
     pub fn acls(&mut self, resources: &[DescribeAclsResource]) {
         let mut there = BTreeMap::new();
         for resource in resources {
@@ -280,7 +294,7 @@ impl<'a> Comparison<'a> {
             }
         }
         // The brokers and administrators of this cluster need ACLs that the source does not have.
-        let of_cluster = self.image.acl_records().filter(|it| it.resource_type == Kind::Cluster as i8);
+        let of_cluster = self.image.acl_records().filter(|it| it.resource_type == Kind::Cluster as i8 && it.permission_type != DENY);
         let nodes = BTreeSet::from_iter(
             of_cluster.filter(|it| NODE_OPERATIONS.contains(&it.operation)).map(|it| &it.principal),
         );
@@ -312,8 +326,8 @@ impl<'a> Comparison<'a> {
     fn is_compared(&self, AclText { kind, pattern, name, .. }: AclText<'_>) -> bool {
         let is_one_name = pattern == LITERAL && name != ANY;
         match kind {
-            acls::TOPIC if is_one_name => self.copies.contains_key(name),
-            acls::TOPIC => self.copies.keys().any(|topic| acls::is_match(pattern, name, topic)),
+            acls::TOPIC if is_one_name && self.image.topic(name).is_some() => self.copies.contains_key(name),
+            acls::TOPIC => !is_one_name || self.settings.includes_topic(name),
             acls::GROUP => !is_one_name || self.settings.includes_group(name),
             _ => kind == acls::TRANSACTIONAL_ID,
         }

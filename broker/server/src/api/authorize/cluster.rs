@@ -108,7 +108,7 @@ impl Guard for DescribeMirrorsRequest {
 impl Guard for VerifyMirrorRequest {
     fn guard(&mut self, access: &Access) -> GuardOutcome<VerifyMirrorResponse> {
         match access.authorize_cluster(Operation::Describe)
-            && (self.mode == GROUPS || access.authorize_cluster(Operation::DescribeConfigs))
+            && (self.mode == GROUPS || access.authorize_cluster(Operation::AlterConfigs))
         {
             true => GuardOutcome::Proceed(None),
             false => GuardOutcome::Rejected(whole_request!(@response [error_message] VerifyMirrorRequest)),

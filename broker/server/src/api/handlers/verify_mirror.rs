@@ -1,6 +1,7 @@
 //! VerifyMirror (key 20004, version 0): compares a mirror's topics with their source. Apache Kafka does not have this API.
 //!
 //! - The broker that receives the request reads both clusters, and keeps no state between requests.
+//! - A comparison reads the source with the credentials of the mirror, so it needs the permission to change mirrors.
 //! - Only the sync broker knows the copied groups. The others return none.
 
 use std::collections::BTreeSet;
@@ -45,10 +46,10 @@ async fn compare(
     broker: &Arc<Broker>,
     request: VerifyMirrorRequest,
 ) -> Result<VerifyMirrorResponse, IoError> {
-    let _permit = broker.mirrors.comparisons.acquire().await?;
     let (context, settings) =
         (broker.mirror_context(), MirrorSettings::parse(&request.name, &cluster_values(&broker.image()))?);
     let verifier = Verifier::connect(&context, &settings, settings.bootstrap_servers.clone()).await?;
+    let _permit = broker.mirrors.comparisons.acquire().await?;
     if request.mode == RECORDS {
         return Ok(verifier.records(request.ranges).await);
     }

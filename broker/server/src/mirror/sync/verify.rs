@@ -12,7 +12,7 @@ use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::divergence::{RecordDifference, compare_fetched};
 use milena_core::mirror::sync::compare::{Comparison, Differences};
 use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, source_topics};
-use milena_core::mirror::verify::{BLOCKER, OffsetRange, PENDING, VerifyMirrorResponse};
+use milena_core::mirror::verify::{BLOCKER, INFO, OffsetRange, PENDING, VerifyMirrorResponse};
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use milena_protocol::messages::{ListGroupsRequest, MetadataResponse, OffsetFetchRequest};
 use milena_protocol::{ErrorCode, Offset};
@@ -73,7 +73,11 @@ impl<'a> Verifier<'a> {
         let here = [here.offsets(&topics[0], EARLIEST).await, here.offsets(&topics[0], LATEST).await];
         let there = [there.offsets(&topics[1], EARLIEST).await, there.offsets(&topics[1], LATEST).await];
         let ranges = comparison.offsets(&here, &there);
-        self.compare_ranges(&topics, samples(&ranges), FETCH_BYTES[0], &mut comparison.differences).await;
+        let samples = samples(&ranges);
+        let (count, differences) = (samples.len(), &mut comparison.differences);
+        if let unread @ 1.. = self.compare_ranges(&topics, samples, FETCH_BYTES[0], differences).await.len() {
+            differences.add(INFO, format!("the sample has {} of {count} planned reads", count - unread));
+        }
         if self.settings.acls {
             match self.source.acls().await {
                 Err(ClientError::Refused(it)) if it.code == ErrorCode::SecurityDisabled => {}
@@ -141,7 +145,7 @@ impl<'a> Verifier<'a> {
                     Ok(Ok(start)) => {
                         active.extend((start < range.end).then_some(OffsetRange { start, ..range }))
                     }
-                    Ok(Err(difference)) => differences.add(BLOCKER, format!("{partition} {difference}")),
+                    Ok(Err(difference)) => differences.add(BLOCKER, format!("{partition} {difference}; its later records are not compared")),
                     Err(error) => {
                         differences.add(
                             PENDING,

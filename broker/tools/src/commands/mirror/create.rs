@@ -35,13 +35,13 @@ pub(in crate::commands) struct Arguments {
     /// Also copy ACLs
     #[arg(long)]
     acls: bool,
-    /// Keep the records that the source deletes. Retention keys are copied only when a topic is created
-    #[arg(long)]
-    own_retention: bool,
+    /// Keep the records that the source deletes. It stays on until --own-retention=false, which deletes those records
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    own_retention: Option<bool>,
     /// Bytes per second that each broker may fetch [default: unlimited]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
     rate: Option<i64>,
-    /// If the mirror exists, replace all its settings. Omitted options return to their defaults
+    /// If the mirror exists, replace all its settings. Omitted options return to their defaults, except --own-retention
     #[arg(long)]
     replace: bool,
 }
@@ -55,7 +55,7 @@ impl Arguments {
             (TOPICS.name, self.topics.clone()),
             (GROUPS.name, self.groups.clone()),
             (ACLS.name, self.acls.then(|| "true".to_owned())),
-            (OWN_RETENTION.name, self.own_retention.then(|| "true".to_owned())),
+            (OWN_RETENTION.name, self.own_retention.map(|it| it.to_string())),
             (RATE_BYTES.name, self.rate.map(|rate| rate.to_string())),
         ];
         settings.extend(options.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));

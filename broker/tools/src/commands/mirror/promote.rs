@@ -34,11 +34,12 @@ pub(super) async fn promote(
     accepts_differences: bool,
 ) -> Result<(), Failure> {
     let mirror = select(cluster, name, pattern).await?;
+    let topics = following(&mirror);
+    let has_blocker = !topics.is_empty() && print_differences(cluster, name, &topics).await;
     if !accepts_differences {
         check_not_skipped(&mirror, pattern, "The promotion was not started")?;
     }
-    let topics = following(&mirror);
-    if !topics.is_empty() && print_differences(cluster, name, &topics).await && !accepts_differences {
+    if has_blocker && !accepts_differences {
         let message = "The promotion was not started. Remove the blockers, or add --accept-differences.";
         return Err(Failure::Failed(message.to_owned()));
     }

@@ -52,9 +52,14 @@ pub(super) async fn administrate(mirror: Rc<Mirror>, source: String) {
 
 /// Requests a promotion or a failover of each topic. A topic that has diverged can only fail over.
 async fn stop_following(mirror: &Mirror, admin: &Admin) {
+    let described = timeout(READ_TIMEOUT, admin.describe_mirrors(None)).await.into_iter().flatten().flatten();
+    // The idle source deletes no further records.
+    let is_stuck = |error: &str| error.contains("too few to end the open transactions");
+    let mut stuck = Vec::from_iter(described.flat_map(|it| it.topics));
+    stuck.retain(|topic| topic.partitions.iter().any(|it| it.error.as_deref().is_some_and(is_stuck)));
     for (name, copy) in mirror.copies().into_iter().filter(|(_, copy)| copy.follows()) {
         let has_diverged = !copy.mirrored.failures.is_empty() || mirror.source_of(&copy).is_none();
-        if has_diverged || mirror.goal.get() == Goal::FailOver {
+        if has_diverged || stuck.iter().any(|it| it.name == name) || mirror.goal.get() == Goal::FailOver {
             mirror.failovers.borrow_mut().insert(name.to_string());
             admin.fail_over_topics(&[&*name]).await.ok();
         } else if copy.is(TopicState::Following) {

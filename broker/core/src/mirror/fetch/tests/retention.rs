@@ -48,6 +48,19 @@ fn transaction_whose_marker_was_missed_does_not_stay_open() {
 }
 
 #[test]
+fn copy_waits_until_the_missed_offsets_can_end_all_its_transactions() {
+    let mut world = World::copied(&[]);
+    [data(0, 6, 0), data(1, 7, 0)].into_iter().for_each(|batch| world.pairs[0].source.push(batch));
+    world.assert_catches_up(0);
+    [commit(2, 0), batch(3, "a")].into_iter().for_each(|batch| world.pairs[0].source.push(batch));
+    world.pairs[0].source.start = 3;
+    world.run(10_000);
+    world.assert_error(0, "too few to end the open transactions");
+    world.pairs[0].source.start = 4;
+    world.assert_catches_up(0);
+}
+
+#[test]
 fn copy_with_its_own_retention_keeps_its_records_and_misses_no_tombstone() {
     for (is_compacted, start, end) in [(false, 1, 3), (false, 2, 3), (true, 1, 3), (true, 2, 1)] {
         let mut world = with_own_retention(log(&["a"]), is_compacted.then_some(i64::MAX));

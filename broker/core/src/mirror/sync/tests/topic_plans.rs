@@ -92,6 +92,16 @@ fn copy_of_a_tiered_topic_is_tiered_if_this_cluster_can() {
 }
 
 #[test]
+fn local_retention_falls_with_the_retention_of_the_source() {
+    let mut fixture = Fixture::new(&[("a", "following")]);
+    fixture.configure("a", "local.retention.ms", "9");
+    for (retention, falls) in [("-1", false), ("9", false), ("8", true)] {
+        let changes = values(&plan(&mut fixture, &[("retention.ms", retention, OWN)]).alter);
+        assert_eq!(changes.contains(&"a local.retention.ms=-2".to_owned()), falls);
+    }
+}
+
+#[test]
 fn own_retention_is_copied_only_to_a_new_topic() {
     let mut fixture = Fixture::new(&[("a", "following")]);
     fixture.configure("", "mirror.m.own.retention", "true");
