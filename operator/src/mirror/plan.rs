@@ -164,7 +164,11 @@ fn plan_existing(
 }
 
 /// The brokers compare the topics that they promote, so only the skipped ones are checked here.
-fn plan_promotion(mirror: &KafkaMirror, observed: &ObservedMirror, topics: impl Fn(&[TopicState]) -> Option<Vec<String>>) -> Plan {
+fn plan_promotion(
+    mirror: &KafkaMirror,
+    observed: &ObservedMirror,
+    topics: impl Fn(&[TopicState]) -> Option<Vec<String>>,
+) -> Plan {
     let is_checked = mirror.spec.accept_differences != Some(true) && !has_ended(observed);
     if let Some(name) = observed.skipped_topics.first().filter(|_| is_checked) {
         let action = topics(&[TopicState::Promoting]).map(Action::CancelPromotion);
@@ -172,7 +176,10 @@ fn plan_promotion(mirror: &KafkaMirror, observed: &ObservedMirror, topics: impl 
     }
     // A running promotion must get a changed `acceptDifferences`.
     let is_new = mirror.status.as_ref().and_then(|it| it.observed_generation) != mirror.metadata.generation;
-    Plan::new(mirror.state(), topics(if is_new { &COPYING } else { &[TopicState::Following] }).map(Action::Promote))
+    Plan::new(
+        mirror.state(),
+        topics(if is_new { &COPYING } else { &[TopicState::Following] }).map(Action::Promote),
+    )
 }
 
 fn configure(mirror: &KafkaMirror, desired: ValidatedMirror) -> Plan {

@@ -131,14 +131,17 @@ fn records_that_a_group_would_skip_and_acls_of_future_topics_are_blockers() {
     ] {
         tool(&pair.target, line);
     }
-    await_differences(&pair, &[
-        "blocker orders-0 starts at offset 0 at the source and at 2 here",
-        "blocker group billing has the offset 1 for orders-0 at the source and 1 here, so it would skip",
-        "blocker topic tried has cleanup.policy=delete",
-        "blocker group billing has the offset none for tried-0",
-        "blocker ACL Allow User:eve from * to Read on Topic Literal:future",
-        "blocker ACL Allow User:eve from * to Read on Topic Prefixed:pay-",
-    ]);
+    await_differences(
+        &pair,
+        &[
+            "blocker orders-0 starts at offset 0 at the source and at 2 here",
+            "blocker group billing has the offset 1 for orders-0 at the source and 1 here, so it would skip",
+            "blocker topic tried has cleanup.policy=delete",
+            "blocker group billing has the offset none for tried-0",
+            "blocker ACL Allow User:eve from * to Read on Topic Literal:future",
+            "blocker ACL Allow User:eve from * to Read on Topic Prefixed:pay-",
+        ],
+    );
 }
 
 #[test]

@@ -1,13 +1,14 @@
 //! Compares the configuration that a node would start with to the one that it reports while it runs.
 //!
 //! Every key with an effect is compared. Both sides read the same dynamic values from the metadata log, so such a value differs
-//! only if Milena ignores it. DescribeConfigs hides passwords and the keys of plug-ins, so only their presence is compared.
+//! only if Milena ignores it. DescribeConfigs hides passwords and the keys of plug-ins, so for these the node's command line
+//! and their presence are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::messages::describe_configs::DescribeConfigsResourceResult as Described;
 
-use super::keys::{broker_key, value_from};
+use super::keys::{ESSENTIAL_OWN_KEYS, broker_key, value_from};
 use super::{Code, Report, Target};
 use crate::config::broker::{self, log, quorum, server, tier};
 use crate::config::effect::{self, Effect};
@@ -23,8 +24,8 @@ pub struct NextStart {
     pub names: BTreeSet<String>,
     /// The variable or option of each key whose value is not the one in the file.
     pub origins: BTreeMap<String, String>,
-    /// The keys of the file that an environment variable gives another value.
-    pub replaced: BTreeSet<String>,
+    /// The keys whose value changes, each with its current origin. This assumes that the node has read the file as it is now.
+    pub replaced: BTreeMap<String, String>,
     /// The values that contain text from a config provider.
     pub provided: Vec<String>,
 }
@@ -43,12 +44,22 @@ impl Report {
         let per_listener = Vec::from_iter(next.properties.listener_values());
         let mut values: BTreeMap<&str, &str> = next.properties.iter().collect();
         values.extend(per_listener.iter().map(|(name, value)| (&**name, *value)));
-        let names =
-            reported.keys().chain(values.keys()).copied().chain(next.names.iter().map(String::as_str));
+        let names = reported
+            .keys()
+            .chain(values.keys())
+            .copied()
+            .chain(next.names.iter().chain(next.replaced.keys()).map(String::as_str));
         let mut hidden = Vec::new();
         for name in BTreeSet::from_iter(names).into_iter().filter(|name| is_compared(name)) {
             let (key, config) = (broker_key(name), reported.get(name).copied());
             let is_invalid = key.is_some() && next.names.contains(name) && !values.contains_key(name);
+            if is_invalid && self.target == Target::Kafka {
+                self.add(
+                    Code::ConfigDifference,
+                    format!("node {node}: {name}"),
+                    "The new value is invalid. Correct it.",
+                );
+            }
             if is_invalid || is_shadowed(name, &next.properties, &reported) {
                 continue;
             }
@@ -59,15 +70,14 @@ impl Report {
             let remedy = match visible {
                 Some(key) if normalized(key, old.value) == normalized(key, new.value) => continue,
                 Some(_) => next.remedy(name, old, new),
+                None if next.replaced.contains_key(name) => next.remedy_for_replaced(name),
                 // Milena does not report the keys of the authorizer.
-                None if key.is_none() && running == Target::Milena
-                    || old.is_set && new.is_set && !next.replaced.contains(name) =>
-                {
+                None if key.is_none() && running == Target::Milena || old.is_set && new.is_set => {
                     hidden.push(name);
                     continue;
                 }
                 None if !old.is_set && !new.is_set => continue,
-                None => next.remedy_for_hidden(name, old, new),
+                None => next.remedy_for_hidden(name, old.is_set),
             };
             let is_harmless = tier::is_own_key(name)
                 || config.is_some_and(is_dynamic)
@@ -80,6 +90,15 @@ impl Report {
             self.add(Code::HiddenValue, format!("node {node}: {}", hidden.join(", ")), remedy);
         }
         if self.target == Target::Milena {
+            for name in
+                ESSENTIAL_OWN_KEYS.iter().filter(|it| running == Target::Kafka && next.names.contains(**it))
+            {
+                self.add(
+                    Code::ConfigDifference,
+                    format!("node {node}: {name}"),
+                    next.remedy_for_hidden(name, false),
+                );
+            }
             self.check_dynamic_values(node, &next.properties, configs);
         }
     }
@@ -119,19 +138,21 @@ impl NextStart {
         )
     }
 
-    fn remedy_for_hidden(&self, name: &str, old: Side<'_>, new: Side<'_>) -> String {
-        let origin = self.origins.get(name).map_or("key from the file", String::as_str);
-        match (old.is_set, new.is_set) {
-            (true, true) => format!(
-                "The {origin} replaces the value in the file, and the node hides its value. Remove one of them."
-            ),
-            (true, false) => format!(
+    fn remedy_for_replaced(&self, name: &str) -> String {
+        let (old, new) = (&self.replaced[name], self.origins.get(name).map_or("file", String::as_str));
+        format!(
+            "The node has a hidden value from {old}, and the {new} does not. Put that value in the file: {name}=VALUE"
+        )
+    }
+
+    fn remedy_for_hidden(&self, name: &str, is_set_now: bool) -> String {
+        if is_set_now {
+            return format!(
                 "The node runs with this key, and would start without it. Put its hidden value in the file: {name}=VALUE"
-            ),
-            (false, _) => {
-                format!("The node runs without this key, and would start with it. Remove the {origin}.")
-            }
+            );
         }
+        let origin = self.origins.get(name).map_or("key from the file", String::as_str);
+        format!("The node runs without this key, and would start with it. Remove the {origin}.")
     }
 }
 

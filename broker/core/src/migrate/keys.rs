@@ -13,7 +13,8 @@ use crate::mirror;
 use crate::remote::is_state_key;
 
 /// Keys of Milena that clients depend on.
-const ESSENTIAL_OWN_KEYS: [&str; 3] = ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
+pub(super) const ESSENTIAL_OWN_KEYS: [&str; 3] =
+    ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
 /// Keys of Milena that a running cluster does not need.
 const OPTIONAL_OWN_KEYS: [&str; 7] = [
     "cluster.id",
@@ -120,7 +121,10 @@ impl Report {
                 remedy,
             );
         }
-        let has_providers = value_of(configs, "config.providers").is_some_and(|value| !value.is_empty());
+        let has_providers = configs.iter().any(|it| {
+            it.name == "config.providers"
+                && (it.is_sensitive || it.value.as_ref().is_some_and(|it| !it.is_empty()))
+        });
         for config in configs {
             let name: &str = &config.name;
             if has_providers

@@ -13,6 +13,7 @@ use milena_storage::{FsDisk, MetaProperties};
 
 use super::{Config, dialer, directories, node_id, providers, source};
 
+mod process;
 mod segments;
 
 /// The JAAS parser continues this message with an option name, which can be a part of a password with wrong quotes.
@@ -59,15 +60,20 @@ impl Config {
         report: &mut Report,
     ) -> anyhow::Result<Option<CheckedNode>> {
         let entries = source::read_properties_file(file)?;
+        let (to_milena, environment) = (report.target() == Target::Milena, Vec::from_iter(environment));
         // Kafka's start script passes the Java options, and converts no variable to a key.
-        let to_milena = report.target() == Target::Milena;
-        let environment = environment.filter(|(name, _)| to_milena || name == super::java_options::APPLIED);
-        let merged = source::read(Some(file), overrides, environment)?;
-        let next = next_start(&merged, &entries, overrides);
+        let read = |overrides: &[String], is_milena: bool| {
+            let used =
+                environment.iter().filter(|(name, _)| is_milena || name == super::java_options::APPLIED);
+            source::read(Some(file), overrides, used.cloned())
+        };
+        let merged = read(overrides, to_milena)?;
         let (node, owner) = (node_id(&merged.properties).ok(), file.display().to_string());
         let mut dirs = directories::parse_log_dirs(&merged.properties).unwrap_or_default();
         let metadata_dir =
             (!dirs.is_empty()).then(|| directories::parse_metadata_dir(&merged.properties, &dirs));
+        let running = read(&process::overrides(dirs.iter().chain(&metadata_dir)), !to_milena)?;
+        let next = next_start(&merged, &entries, &running);
         let (config, mut errors) = load(merged);
         if to_milena {
             segments::check(&dirs, segments::WALKED_BYTES_MAX, report);
@@ -106,7 +112,7 @@ impl Config {
 fn next_start(
     merged: &source::MergedSettings,
     file: &BTreeMap<String, String>,
-    overrides: &[String],
+    running: &source::MergedSettings,
 ) -> NextStart {
     let (properties, provided) = (merged.properties.clone(), merged.provided.clone());
     let mut next = NextStart { properties, provided, ..NextStart::default() };
@@ -114,10 +120,17 @@ fn next_start(
         next.names.insert(name.clone());
         if file.get(name).map(|it| it.trim()) != Some(value.trim()) {
             next.origins.insert(name.clone(), origin.clone());
-            let is_override = overrides.iter().any(|it| it.split('=').next().map(str::trim) == Some(name));
-            next.replaced.extend((file.contains_key(name) && !is_override).then(|| name.clone()));
         }
     }
+    let is_kept = |old: &source::Entry| {
+        merged.entries.iter().any(|it| it.name == old.name && it.value.trim() == old.value.trim())
+    };
+    next.replaced = running
+        .entries
+        .iter()
+        .filter(|it| !is_kept(it))
+        .map(|it| (it.name.clone(), it.origin.clone()))
+        .collect();
     next
 }
 

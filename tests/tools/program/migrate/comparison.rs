@@ -88,20 +88,27 @@ fn overrides_of_apache_kafka_block_until_the_next_start_has_them() {
     let corrected = check(&cluster, 1, &found.lines(), "--override super.users=User:ANONYMOUS");
     assert!(corrected.blockers().is_empty() && corrected.differences().is_empty(), "{corrected:#?}");
     corrected.assert_has("hidden-value", "super.users");
+    let other = check(&cluster, 1, &(found.lines() + "super.users=User:hunter2\ntopic.names=a\n"), "");
+    assert_eq!(other.differences(), ["super.users", "topic.names"].into());
 }
 
 #[test]
 fn variable_counts_only_for_milena() {
     let (shell, cluster) = (Shell::new(), TestCluster::start(1, &[("ssl.key.password", "a")]).unwrap());
     let file = cluster.node(1).dir().join("server.properties");
-    for (target, code) in [("milena", 1), ("kafka", 0)] {
+    for target in ["milena", "kafka"] {
         let line =
             format!("migrate check -b {} --to {target} --config {}", cluster.bootstrap(), file.display());
         let variables = [("KAFKA_LOG_RETENTION_MS", "5"), ("KAFKA_SSL_KEY_PASSWORD", "hunter2")];
         let output = shell.command(&line).envs(variables).output().unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{printed}");
-        assert!(variables.iter().all(|(name, _)| printed.contains(name) == (code == 1)), "{printed}");
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        // Kafka would lose the hidden value, which the running node may have from the variable.
+        assert_eq!(
+            variables.map(|(name, _)| printed.contains(name)),
+            [target == "milena", true],
+            "{printed}"
+        );
         assert!(!printed.contains("hunter2"), "{printed}");
     }
 }
@@ -113,6 +120,8 @@ fn controller_is_compared_and_a_stopped_node_blocks() {
     add_overrides(&mut cluster, 1, &["delete.topic.enable=false"]);
     cluster.start_all().unwrap();
     assert_eq!(check(&cluster, 1, "", "").lines(), "delete.topic.enable=false\n");
+    check(&cluster, 2, "log.retention.hours=abc\n", "--to kafka")
+        .assert_has("config-difference", "log.retention.hours");
     cluster.stop(3);
     assert!(check(&cluster, 3, "", "").blockers().contains("not-compared"));
 }

@@ -301,7 +301,9 @@ impl PartitionCopy {
         let end = self.tail.end;
         let mut all = abort_markers(self.transactions.producers(), end..start);
         if all.len() < self.transactions.producers().len() {
-            let error = format!("the missed offsets below {start} are too few to end the open transactions; delete more records at the source");
+            let error = format!(
+                "the missed offsets below {start} are too few to end the open transactions; delete more records at the source"
+            );
             return self.retry(now, error);
         }
         if self.has_own_retention && self.tombstone_deadline.applies() {

@@ -123,7 +123,15 @@ impl<'a> Comparison<'a> {
             differences
                 .add(INFO, format!("topic {name} has {there} replica(s) at the source and {here} here"));
         }
-        Self { differences, copies, source, settings, image, compacted: BTreeSet::new(), deleted_here: BTreeMap::new() }
+        Self {
+            differences,
+            copies,
+            source,
+            settings,
+            image,
+            compacted: BTreeSet::new(),
+            deleted_here: BTreeMap::new(),
+        }
     }
 
     /// Compares the effective topic keys. `node` and `file` give the defaults of this cluster.
@@ -146,7 +154,13 @@ impl<'a> Comparison<'a> {
                     _ if key.display_value(there) == key.display_value(&here) => continue,
                     true if key.parse(there).is_ok() => PENDING,
                     true => BLOCKER,
-                    false if *key == topic::CLEANUP_POLICY && here.contains("compact") && !there.contains("compact") => BLOCKER,
+                    false
+                        if *key == topic::CLEANUP_POLICY
+                            && here.contains("compact")
+                            && !there.contains("compact") =>
+                    {
+                        BLOCKER
+                    }
                     false => INFO,
                 };
                 self.differences.add(
@@ -187,8 +201,14 @@ impl<'a> Comparison<'a> {
                     self.deleted_here.insert((name.clone(), index), there.start.0..here.start.0);
                 }
                 if here.start != there.start {
-                    let severity = if self.settings.has_own_retention && here.start > there.start { BLOCKER } else { INFO };
-                    add(severity, format!("starts at offset {} at the source and at {} here", there.start, here.start),
+                    let severity = if self.settings.has_own_retention && here.start > there.start {
+                        BLOCKER
+                    } else {
+                        INFO
+                    };
+                    add(
+                        severity,
+                        format!("starts at offset {} at the source and at {} here", there.start, here.start),
                     );
                 }
                 let (start, end, is_compacted) =
@@ -211,7 +231,10 @@ impl<'a> Comparison<'a> {
         if let Some(text) = unmatched_pattern(self.settings, matched) {
             self.differences.add(BLOCKER, text);
         } else if matched == 0 && !self.settings.groups_pattern().is_empty() {
-            self.differences.add(INFO, "the source has no groups, or hides them because the mirror lacks DESCRIBE on them");
+            self.differences.add(
+                INFO,
+                "the source has no groups, or hides them because the mirror lacks DESCRIBE on them",
+            );
         }
         for group in source.iter().flat_map(|it| it.excluded.iter().chain(&it.share_groups)) {
             self.differences.add(INFO, format!("group {group} is not copied"));
@@ -223,15 +246,21 @@ impl<'a> Comparison<'a> {
             let (here, there) = (here.get(key), there.get(key));
             let end = ends.get(&(topic.clone(), *index)).and_then(|it| it.as_ref().ok());
             let (severity, advice) = match (here, there) {
-                (_, Some(there)) if self.deleted_here.get(&(topic.clone(), *index)).is_some_and(|it| it.contains(there)) => {
+                (_, Some(there))
+                    if self
+                        .deleted_here
+                        .get(&(topic.clone(), *index))
+                        .is_some_and(|it| it.contains(there)) =>
+                {
                     (BLOCKER, ", so it would skip records that only the source still has")
                 }
                 _ if here == there => continue,
                 // The mirror deletes no groups, so those that have expired at the source stay here.
                 _ if !existing.contains(group) => (INFO, ""),
-                _ if here > there => {
-                    (BLOCKER, ", so it would skip records; run kafka-consumer-groups --delete-offsets here for this topic")
-                }
+                _ if here > there => (
+                    BLOCKER,
+                    ", so it would skip records; run kafka-consumer-groups --delete-offsets here for this topic",
+                ),
                 (Some(here), _) if end == Some(&Offset(*here)) => (INFO, ", which is the end of the log"),
                 _ => (PENDING, ""),
             };
@@ -294,7 +323,10 @@ impl<'a> Comparison<'a> {
             }
         }
         // The brokers and administrators of this cluster need ACLs that the source does not have.
-        let of_cluster = self.image.acl_records().filter(|it| it.resource_type == Kind::Cluster as i8 && it.permission_type != DENY);
+        let of_cluster = self
+            .image
+            .acl_records()
+            .filter(|it| it.resource_type == Kind::Cluster as i8 && it.permission_type != DENY);
         let nodes = BTreeSet::from_iter(
             of_cluster.filter(|it| NODE_OPERATIONS.contains(&it.operation)).map(|it| &it.principal),
         );

@@ -248,7 +248,9 @@ fn changed_keys(
     {
         return Err("it has no valid cleanup.policy");
     }
-    for (total, on_disk) in [("retention.bytes", "local.retention.bytes"), ("retention.ms", "local.retention.ms")] {
+    for (total, on_disk) in
+        [("retention.bytes", "local.retention.bytes"), ("retention.ms", "local.retention.ms")]
+    {
         // The controller rejects a local retention above the total one. -2 makes them equal.
         let limit = desired.get(total).and_then(|it| it.parse::<i64>().ok()).filter(|it| *it >= 0);
         let own = local.get(on_disk).and_then(|it| it.trim().parse::<i64>().ok());

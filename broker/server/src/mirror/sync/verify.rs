@@ -145,7 +145,10 @@ impl<'a> Verifier<'a> {
                     Ok(Ok(start)) => {
                         active.extend((start < range.end).then_some(OffsetRange { start, ..range }))
                     }
-                    Ok(Err(difference)) => differences.add(BLOCKER, format!("{partition} {difference}; its later records are not compared")),
+                    Ok(Err(difference)) => differences.add(
+                        BLOCKER,
+                        format!("{partition} {difference}; its later records are not compared"),
+                    ),
                     Err(error) => {
                         differences.add(
                             PENDING,
