@@ -92,7 +92,8 @@ spec:
               ownRetention:
                 description: >-
                   Whether the copies keep the records that the source deletes. Retention keys are
-                  then copied only to new topics.
+                  then copied only to new topics. Removing the field changes nothing. A change to
+                  false deletes those records.
                 type: boolean
               rate:
                 description: >-
