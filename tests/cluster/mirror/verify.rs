@@ -121,9 +121,10 @@ fn records_that_a_group_would_skip_and_acls_of_future_topics_are_blockers() {
     pair.create(&["--acls", "--own-retention"]);
     await_differences(&pair, &[]);
 
-    trim(&pair.target, TOPIC, 2);
+    trim(&pair.source, TOPIC, 2);
+    trim(&pair.target, TOPIC, 3);
     for line in [
-        "topic config tried cleanup.policy=compact",
+        "topic config tried cleanup.policy=compact retention.bytes=77777",
         "kafka-consumer-groups --reset-offsets --group billing --topic tried --to-latest --execute",
         "kafka-acls --add --allow-principal User:eve --operation Read --topic future",
         "kafka-acls --add --allow-principal User:eve --operation Read --topic pay- --resource-pattern-type prefixed",
@@ -134,7 +135,8 @@ fn records_that_a_group_would_skip_and_acls_of_future_topics_are_blockers() {
     await_differences(
         &pair,
         &[
-            "blocker orders-0 starts at offset 0 at the source and at 2 here",
+            "blocker topic tried has retention.bytes=-1",
+            "info orders-0 starts at offset 2 at the source and at 3 here",
             "blocker group billing has the offset 1 for orders-0 at the source and 1 here, so it would skip",
             "blocker topic tried has cleanup.policy=delete",
             "blocker group billing has the offset none for tried-0",

@@ -26,6 +26,8 @@ pub struct NextStart {
     pub origins: BTreeMap<String, String>,
     /// The keys whose value changes, each with its current origin. This assumes that the node has read the file as it is now.
     pub replaced: BTreeMap<String, String>,
+    /// True if the options and variables of the running node are unknown.
+    pub is_process_hidden: bool,
     /// The values that contain text from a config provider.
     pub provided: Vec<String>,
 }
@@ -85,10 +87,7 @@ impl Report {
             let code = if is_harmless { Code::MinorDifference } else { Code::ConfigDifference };
             self.add(code, format!("node {node}: {name}"), remedy);
         }
-        if !hidden.is_empty() {
-            let remedy = "The node hides these values. Make sure that it started with the values that are configured now.";
-            self.add(Code::HiddenValue, format!("node {node}: {}", hidden.join(", ")), remedy);
-        }
+        self.add_hidden(node, &hidden, next.is_process_hidden);
         if self.target == Target::Milena {
             for name in
                 ESSENTIAL_OWN_KEYS.iter().filter(|it| running == Target::Kafka && next.names.contains(**it))
@@ -100,6 +99,26 @@ impl Report {
                 );
             }
             self.check_dynamic_values(node, &next.properties, configs);
+        }
+    }
+
+    fn add_hidden(&mut self, node: i32, names: &[&str], is_process_hidden: bool) {
+        let (code, remedy) = match is_process_hidden {
+            true => (
+                Code::NotCompared,
+                "Run the check as the node's user and in its container, so that it can read the node's options.",
+            ),
+            false => (
+                Code::HiddenValue,
+                "Make sure that they have not changed in the file since the node's start.",
+            ),
+        };
+        if !names.is_empty() {
+            self.add(
+                code,
+                format!("node {node}: {}", names.join(", ")),
+                format!("The node hides these values. {remedy}"),
+            );
         }
     }
 
@@ -139,10 +158,9 @@ impl NextStart {
     }
 
     fn remedy_for_replaced(&self, name: &str) -> String {
-        let (old, new) = (&self.replaced[name], self.origins.get(name).map_or("file", String::as_str));
-        format!(
-            "The node has a hidden value from {old}, and the {new} does not. Put that value in the file: {name}=VALUE"
-        )
+        let change = self.origins.get(name).map(|origin| format!("Remove or correct the {origin}."));
+        let change = change.unwrap_or_else(|| format!("Put that value in the file: {name}=VALUE"));
+        format!("The node would lose its hidden value from {}. {change}", self.replaced[name])
     }
 
     fn remedy_for_hidden(&self, name: &str, is_set_now: bool) -> String {

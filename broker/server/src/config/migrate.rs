@@ -60,20 +60,22 @@ impl Config {
         report: &mut Report,
     ) -> anyhow::Result<Option<CheckedNode>> {
         let entries = source::read_properties_file(file)?;
-        let (to_milena, environment) = (report.target() == Target::Milena, Vec::from_iter(environment));
+        let to_milena = report.target() == Target::Milena;
         // Kafka's start script passes the Java options, and converts no variable to a key.
-        let read = |overrides: &[String], is_milena: bool| {
+        let read = |overrides: &[String], environment: &[(String, String)], is_milena: bool| {
             let used =
                 environment.iter().filter(|(name, _)| is_milena || name == super::java_options::APPLIED);
             source::read(Some(file), overrides, used.cloned())
         };
-        let merged = read(overrides, to_milena)?;
+        let merged = read(overrides, &Vec::from_iter(environment), to_milena)?;
         let (node, owner) = (node_id(&merged.properties).ok(), file.display().to_string());
         let mut dirs = directories::parse_log_dirs(&merged.properties).unwrap_or_default();
         let metadata_dir =
             (!dirs.is_empty()).then(|| directories::parse_metadata_dir(&merged.properties, &dirs));
-        let running = read(&process::overrides(dirs.iter().chain(&metadata_dir)), !to_milena)?;
-        let next = next_start(&merged, &entries, &running);
+        let started = process::find(dirs.iter().chain(&metadata_dir));
+        let (is_process_hidden, started) = (started.is_none(), started.unwrap_or_default());
+        let running = read(&started.overrides, &started.environment, !to_milena)?;
+        let next = NextStart { is_process_hidden, ..next_start(&merged, &entries, &running) };
         let (config, mut errors) = load(merged);
         if to_milena {
             segments::check(&dirs, segments::WALKED_BYTES_MAX, report);

@@ -96,21 +96,26 @@ fn overrides_of_apache_kafka_block_until_the_next_start_has_them() {
 fn variable_counts_only_for_milena() {
     let (shell, cluster) = (Shell::new(), TestCluster::start(1, &[("ssl.key.password", "a")]).unwrap());
     let file = cluster.node(1).dir().join("server.properties");
-    for target in ["milena", "kafka"] {
+    for (target, code) in [("milena", 1), ("kafka", 0)] {
         let line =
             format!("migrate check -b {} --to {target} --config {}", cluster.bootstrap(), file.display());
         let variables = [("KAFKA_LOG_RETENTION_MS", "5"), ("KAFKA_SSL_KEY_PASSWORD", "hunter2")];
         let output = shell.command(&line).envs(variables).output().unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{printed}");
-        // Kafka would lose the hidden value, which the running node may have from the variable.
-        assert_eq!(
-            variables.map(|(name, _)| printed.contains(name)),
-            [target == "milena", true],
-            "{printed}"
-        );
+        assert_eq!(output.status.code(), Some(code), "{printed}");
+        assert_eq!(variables.map(|(name, _)| printed.contains(name)), [code == 1; 2], "{printed}");
         assert!(!printed.contains("hunter2"), "{printed}");
     }
+}
+
+#[test]
+fn hidden_value_is_compared_with_the_process_of_the_node() {
+    let mut cluster =
+        TestCluster::prepare(&[(Role::Combined, Flavor::Milena)], &[("super.users", "User:a")]).unwrap();
+    cluster.launch_with(1, &[("KAFKA_SUPER_USERS", "User:hunter2")]).unwrap();
+    cluster.await_all();
+    check(&cluster, 1, "", "--to kafka").assert_has("config-difference", "super.users");
+    check(&cluster, 1, "log.dirs=unlocked\n", "--to kafka").assert_has("not-compared", "super.users");
 }
 
 #[test]

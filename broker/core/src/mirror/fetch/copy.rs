@@ -300,9 +300,10 @@ impl PartitionCopy {
     fn skip_deleted(&mut self, now: Timestamp, start: Offset, batches: Vec<RecordBatch>) {
         let end = self.tail.end;
         let mut all = abort_markers(self.transactions.producers(), end..start);
-        if all.len() < self.transactions.producers().len() {
+        let needed = end + i64::try_from(self.transactions.producers().len()).unwrap_or_default();
+        if start < needed {
             let error = format!(
-                "the missed offsets below {start} are too few to end the open transactions; delete more records at the source"
+                "the missed offsets are too few to end the open transactions; the copy waits until the source starts at offset {needed}"
             );
             return self.retry(now, error);
         }

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::ops::Range;
 
 use bytestring::ByteString;
 use milena_protocol::messages::MetadataResponse;
@@ -16,7 +15,7 @@ use super::groups::{SourceGroups, unmatched_pattern};
 use super::topics::{self, SourceConfigs};
 use super::{Copies, SourceTopics, acls, copies, shortened, source_topics};
 use crate::acl::{ANY, AclText, DENY, Kind, LITERAL};
-use crate::config::{Properties, topic};
+use crate::config::{Properties, list, topic};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 use crate::mirror::MirrorSettings;
 use crate::mirror::promotion::SourceEnds;
@@ -66,8 +65,8 @@ pub struct Comparison<'a> {
     settings: &'a MirrorSettings,
     image: &'a MetadataImage,
     compacted: BTreeSet<ByteString>,
-    /// The offsets that the source has below the log start of the copy.
-    deleted_here: BTreeMap<(ByteString, PartitionIndex), Range<i64>>,
+    /// The log starts that are above the source's.
+    later_starts: BTreeMap<(ByteString, PartitionIndex), i64>,
 }
 
 /// Committed offsets by group, topic and partition.
@@ -130,7 +129,7 @@ impl<'a> Comparison<'a> {
             settings,
             image,
             compacted: BTreeSet::new(),
-            deleted_here: BTreeMap::new(),
+            later_starts: BTreeMap::new(),
         }
     }
 
@@ -154,13 +153,7 @@ impl<'a> Comparison<'a> {
                     _ if key.display_value(there) == key.display_value(&here) => continue,
                     true if key.parse(there).is_ok() => PENDING,
                     true => BLOCKER,
-                    false
-                        if *key == topic::CLEANUP_POLICY
-                            && here.contains("compact")
-                            && !there.contains("compact") =>
-                    {
-                        BLOCKER
-                    }
+                    false if keeps_less(key.name, &here, there) => BLOCKER,
                     false => INFO,
                 };
                 self.differences.add(
@@ -198,16 +191,11 @@ impl<'a> Comparison<'a> {
                     );
                 }
                 if here.start > there.start {
-                    self.deleted_here.insert((name.clone(), index), there.start.0..here.start.0);
+                    self.later_starts.insert((name.clone(), index), here.start.0);
                 }
                 if here.start != there.start {
-                    let severity = if self.settings.has_own_retention && here.start > there.start {
-                        BLOCKER
-                    } else {
-                        INFO
-                    };
                     add(
-                        severity,
+                        INFO,
                         format!("starts at offset {} at the source and at {} here", there.start, here.start),
                     );
                 }
@@ -247,10 +235,7 @@ impl<'a> Comparison<'a> {
             let end = ends.get(&(topic.clone(), *index)).and_then(|it| it.as_ref().ok());
             let (severity, advice) = match (here, there) {
                 (_, Some(there))
-                    if self
-                        .deleted_here
-                        .get(&(topic.clone(), *index))
-                        .is_some_and(|it| it.contains(there)) =>
+                    if self.later_starts.get(&(topic.clone(), *index)).is_some_and(|start| there < start) =>
                 {
                     (BLOCKER, ", so it would skip records that only the source still has")
                 }
@@ -363,5 +348,15 @@ impl<'a> Comparison<'a> {
             acls::GROUP => !is_one_name || self.settings.includes_group(name),
             _ => kind == acls::TRANSACTIONAL_ID,
         }
+    }
+}
+
+/// Returns true if a key of a copy with its own retention removes records that the source keeps.
+fn keeps_less(key: &str, here: &str, there: &str) -> bool {
+    // A negative value is no limit.
+    let limit = |text: &str| text.trim().parse().unwrap_or(u64::MAX);
+    match key {
+        "cleanup.policy" => list(here).any(|policy| !there.contains(policy)),
+        _ => topics::RETENTION_KEYS.contains(&key) && limit(here) < limit(there),
     }
 }
