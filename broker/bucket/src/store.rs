@@ -186,10 +186,18 @@ impl Store {
 impl Bucket for Store {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> Reply<()> {
         let (client, path) = (self.client.clone(), self.path(key));
-        self.transfer(&self.uploads, |kib| async move {
+        let put = self.transfer(&self.uploads, |kib| async move {
             let body = PutPayload::from_iter(parts);
             kib.store(body.content_length() as u64 >> 10, Ordering::Relaxed);
             client.put(&path?, body).await.map(drop).map_err(classify)
+        });
+        let Some((top, _)) = key.split_once('/').filter(|_| self.provider == Provider::Directory) else {
+            return put;
+        };
+        let hide = self.run_blocking(REQUEST_TIMEOUT, top, directory::hide);
+        Box::pin(async move {
+            hide.await?;
+            put.await
         })
     }
 

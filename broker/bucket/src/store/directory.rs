@@ -1,7 +1,8 @@
-//! Listings and deletion for `file://` URLs. All functions block.
+//! Listings, deletion and permissions for `file://` URLs. All functions block.
 //!
 //! `object_store` cannot list these, because it omits a file whose `stat` fails. An I/O error would look like a missing object.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::{fs, io};
 
@@ -33,6 +34,16 @@ pub(super) fn list_prefixes(root: &Path) -> io::Result<Vec<String>> {
         names.extend(metadata.is_dir().then_some(name));
     }
     Ok(names)
+}
+
+/// Hides a timeline's directory from other users, because its metadata has passwords. The first object, which creates it, has none.
+pub(super) fn hide(directory: &Path) -> io::Result<()> {
+    let mode = if_exists(fs::metadata(directory))?.map_or(0, |it| it.permissions().mode());
+    if mode & 0o007 != 0 {
+        // This fails if another user or the mount options decide on the mode, which must not stop the backup.
+        fs::set_permissions(directory, fs::Permissions::from_mode(mode & !0o007)).ok();
+    }
+    Ok(())
 }
 
 /// Deletes a file, and up to `parents` directories above it that are then empty.

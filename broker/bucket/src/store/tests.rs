@@ -70,6 +70,18 @@ async fn directory_keeps_the_contract() {
 }
 
 #[tokio::test]
+async fn other_users_cannot_enter_a_timeline() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let root = tempfile::tempdir().unwrap();
+    let (store, timeline) = (open_directory(root.path()), root.path().join("1"));
+    store.put("1/start", Vec::new()).await.unwrap();
+    fs::set_permissions(&timeline, fs::Permissions::from_mode(0o2775)).unwrap();
+    store.put("1/metadata/2/3", Vec::new()).await.unwrap();
+    assert_eq!(timeline.metadata().unwrap().permissions().mode() & 0o7777, 0o2770);
+}
+
+#[tokio::test]
 async fn listing_skips_unfinished_uploads_and_fails_for_an_unreadable_entry() {
     let root = tempfile::tempdir().unwrap();
     let store = open_directory(root.path());
