@@ -24,10 +24,10 @@ pub struct NextStart {
     pub names: BTreeSet<String>,
     /// The variable or option of each key whose value is not the one in the file.
     pub origins: BTreeMap<String, String>,
-    /// The keys whose value changes, each with its current origin. This assumes that the node has read the file as it is now.
+    /// The keys whose value changes, each with its current origin. This assumes that the node has read its file as it is now.
     pub replaced: BTreeMap<String, String>,
-    /// True if the options and variables of the running node are unknown.
-    pub is_process_hidden: bool,
+    /// The keys that the running node has set. `None` if its process cannot be read.
+    pub running_names: Option<BTreeSet<String>>,
     /// The values that contain text from a config provider.
     pub provided: Vec<String>,
 }
@@ -51,6 +51,8 @@ impl Report {
             .chain(values.keys())
             .copied()
             .chain(next.names.iter().chain(next.replaced.keys()).map(String::as_str));
+        let has_authorizer = values.get("authorizer.class.name").is_some_and(|it| !it.is_empty());
+        let names = names.chain((has_authorizer && next.running_names.is_none()).then_some("super.users"));
         let mut hidden = Vec::new();
         for name in BTreeSet::from_iter(names).into_iter().filter(|name| is_compared(name)) {
             let (key, config) = (broker_key(name), reported.get(name).copied());
@@ -74,7 +76,9 @@ impl Report {
                 Some(_) => next.remedy(name, old, new),
                 None if next.replaced.contains_key(name) => next.remedy_for_replaced(name),
                 // Milena does not report the keys of the authorizer.
-                None if key.is_none() && running == Target::Milena || old.is_set && new.is_set => {
+                None if key.is_none() && running == Target::Milena && next.may_run_with(name)
+                    || old.is_set && new.is_set =>
+                {
                     hidden.push(name);
                     continue;
                 }
@@ -87,7 +91,7 @@ impl Report {
             let code = if is_harmless { Code::MinorDifference } else { Code::ConfigDifference };
             self.add(code, format!("node {node}: {name}"), remedy);
         }
-        self.add_hidden(node, &hidden, next.is_process_hidden);
+        self.add_hidden(node, &hidden, next.running_names.is_none());
         if self.target == Target::Milena {
             for name in
                 ESSENTIAL_OWN_KEYS.iter().filter(|it| running == Target::Kafka && next.names.contains(**it))
@@ -106,7 +110,7 @@ impl Report {
         let (code, remedy) = match is_process_hidden {
             true => (
                 Code::NotCompared,
-                "Run the check as the node's user and in its container, so that it can read the node's options.",
+                "Run the check as the node's user or as root, and in its container, so that it can read the node's options and file.",
             ),
             false => (
                 Code::HiddenValue,
@@ -135,6 +139,10 @@ impl Report {
 }
 
 impl NextStart {
+    fn may_run_with(&self, name: &str) -> bool {
+        self.running_names.as_ref().is_none_or(|names| names.contains(name))
+    }
+
     fn remedy(&self, name: &str, old: Side<'_>, new: Side<'_>) -> String {
         let quoted = |value: Option<&str>| match value {
             Some(value) if self.provided.iter().any(|it| it == value) => {
@@ -159,7 +167,9 @@ impl NextStart {
 
     fn remedy_for_replaced(&self, name: &str) -> String {
         let change = self.origins.get(name).map(|origin| format!("Remove or correct the {origin}."));
-        let change = change.unwrap_or_else(|| format!("Put that value in the file: {name}=VALUE"));
+        let change = change.unwrap_or_else(|| {
+            format!("Keep the variables that it refers to, or put it in the file: {name}=VALUE")
+        });
         format!("The node would lose its hidden value from {}. {change}", self.replaced[name])
     }
 

@@ -11,10 +11,12 @@ use milena_core::migrate::{Code, NextStart, Report, Setting, Target};
 use milena_protocol::NodeId;
 use milena_storage::{FsDisk, MetaProperties};
 
-use super::{Config, dialer, directories, node_id, providers, source};
+use super::{Config, dialer, directories, java_options, node_id, providers, source};
 
 mod process;
 mod segments;
+
+use process::Start;
 
 /// The JAAS parser continues this message with an option name, which can be a part of a password with wrong quotes.
 const JAAS_OPTION_ERROR: &str = "Value not specified for key";
@@ -61,21 +63,30 @@ impl Config {
     ) -> anyhow::Result<Option<CheckedNode>> {
         let entries = source::read_properties_file(file)?;
         let to_milena = report.target() == Target::Milena;
-        // Kafka's start script passes the Java options, and converts no variable to a key.
-        let read = |overrides: &[String], environment: &[(String, String)], is_milena: bool| {
-            let used =
-                environment.iter().filter(|(name, _)| is_milena || name == super::java_options::APPLIED);
-            source::read(Some(file), overrides, used.cloned())
+        let start = Start {
+            is_milena: to_milena,
+            file: Some(file.to_owned()),
+            overrides: overrides.to_vec(),
+            environment: environment.collect(),
         };
-        let merged = read(overrides, &Vec::from_iter(environment), to_milena)?;
+        let merged = start.read()?;
         let (node, owner) = (node_id(&merged.properties).ok(), file.display().to_string());
         let mut dirs = directories::parse_log_dirs(&merged.properties).unwrap_or_default();
         let metadata_dir =
             (!dirs.is_empty()).then(|| directories::parse_metadata_dir(&merged.properties, &dirs));
-        let started = process::find(dirs.iter().chain(&metadata_dir));
-        let (is_process_hidden, started) = (started.is_none(), started.unwrap_or_default());
-        let running = read(&started.overrides, &started.environment, !to_milena)?;
-        let next = NextStart { is_process_hidden, ..next_start(&merged, &entries, &running) };
+        let mut next = next_start(&merged, &entries);
+        if let Some(process) = Start::find(dirs.iter().chain(&metadata_dir))
+            && let Ok(running) = process.read()
+        {
+            let is_kept = |old: &source::Entry| {
+                merged.entries.iter().any(|it| it.name == old.name && it.value.trim() == old.value.trim())
+                    && process.variables_in(&old.value) == start.variables_in(&old.value)
+            };
+            let replaced = running.entries.iter().filter(|it| !is_kept(it));
+            next.replaced = replaced.map(|it| (it.name.clone(), it.origin.clone())).collect();
+            next.running_names = Some(running.entries.iter().map(|it| it.name.clone()).collect());
+            check_process(&process, &running, &start, report);
+        }
         let (config, mut errors) = load(merged);
         if to_milena {
             segments::check(&dirs, segments::WALKED_BYTES_MAX, report);
@@ -111,11 +122,38 @@ impl Config {
     }
 }
 
-fn next_start(
-    merged: &source::MergedSettings,
-    file: &BTreeMap<String, String>,
-    running: &source::MergedSettings,
-) -> NextStart {
+/// Reports the settings of the running process that DescribeConfigs does not list, and that the next start would drop.
+fn check_process(process: &Start, running: &source::MergedSettings, next: &Start, report: &mut Report) {
+    const OWNER: &str = "running process";
+    for property in ["java.security.auth.login.config", "javax.net.ssl.trustStore"] {
+        let remedy = match process.java_option(property) {
+            option if option == next.java_option(property) => continue,
+            Some(option) => format!("Put {option} in KAFKA_OPTS."),
+            None => "The node runs without this option. Remove it from KAFKA_OPTS.".to_owned(),
+        };
+        report.add(Code::ConfigDifference, format!("{OWNER}: {property}"), remedy);
+    }
+    if next.is_milena {
+        for error in java_options::errors(java_options::APPLIED, process.java_options(), &running.properties)
+        {
+            report.add(Code::ConfigKey, OWNER, format!("{error}. Then restart Kafka."));
+        }
+        return;
+    }
+    let is_in_file = |it: &source::Entry| {
+        process.file.as_ref().is_some_and(|file| it.origin.starts_with(&*file.to_string_lossy()))
+    };
+    for entry in
+        running.entries.iter().filter(|it| source::OTHER_KEYS.contains(&&*it.name) && !is_in_file(it))
+    {
+        report.check_setting(
+            OWNER,
+            Setting { name: &entry.name, value: Some(&entry.value), source: Source::StaticBroker },
+        );
+    }
+}
+
+fn next_start(merged: &source::MergedSettings, file: &BTreeMap<String, String>) -> NextStart {
     let (properties, provided) = (merged.properties.clone(), merged.provided.clone());
     let mut next = NextStart { properties, provided, ..NextStart::default() };
     for source::Entry { name, value, origin } in &merged.entries {
@@ -124,15 +162,6 @@ fn next_start(
             next.origins.insert(name.clone(), origin.clone());
         }
     }
-    let is_kept = |old: &source::Entry| {
-        merged.entries.iter().any(|it| it.name == old.name && it.value.trim() == old.value.trim())
-    };
-    next.replaced = running
-        .entries
-        .iter()
-        .filter(|it| !is_kept(it))
-        .map(|it| (it.name.clone(), it.origin.clone()))
-        .collect();
     next
 }
 
@@ -155,7 +184,7 @@ fn check_identity(dir: &Path, cluster_id: Option<&str>, node: Option<NodeId>, re
     let Some(stored) = report.observed(&subject, MetaProperties::read(&FsDisk, dir)) else { return };
     let Some(stored) = stored else {
         let remedy = "It has no meta.properties. Run the check on the node's machine, in the node's working directory.";
-        return report.add(Code::NotChecked, subject, remedy);
+        return report.add(Code::NotCompared, subject, remedy);
     };
     if cluster_id.is_some_and(|id| id != stored.cluster_id) || node.is_some_and(|id| id != stored.node_id) {
         let owner = format!("node {} of cluster {}", stored.node_id, stored.cluster_id);

@@ -119,6 +119,36 @@ fn hidden_value_is_compared_with_the_process_of_the_node() {
 }
 
 #[test]
+fn file_and_variables_of_the_process_are_the_running_side() {
+    let provider = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+    let keys = [
+        AUTHORIZER,
+        ("config.providers", "env"),
+        ("config.providers.env.class", provider),
+        ("ssl.key.password", "${env:PATH}"),
+        ("ssl.keystore.password", "a"),
+    ];
+    let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena)], &keys).unwrap();
+    let variables = [
+        ("KAFKA_SUPER_USERS", "User:ANONYMOUS"),
+        ("KAFKA_TOPIC_NAMES", ".*"),
+        ("KAFKA_OPTS", "-Djavax.net.ssl.trustStore=NONE"),
+        ("PATH", "/bin:/usr/bin:/other"),
+    ];
+    cluster.launch_with(1, &variables).unwrap();
+    cluster.await_all();
+    let added = "allow.everyone.if.no.acl.found";
+    assert_eq!(
+        check(&cluster, 1, &format!("ssl.keystore.password=hunter2\n{added}=true\n"), "").differences(),
+        [added, "javax.net.ssl.trustStore", "ssl.key.password", "ssl.keystore.password", "super.users"]
+            .into()
+    );
+    check(&cluster, 1, "", "--to kafka").assert_has("milena-only", "topic.names");
+    let unseen = check(&cluster, 1, "log.dirs=unlocked\n", "--to kafka");
+    ["super.users", "directory"].iter().for_each(|it| unseen.assert_has("not-compared", it));
+}
+
+#[test]
 fn controller_is_compared_and_a_stopped_node_blocks() {
     let nodes = [Role::Controller, Role::Broker, Role::Broker].map(|role| (role, Flavor::Milena));
     let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
