@@ -94,7 +94,8 @@ const REACHED: [&str; 74] = [
     "crashes during a restore",
 ];
 /// Events that about one seed in a hundred reaches, each with options that shorten its search.
-const RARE: [(&str, &[&str]); 5] = [
+const RARE: [(&str, &[&str]); 6] = [
+    ("checks of copies that keep deleted records", &["--only", "mirror,delete-records,kills"]),
     ("snapshots of disks", &["--from", "123", "--without", "mirror,old-metadata,tiering,backup"]),
     ("disks not mounted", &["--from", "15", "--only", "kills"]),
     ("disks that came back as they were", &["--from", "57", "--only", "kills"]),

@@ -34,7 +34,7 @@ mod transactions;
 use budget::Budget;
 use copy::{PartitionCopy, Stage};
 use link::Link;
-pub use missed::is_local_marker;
+pub use missed::{abort_markers, is_local_marker};
 use routes::Routes;
 pub use transactions::OpenTransactions;
 

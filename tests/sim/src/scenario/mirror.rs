@@ -6,7 +6,8 @@
 //! | invariant | checked |
 //! |---|---|
 //! | a copy is a prefix of its source, followed by the abort markers of a failover | each read, and at the end |
-//! | a partition fails only if its source was deleted | continuously |
+//! | a partition fails only if its source was deleted, or if it has its own retention, is compacted and missed offsets | continuously |
+//! | with its own retention, a copy ignores DeleteRecords at the source | continuously |
 //! | a group offset is never above the end of the copy | each read, and at the end |
 //! | VerifyMirror finds no blocker | before the last promotion |
 //! | a promoted copy has all records and group offsets | at the end |

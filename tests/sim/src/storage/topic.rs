@@ -39,6 +39,11 @@ pub(super) struct Location {
 }
 
 impl Topic {
+    /// Returns true if retention can delete records.
+    pub(crate) fn has_limit(&self) -> bool {
+        self.deletes && self.retention_ms.or(self.retention_bytes).is_some()
+    }
+
     /// Returns the topics of a run: one without compaction, and a compacted one if that feature is enabled.
     pub(crate) fn all(features: Features, random: &mut Random) -> Vec<Self> {
         let mut topics = vec![Self::new(false, features, random)];

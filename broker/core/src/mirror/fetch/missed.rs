@@ -32,7 +32,7 @@ impl MissedOffsets {
 }
 
 /// Returns as many markers as fit into `offsets`. They have no timestamp, and their coordinator epoch fences no coordinator.
-pub(super) fn abort_markers(
+pub fn abort_markers(
     producers: impl Iterator<Item = (ProducerId, ProducerEpoch)>,
     offsets: Range<Offset>,
 ) -> Vec<RecordBatch> {

@@ -12,7 +12,7 @@ use milena_sim_runtime::Random;
 use tokio::time::{sleep, timeout};
 
 use super::state::{Goal, Mirror, NAME, Offsets};
-use super::verify::check_failures;
+use super::verify::{check_failures, check_own_retention};
 use crate::clients::Client;
 use crate::counters::count;
 use crate::features::Feature;
@@ -27,8 +27,11 @@ const PROMOTE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn administrate(mirror: Rc<Mirror>, source: String) {
     let (admin, mut random) = (mirror.client.admin("mirror-admin"), Random::new(mirror.client.seed ^ 0xad));
     let topics = mirror.topics();
-    let settings =
-        BTreeMap::from([("bootstrap.servers".to_owned(), source), ("topics".to_owned(), topics.join("|"))]);
+    let settings = BTreeMap::from([
+        ("bootstrap.servers".to_owned(), source),
+        ("topics".to_owned(), topics.join("|")),
+        ("own.retention".to_owned(), mirror.has_own_retention.to_string()),
+    ]);
     // The first sync should find the storage topics, which the source is creating now.
     sleep(PAUSE).await;
     while admin.set_mirror(NAME, &settings).await.is_err() {
@@ -37,6 +40,7 @@ pub(super) async fn administrate(mirror: Rc<Mirror>, source: String) {
     loop {
         sleep(PAUSE).await;
         check_failures(&mirror);
+        check_own_retention(&mirror);
         if mirror.goal.get() != Goal::Follow {
             stop_following(&mirror, &admin).await;
         } else if let Some(&topic) = random.pick(&topics[1..]) {
@@ -54,7 +58,9 @@ pub(super) async fn administrate(mirror: Rc<Mirror>, source: String) {
 async fn stop_following(mirror: &Mirror, admin: &Admin) {
     let described = timeout(READ_TIMEOUT, admin.describe_mirrors(None)).await.into_iter().flatten().flatten();
     // The idle source deletes no further records.
-    let is_stuck = |error: &str| error.contains("too few to end the open transactions");
+    let is_stuck = |error: &str| {
+        error.contains("too few to end the open transactions") || mirror.is_undone_deletion(error)
+    };
     let mut stuck = Vec::from_iter(described.flat_map(|it| it.topics));
     stuck.retain(|topic| topic.partitions.iter().any(|it| it.error.as_deref().is_some_and(is_stuck)));
     for (name, copy) in mirror.copies().into_iter().filter(|(_, copy)| copy.follows()) {
@@ -102,7 +108,9 @@ async fn verify(mirror: &Mirror, topics: impl Iterator<Item = &str>) {
         let Ok(connection) = admin.connection().await else { return };
         let Ok(response) = connection.send(&request).await else { return };
         for difference in response.differences.iter().filter(|it| it.severity == BLOCKER) {
-            mirror.violated(format!("verify reports a blocker: {}", difference.text));
+            if !mirror.is_expected_failure(&difference.text) && !mirror.is_undone_deletion(&difference.text) {
+                mirror.violated(format!("verify reports a blocker: {}", difference.text));
+            }
         }
         count(
             "mirrored partitions compared",

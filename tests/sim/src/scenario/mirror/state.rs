@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use milena_core::mirror::TopicState;
 use milena_core::mirror::sync::{Copies, TopicCopy, copies};
-use milena_protocol::{NodeId, PartitionIndex, TopicId};
+use milena_protocol::{NodeId, Offset, PartitionIndex, TopicId};
 
 use crate::checks::Checks;
 use crate::clients::Client;
@@ -32,6 +32,9 @@ pub(super) struct Mirror {
     pub(super) source: Rc<RefCell<Checks>>,
     pub(super) target: Rc<RefCell<Checks>>,
     pub(super) goal: Cell<Goal>,
+    pub(super) has_own_retention: bool,
+    /// The log start of each copy when it was first seen with records.
+    pub(super) first_starts: RefCell<BTreeMap<TopicId, Offset>>,
     /// The topics for which a failover was requested.
     pub(super) failovers: RefCell<BTreeSet<String>>,
     /// The source's ends, and its group offsets, for the topics that still followed when the last promotion was requested.
@@ -43,6 +46,8 @@ pub(super) struct Mirror {
 impl Mirror {
     pub(super) fn new(client: Client, workload: Workload, source: Rc<RefCell<Checks>>) -> Self {
         Self {
+            has_own_retention: client.seed.is_multiple_of(3),
+            first_starts: RefCell::default(),
             client,
             workload,
             source,
@@ -56,6 +61,26 @@ impl Mirror {
 
     pub(super) fn violated(&self, message: String) {
         self.client.history.violated(message);
+    }
+
+    /// Returns true if `text` names the failure of a copy that keeps its records although it may have missed their tombstones.
+    pub(super) fn is_expected_failure(&self, text: &str) -> bool {
+        self.has_own_retention
+            && text.contains("the source deleted records before they were copied")
+            && self.workload.topics.iter().any(|it| text.contains(&format!("{}-0", it.name)) && it.compacts)
+    }
+
+    /// Returns true if `text` names a copy that has followed a log start which the source's next leader does not have.
+    pub(super) fn is_undone_deletion(&self, text: &str) -> bool {
+        let start =
+            |checks: &RefCell<Checks>, id: TopicId| checks.borrow().extent(id, PartitionIndex(0)).log_start;
+        self.copies().iter().any(|(name, copy)| {
+            text.contains(&format!("{name}-0 has deleted records that the source keeps"))
+                && copy
+                    .mirrored
+                    .source_id
+                    .is_some_and(|id| start(&self.source, id) >= start(&self.target, copy.id))
+        })
     }
 
     /// Returns the names of the topics to copy, beginning with the main topic.

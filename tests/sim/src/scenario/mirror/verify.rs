@@ -47,7 +47,33 @@ pub(super) fn check_failures(mirror: &Mirror) {
             mirror.violated(format!("{name} does not store the id of its source"));
         }
         for (index, cause) in copy.mirrored.failures.iter().filter(|_| mirror.source_of(&copy).is_some()) {
-            mirror.violated(format!("{name}-{index} has failed without a divergence: {cause}"));
+            let text = format!("{name}-{index} has failed without a divergence: {cause}");
+            if !mirror.is_expected_failure(&text) {
+                mirror.violated(text);
+            }
+        }
+    }
+}
+
+/// Checks that a copy with its own retention keeps its log start if its topic has no retention limit.
+pub(super) fn check_own_retention(mirror: &Mirror) {
+    for topic in mirror.workload.topics.iter().filter(|it| mirror.has_own_retention && !it.has_limit()) {
+        let Some(copy) = mirror.copy(&topic.name) else { continue };
+        let (here, mut starts) =
+            (mirror.target.borrow().extent(copy.id, PartitionIndex(0)), mirror.first_starts.borrow_mut());
+        if here.high_watermark > here.log_start {
+            starts.entry(copy.id).or_insert(here.log_start);
+        }
+        let (Some(&first), Some(source_id)) = (starts.get(&copy.id), copy.mirrored.source_id) else {
+            continue;
+        };
+        if here.log_start > first {
+            mirror.violated(format!(
+                "{}: the log start has moved from {first} to {}",
+                topic.name, here.log_start
+            ));
+        } else if mirror.source.borrow().extent(source_id, PartitionIndex(0)).log_start > first {
+            count("checks of copies that keep deleted records", 1);
         }
     }
 }

@@ -429,6 +429,7 @@ fn leader_for(operation: &Operation) -> Option<NodeId> {
         | Operation::Upload
         | Operation::Journal(_)
         | Operation::DeleteRecords(_)
+        | Operation::Miss { .. }
         | Operation::Promote { .. } => Some(THIS),
         Operation::Fetch { .. } | Operation::Truncate(_) => Some(OTHER),
         _ => None,

@@ -50,6 +50,11 @@ pub(super) struct Step {
 pub(super) enum Operation {
     /// The replica leads and appends the batches one by one. Before a promotion, it copies them from the source.
     Produce(Vec<NewBatch>),
+    /// The replica leads, and its source has deleted `count` offsets more than the markers of the open transactions need.
+    Miss {
+        count: i64,
+        has_own_retention: bool,
+    },
     /// The replica leads, and the topic fails over. If `is_delayed`, the replica then follows, and learns of the promotion only
     /// when it leads again.
     Promote {
@@ -218,15 +223,17 @@ pub(super) fn damaged_case(length: Range<usize>) -> impl Strategy<Value = Case> 
 }
 
 pub(super) fn mirrored_case(length: Range<usize>, is_disturbed: bool) -> impl Strategy<Value = Case> {
-    let promotion =
-        (any::<proptest::sample::Index>(), any::<bool>(), proptest::option::weighted(0.25, disturbance()));
+    let promotion = any::<bool>().prop_map(|is_delayed| Operation::Promote { is_delayed });
+    let miss = (0..4_i64, any::<bool>())
+        .prop_map(|(count, has_own_retention)| Operation::Miss { count, has_own_retention });
+    let place = || (any::<proptest::sample::Index>(), proptest::option::weighted(0.25, disturbance()));
+    let added = (vec((promotion, place()), 1..3), vec((miss, place()), 0..3));
     let gap = prop_oneof![3 => 0..4_i64, 1 => Just(3_i64 << 30)];
-    (case(length, is_disturbed), gap, vec(promotion, 1..3)).prop_map(move |(mut case, gap, promotions)| {
+    (case(length, is_disturbed), gap, added).prop_map(move |(mut case, gap, (promotions, misses))| {
         // The cleaner sizes its table by the range of offsets, so large gaps would make the test slow.
         case.topic.mirror_gap = Some(if case.topic.compact { gap.min(100) } else { gap });
-        for (position, is_delayed, disturbance) in promotions {
-            let (operation, disturbance) =
-                (Operation::Promote { is_delayed }, disturbance.filter(|_| is_disturbed));
+        for (operation, (position, disturbance)) in promotions.into_iter().chain(misses) {
+            let disturbance = disturbance.filter(|_| is_disturbed);
             case.steps.insert(position.index(case.steps.len()) + 1, Step { operation, disturbance });
         }
         case

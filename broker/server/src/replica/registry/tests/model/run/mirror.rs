@@ -1,7 +1,8 @@
 //! The operations on a mirrored topic, and the markers and padding that its leader must add.
 
 use milena_core::mirror::TopicState;
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
+use milena_core::mirror::fetch::abort_markers;
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use super::Run;
 use crate::mirror::log::{MirroredLog, MirroredRecords};
@@ -36,6 +37,38 @@ impl Run {
         }
     }
 
+    /// Continues at the source's log start, with the two appends that the fetcher makes.
+    pub(super) fn miss(&self, count: i64, has_own_retention: bool) {
+        let partition = self.partition();
+        let (offset, epoch) = (partition.log_end_offset(), partition.progress().leader_epoch);
+        if partition.config().mirror.clone().unwrap().state >= TopicState::Stopped || offset == Offset::ZERO {
+            return;
+        }
+        let producers = self.expect_aborts(epoch);
+        let start = Offset(self.expected.borrow().end() + count);
+        let batches = abort_markers(producers.into_iter(), offset..start);
+        for (expected, marker) in
+            self.expected.borrow_mut().batches.iter_mut().rev().zip(batches.iter().rev())
+        {
+            expected.bytes = marker.stamped(Offset(expected.base), epoch);
+        }
+        self.expect_end(start.0, epoch);
+        let starts = [if batches.is_empty() { start } else { offset }, start];
+        let [first, second] = if has_own_retention { [Offset::ZERO; 2] } else { starts };
+        let start_max = self.expected.borrow().start_max.max(second.0);
+        self.expected.borrow_mut().start_max = start_max;
+        for records in [
+            MirroredRecords { offset, batches, skip_to: Some(start), source_start: first },
+            MirroredRecords { offset: start, batches: Vec::new(), skip_to: None, source_start: second },
+        ] {
+            if self.succeeded(MirroredLog(&partition).append_blocking(records, epoch)).is_none() {
+                return self.allow_end(offset.0);
+            }
+        }
+        assert!(partition.log_start_offset() >= second, "the copy keeps records below the source's start");
+        self.commit_append();
+    }
+
     pub(super) fn promote(&self, is_delayed: bool) {
         if !self.expected.borrow().is_mirroring() {
             return;
@@ -65,14 +98,10 @@ impl Run {
     pub(super) fn lead_promoted(&self) {
         let epoch = LeaderEpoch(self.node.borrow().assigned().leader_epoch.0 + 1);
         self.expect_aborts(epoch);
-        let missing = self.expected.borrow().mirror_end - self.expected.borrow().end();
-        if missing > 0 {
-            let gap = self.expect_padding(missing - 1, epoch);
-            self.expected.borrow_mut().push(&PADDING, gap, epoch);
-        }
+        let end = Offset(self.expected.borrow().mirror_end);
+        self.expect_end(end.0, epoch);
         self.store_promotion();
         self.node.borrow_mut().elect(THIS);
-        let end = Offset(self.expected.borrow().mirror_end);
         for producer in self.partition().producers() {
             let offsets = [producer.last_batch.map(|it| it.last_offset), producer.transaction_start];
             assert!(
@@ -94,13 +123,23 @@ impl Run {
 
     /// The replica selects the transactions, because it may no longer track one whose records are deleted. The comparison of the
     /// last stable offset detects any other omission.
-    fn expect_aborts(&self, epoch: LeaderEpoch) {
+    fn expect_aborts(&self, epoch: LeaderEpoch) -> Vec<(ProducerId, ProducerEpoch)> {
         let (mut expected, mut open) = (self.expected.borrow_mut(), self.partition().producers());
         open.retain(|it| it.transaction_start.is_some_and(|start| start.0 < expected.mirror_end));
         open.sort_by_key(|it| it.transaction_start);
-        for entry in open {
+        for entry in &open {
             let kind = Kind::Marker { producer: entry.producer_id.0.try_into().unwrap(), commits: false };
             expected.push(&NewBatch { kind, records: Vec::new(), is_old: false }, 0, epoch);
+        }
+        open.iter().map(|it| (it.producer_id, it.epoch)).collect()
+    }
+
+    /// Adds the padding that extends the log to `end`.
+    fn expect_end(&self, end: i64, epoch: LeaderEpoch) {
+        let missing = end - self.expected.borrow().end();
+        if missing > 0 {
+            let gap = self.expect_padding(missing - 1, epoch);
+            self.expected.borrow_mut().push(&PADDING, gap, epoch);
         }
     }
 

@@ -30,6 +30,7 @@ impl Run {
             Operation::Produce(batches) if is_mirroring => self.mirror(batches),
             Operation::Produce(batches) => drop(batches.iter().try_for_each(|batch| self.produce(batch))),
             Operation::Promote { is_delayed } => self.promote(*is_delayed),
+            Operation::Miss { count, has_own_retention } => self.miss(*count, *has_own_retention),
             Operation::Retry(producer) => self.retry(*producer),
             Operation::Fetch { batches, lag, gap } => self.fetch(batches, *lag, *gap),
             Operation::Truncate(count) => self.truncate(*count),
