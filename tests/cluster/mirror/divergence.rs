@@ -60,7 +60,7 @@ fn restored_copy_counts_the_outage_from_its_last_records() {
 }
 
 #[test]
-fn outage_counts_from_the_stored_time_although_the_segment_is_new() {
+fn outage_counts_from_the_stored_time_although_the_segment_is_new_and_the_retention_raised() {
     let mut pair = Pair::prepare(Flavor::Milena, 1, &[("log.cleaner.backoff.ms", "200")]).launch();
     let partition = ("compacted", 0);
     create_topic(&pair.source, partition.0, &COMPACT);
@@ -71,12 +71,19 @@ fn outage_counts_from_the_stored_time_although_the_segment_is_new() {
     eventually("the time", TIMEOUT, || configs(&pair.target, ConfigResource::topic(partition.0)).remove(key));
     pair.source.stop(1);
     pair.await_row(partition, |row| row.error.is_some());
-    send(&pair.target, 1, &request::set_config(2, partition.0, key, "1"), |it| it.responses[0].error_code);
+    let set = |cluster: &milena_tests::TestCluster, key: &str, value: i64| {
+        send(cluster, 1, &request::set_config(2, partition.0, key, &value.to_string()), |it| {
+            it.responses[0].error_code
+        });
+    };
+    set(&pair.target, key, 1);
+    set(&pair.target, "delete.retention.ms", 1 << 50);
 
     pair.target.stop(1);
     pair.source.restart(1).unwrap();
     (0..3).for_each(|_| overwrite_at(&pair, partition.0, now_ms()));
     eventually("the compaction", TIMEOUT, || (read(&pair.source, partition).len() <= 2).then_some(()));
+    set(&pair.source, "delete.retention.ms", 1 << 50);
     pair.target.restart(1).unwrap();
     assert_contains(
         &pair.await_row(partition, |row| row.state == "failed").error.unwrap(),

@@ -114,17 +114,24 @@ fn each_planted_difference_is_listed() {
 
 #[test]
 fn records_that_a_group_would_skip_and_acls_of_future_topics_are_blockers() {
-    let pair = Pair::prepare(Flavor::Milena, 1, AUTHORIZER).launch();
+    let no_retention =
+        [("log.initial.task.delay.ms", "3600000"), ("log.retention.check.interval.ms", "3600000")];
+    let pair = Pair::prepare(Flavor::Milena, 1, &[AUTHORIZER, &no_retention].concat()).launch();
     create_topic(&pair.source, "tried", &[]);
-    [PARTITION, ("tried", 0)].into_iter().for_each(|it| _ = append(&pair.source, it, 0..3));
+    create_topic(&pair.source, "expired", &[("retention.ms", "86400000")]);
+    create_topic(&pair.source, "sized", &[("retention.bytes", "99999")]);
+    [PARTITION, ("tried", 0), ("expired", 0), ("sized", 0)]
+        .into_iter()
+        .for_each(|it| _ = append(&pair.source, it, 0..3));
     commit(&pair.source, 1);
     pair.create(&["--acls", "--own-retention"]);
     await_differences(&pair, &[]);
 
     trim(&pair.source, TOPIC, 2);
-    trim(&pair.target, TOPIC, 3);
+    [TOPIC, "expired", "sized"].iter().for_each(|name| trim(&pair.target, name, 3));
     for line in [
         "topic config tried cleanup.policy=compact retention.bytes=77777",
+        "topic config sized retention.bytes=77777",
         "kafka-consumer-groups --reset-offsets --group billing --topic tried --to-latest --execute",
         "kafka-acls --add --allow-principal User:eve --operation Read --topic future",
         "kafka-acls --add --allow-principal User:eve --operation Read --topic pay- --resource-pattern-type prefixed",
@@ -135,7 +142,11 @@ fn records_that_a_group_would_skip_and_acls_of_future_topics_are_blockers() {
     await_differences(
         &pair,
         &[
-            "blocker topic tried has retention.bytes=-1",
+            "info topic tried has retention.bytes=-1",
+            "blocker topic sized has retention.bytes=99999",
+            "info sized-0 starts at offset 0",
+            "info expired-0 starts at offset 0",
+            "blocker orders-0 has deleted records that the source keeps, from offset 2",
             "info orders-0 starts at offset 2 at the source and at 3 here",
             "blocker group billing has the offset 1 for orders-0 at the source and 1 here, so it would skip",
             "blocker topic tried has cleanup.policy=delete",

@@ -62,6 +62,8 @@ pub mod topic {
     use crate::config::{Valid, table::keys};
 
     keys! {
+        /// The shortest `delete.retention.ms` of a compacted source since the copy was last complete. The brokers update it.
+        COMPLETE_RETENTION_MS "mirror.complete.retention.ms" Long = None, Valid::AtLeast(0), ClusterWide, Low;
         /// Time in milliseconds since 1970 up to which the copy of a compacted topic has all records. The brokers update it.
         COMPLETE_TIMESTAMP "mirror.complete.timestamp" Long = None, Valid::AtLeast(0), ClusterWide, Low;
         /// Offset at which the copied records of a partition end. It is set by the promotion and cannot change.

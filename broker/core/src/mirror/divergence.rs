@@ -135,6 +135,11 @@ pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offse
         let problem = match (copied.get(offset), source.get(offset)) {
             (Some(copied), Some(source)) => match compare(copied.header(), source.header()) {
                 Comparison::Same => continue,
+                Comparison::Compacted
+                    if !range.is_compacted && copied.header().count != source.header().count =>
+                {
+                    "has another number of records in the batch"
+                }
                 Comparison::Compacted if records_match(copied, source).unwrap_or(false) => {
                     continue;
                 }
@@ -185,6 +190,7 @@ pub(super) mod tests {
             (vec![&a], false, Ok(1)),
             (vec![], false, Ok(0)),
             (vec![&a, &c], false, Err("lacks records of the source at offset 1")),
+            (vec![&a, &without(&b, 1)], false, Err("has another number of records in the batch at offset 1")),
             (vec![&without(&b, 1), &c], true, Ok(4)),
             (vec![&a, &batch(1, "b x")], true, Err("has different records at offset 1")),
         ] {

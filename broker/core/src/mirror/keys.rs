@@ -17,6 +17,8 @@ pub const PROMOTE_TIMEOUT_MS: &str = "mirror.promote.timeout.ms";
 pub const ACCEPT_DIFFERENCES: &str = "mirror.promote.accept.differences";
 /// The topic key with the time at which the copy of a compacted topic was last complete.
 pub const COMPLETE_TIMESTAMP: &str = "mirror.complete.timestamp";
+/// The topic key with the shortest `delete.retention.ms` since that time.
+pub const COMPLETE_RETENTION_MS: &str = "mirror.complete.retention.ms";
 
 const PREFIX: &str = "mirror.";
 pub(super) const END_PREFIX: &str = "mirror.end.";
@@ -78,6 +80,7 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
         SOURCE_TOPIC_ID => Some(&topic::SOURCE_TOPIC_ID),
         PROMOTE_TIMEOUT_MS => Some(&topic::PROMOTE_TIMEOUT_MS),
         ACCEPT_DIFFERENCES => Some(&topic::ACCEPT_DIFFERENCES),
+        COMPLETE_RETENTION_MS => Some(&topic::COMPLETE_RETENTION_MS),
         COMPLETE_TIMESTAMP => Some(&topic::COMPLETE_TIMESTAMP),
         _ if partition(name, END_PREFIX).is_some() => Some(&topic::END),
         _ if partition(name, EPOCH_PREFIX).is_some() => Some(&topic::EPOCH),

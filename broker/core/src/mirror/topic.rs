@@ -79,6 +79,8 @@ pub struct MirroredTopic {
     pub promote_timeout_ms: i64,
     /// When the copy of a compacted topic was last known to be complete.
     pub complete_at: Option<Timestamp>,
+    /// The shortest `delete.retention.ms` since then, or `None` if the topic was not compacted.
+    pub shortest_retention_ms: Option<i64>,
 }
 
 impl MirroredTopic {
@@ -101,6 +103,9 @@ impl MirroredTopic {
             failures: by_partition(keys::FAILED_PREFIX)
                 .map(|(index, cause)| (index, cause.clone()))
                 .collect(),
+            shortest_retention_ms: text(keys::COMPLETE_RETENTION_MS)
+                .and_then(|ms| ms.parse().ok())
+                .filter(|ms| *ms < i64::MAX),
             complete_at: text(keys::COMPLETE_TIMESTAMP).and_then(|at| at.parse().ok()).map(Timestamp),
             promote_timeout_ms: text(keys::PROMOTE_TIMEOUT_MS)
                 .and_then(|timeout| timeout.parse().ok())

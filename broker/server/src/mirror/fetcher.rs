@@ -82,7 +82,9 @@ impl FetcherTask {
             self.shared.assigned.notify_one();
         }
         let config = leader.partition.config();
-        state.fetcher.set_delete_retention(key, config.cleanup_compact.then_some(config.delete_retention_ms));
+        let stored = config.mirror.as_ref().and_then(|it| it.shortest_retention_ms);
+        let current = config.cleanup_compact.then_some(config.delete_retention_ms);
+        state.fetcher.set_delete_retention(key, current.into_iter().chain(stored).min());
     }
 
     pub(super) fn remove(&self, key: Key) {

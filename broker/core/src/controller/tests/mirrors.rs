@@ -67,6 +67,7 @@ fn topic_config_contains_the_mirror_keys() {
         ends: [(PartitionIndex(0), Offset(5)), (PartitionIndex(1), Offset(0))].into(),
         epochs: [].into(),
         complete_at: None,
+        shortest_retention_ms: None,
         failures: [(PartitionIndex(1), "shorter".into())].into(),
         promote_timeout_ms: 9,
     };

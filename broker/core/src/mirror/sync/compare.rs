@@ -8,12 +8,13 @@ use std::fmt::Display;
 use bytestring::ByteString;
 use milena_protocol::messages::MetadataResponse;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
+use milena_protocol::messages::describe_configs::DescribeConfigsResult;
 use milena_protocol::messages::offset_fetch::OffsetFetchResponseGroup;
-use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
+use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
 
 use super::groups::{SourceGroups, unmatched_pattern};
 use super::topics::{self, SourceConfigs};
-use super::{Copies, SourceTopics, acls, copies, shortened, source_topics};
+use super::{Copies, SourceTopic, SourceTopics, acls, copies, shortened, source_topics};
 use crate::acl::{ANY, AclText, DENY, Kind, LITERAL};
 use crate::config::{Properties, list, topic};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
@@ -23,6 +24,8 @@ use crate::mirror::verify::{BLOCKER, Difference, INFO, OffsetRange, PENDING};
 
 /// Maximum number of listed differences of each severity.
 const DIFFERENCES_MAX: usize = 20_000;
+/// Records that expire at the source within this time count as expired, because the clocks of brokers differ.
+const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 /// The codes of the ACL operations `All` and `ClusterAction`.
 const NODE_OPERATIONS: [i8; 2] = [2, 9];
 
@@ -67,6 +70,8 @@ pub struct Comparison<'a> {
     compacted: BTreeSet<ByteString>,
     /// The log starts that are above the source's.
     later_starts: BTreeMap<(ByteString, PartitionIndex), i64>,
+    /// How long the source keeps records, for each topic without a size limit.
+    retentions_ms: BTreeMap<ByteString, i64>,
 }
 
 /// Committed offsets by group, topic and partition.
@@ -130,6 +135,7 @@ impl<'a> Comparison<'a> {
             image,
             compacted: BTreeSet::new(),
             later_starts: BTreeMap::new(),
+            retentions_ms: BTreeMap::new(),
         }
     }
 
@@ -143,6 +149,8 @@ impl<'a> Comparison<'a> {
             };
             let resource = ConfigResource::new(ResourceType::Topic, name.clone());
             let layers = self.image.layers(node, Some(&resource), file);
+            let policy = copy.values.get(topic::CLEANUP_POLICY.name).map_or("compact,delete", |it| it);
+            self.retentions_ms.extend(retention_ms(described).map(|ms| (name.clone(), ms)));
             for entry in &described.configs {
                 let (Some(key), Some(there)) = (topic::key(&entry.name), &entry.value) else { continue };
                 let here = layers.topic(key).into_iter().find_map(|it| it.value).unwrap_or_default();
@@ -153,7 +161,7 @@ impl<'a> Comparison<'a> {
                     _ if key.display_value(there) == key.display_value(&here) => continue,
                     true if key.parse(there).is_ok() => PENDING,
                     true => BLOCKER,
-                    false if keeps_less(key.name, &here, there) => BLOCKER,
+                    false if keeps_less(key.name, &here, there, policy) => BLOCKER,
                     false => INFO,
                 };
                 self.differences.add(
@@ -211,6 +219,37 @@ impl<'a> Comparison<'a> {
             }
         }
         ranges
+    }
+
+    /// Returns the partitions that start later here, by the time from which the source must keep their records.
+    pub fn later_starts(&self, now: Timestamp) -> BTreeMap<Timestamp, SourceTopics> {
+        let mut all: BTreeMap<Timestamp, SourceTopics> = BTreeMap::new();
+        for (name, index) in self.later_starts.keys() {
+            let Some(retention_ms) = self.retentions_ms.get(name) else { continue };
+            let (source, time) =
+                (&self.source[name], Timestamp((now.0 + CLOCK_SKEW_MS_MAX - retention_ms).max(0)));
+            let topic = all.entry(time).or_default().entry(name.clone());
+            topic
+                .or_insert(SourceTopic { id: source.id, leaders: BTreeMap::new() })
+                .leaders
+                .insert(*index, source.leaders[index]);
+        }
+        all
+    }
+
+    /// Compares the later starts with the source's offsets for those times.
+    pub fn kept_records(&mut self, first_kept: &SourceEnds) {
+        for (key @ (name, index), first) in first_kept {
+            let start = self.later_starts[key];
+            match first {
+                Ok(first) if (0..start).contains(&first.0) => self.differences.add(
+                    BLOCKER,
+                    format!("{name}-{index} has deleted records that the source keeps, from offset {first}; delete the topic here to copy it again"),
+                ),
+                Ok(_) => {}
+                Err(error) => self.differences.add(PENDING, format!("{name}-{index} has no known offsets at the source: {error}")),
+            }
+        }
     }
 
     /// Compares the committed offsets of the groups that the mirror copies.
@@ -352,11 +391,25 @@ impl<'a> Comparison<'a> {
 }
 
 /// Returns true if a key of a copy with its own retention removes records that the source keeps.
-fn keeps_less(key: &str, here: &str, there: &str) -> bool {
-    // A negative value is no limit.
-    let limit = |text: &str| text.trim().parse().unwrap_or(u64::MAX);
+fn keeps_less(key: &str, here: &str, there: &str, policy: &str) -> bool {
     match key {
         "cleanup.policy" => list(here).any(|policy| !there.contains(policy)),
-        _ => topics::RETENTION_KEYS.contains(&key) && limit(here) < limit(there),
+        "min.compaction.lag.ms" => policy.contains("compact") && limit(here) < limit(there),
+        "retention.bytes" | "retention.ms" => policy.contains("delete") && limit(here) < limit(there),
+        _ => false,
     }
+}
+
+/// Returns how long a topic keeps its records, or `None` if that depends on its size.
+fn retention_ms(topic: &DescribeConfigsResult) -> Option<i64> {
+    let value = |name: &str| topic.configs.iter().find(|it| it.name == name)?.value.as_deref();
+    let deletes = value("cleanup.policy")?.contains("delete");
+    let [bytes, ms] = ["retention.bytes", "retention.ms"]
+        .map(|name| value(name).filter(|_| deletes).map_or(i64::MAX, limit));
+    (bytes == i64::MAX).then_some(ms)
+}
+
+/// A negative value is no limit.
+fn limit(text: &str) -> i64 {
+    text.trim().parse().ok().filter(|it| *it >= 0).unwrap_or(i64::MAX)
 }

@@ -47,7 +47,7 @@ const NEVER_COPIED: [&str; 8] = [
     "mirror.",
 ];
 /// The keys that a copy with its own retention gets only when it is created.
-pub(super) const RETENTION_KEYS: [&str; 4] =
+const RETENTION_KEYS: [&str; 4] =
     ["cleanup.policy", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 /// The keys that the copy of a tiered topic gets when it is created, if this cluster has tiered storage.
 const TIER_KEYS: [&str; 3] = ["local.retention.bytes", "local.retention.ms", "remote.storage.enable"];

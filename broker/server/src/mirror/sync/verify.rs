@@ -24,6 +24,7 @@ use super::source_groups::{self, GROUPS_PER_REQUEST_MAX};
 use super::{SyncContext, rounds};
 use crate::mirror::MirrorError;
 use crate::rpc::broker_channel::BrokerChannel;
+use crate::runtime::clock::now;
 use crate::runtime::task;
 
 /// One request starts to read no further records after this time.
@@ -73,6 +74,9 @@ impl<'a> Verifier<'a> {
         let here = [here.offsets(&topics[0], EARLIEST).await, here.offsets(&topics[0], LATEST).await];
         let there = [there.offsets(&topics[1], EARLIEST).await, there.offsets(&topics[1], LATEST).await];
         let ranges = comparison.offsets(&here, &there);
+        for (time, topics) in comparison.later_starts(now()) {
+            comparison.kept_records(&Side::Source(&self.source).offsets(&topics, time.0).await);
+        }
         let samples = samples(&ranges);
         let (count, differences) = (samples.len(), &mut comparison.differences);
         if let unread @ 1.. = self.compare_ranges(&topics, samples, FETCH_BYTES[0], differences).await.len() {

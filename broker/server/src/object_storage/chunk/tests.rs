@@ -124,6 +124,7 @@ fn last_segment_of_a_mirror_is_in_no_chunk() {
         ends: BTreeMap::new(),
         epochs: BTreeMap::new(),
         complete_at: None,
+        shortest_retention_ms: None,
         failures: BTreeMap::new(),
         promote_timeout_ms: 60_000,
     }));

@@ -168,9 +168,12 @@ fn failed_partition_has_no_lag_and_keeps_its_cause_in_a_failover() {
 #[test]
 fn time_of_a_compacted_copy_advances_only_when_it_has_the_records_of_that_time() {
     let mut fixture = Fixture::new(&[("a", "following"), ("b", "following")]);
-    for (key, value) in
-        [("cleanup.policy", "compact"), ("delete.retention.ms", "3200"), (keys::COMPLETE_TIMESTAMP, "0")]
-    {
+    for (key, value) in [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "3200"),
+        (keys::COMPLETE_RETENTION_MS, "3200"),
+        (keys::COMPLETE_TIMESTAMP, "0"),
+    ] {
         fixture.configure("a", key, value);
     }
     let mut times = completeness::Completeness::default();
@@ -184,6 +187,32 @@ fn time_of_a_compacted_copy_advances_only_when_it_has_the_records_of_that_time()
         assert_eq!(
             values(&times.update(Timestamp(now), &fixture.track(0), &fixture.progress)).concat(),
             expected
+        );
+    }
+}
+
+#[test]
+fn longer_retention_of_tombstones_is_stored_only_for_a_complete_copy() {
+    for (policy, retention_ms, end, expected) in [
+        ("compact", "100", 9, Some(100)),
+        ("compact", "9000", 9, None),
+        ("compact", "9000", 10, Some(9000)),
+        ("delete", "100", 9, None),
+        ("delete", "100", 10, Some(i64::MAX)),
+    ] {
+        let mut fixture = Fixture::new(&[("a", "following")]);
+        fixture.configure("a", "cleanup.policy", policy);
+        fixture.configure("a", "delete.retention.ms", retention_ms);
+        fixture.configure("a", keys::COMPLETE_RETENTION_MS, "3200");
+        (fixture.partition("a").source_end, fixture.partition("a").end) = (Offset(10), Offset(end));
+        let changes =
+            completeness::Completeness::default().update(Timestamp(0), &fixture.track(0), &fixture.progress);
+        let stored =
+            changes.iter().flat_map(|it| &it.configs).find(|it| it.name == keys::COMPLETE_RETENTION_MS);
+        assert_eq!(
+            stored.map(|it| it.value.as_ref().unwrap().parse().unwrap()),
+            expected,
+            "{policy} {retention_ms} {end}"
         );
     }
 }

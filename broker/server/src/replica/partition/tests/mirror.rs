@@ -23,6 +23,7 @@ fn mirrored(state: TopicState, end: i64) -> impl Fn(&mut TopicConfig) {
             ends: BTreeMap::from([(PartitionIndex(0), Offset(end))]),
             epochs: BTreeMap::new(),
             complete_at: None,
+            shortest_retention_ms: None,
             failures: BTreeMap::new(),
             promote_timeout_ms: 60_000,
         }));
