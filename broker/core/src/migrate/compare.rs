@@ -28,6 +28,8 @@ pub struct NextStart {
     pub replaced: BTreeMap<String, String>,
     /// The keys that the running node has set. `None` if its process cannot be read.
     pub running_names: Option<BTreeSet<String>>,
+    /// The Java options that would have an effect, if the process cannot be read.
+    pub hidden_options: Vec<&'static str>,
     /// The values that contain text from a config provider.
     pub provided: Vec<String>,
 }
@@ -53,7 +55,7 @@ impl Report {
             .chain(next.names.iter().chain(next.replaced.keys()).map(String::as_str));
         let has_authorizer = values.get("authorizer.class.name").is_some_and(|it| !it.is_empty());
         let names = names.chain((has_authorizer && next.running_names.is_none()).then_some("super.users"));
-        let mut hidden = Vec::new();
+        let mut hidden = Vec::from_iter(next.hidden_options.iter().copied());
         for name in BTreeSet::from_iter(names).into_iter().filter(|name| is_compared(name)) {
             let (key, config) = (broker_key(name), reported.get(name).copied());
             let is_invalid = key.is_some() && next.names.contains(name) && !values.contains_key(name);

@@ -22,14 +22,7 @@ pub(super) const VARIABLES: [&str; 10] = [
 
 /// Returns a message for each option in the value of `variable` that must not be ignored.
 pub(super) fn errors(variable: &str, value: &str, properties: &Properties) -> Vec<String> {
-    let is_set = |part: &str| {
-        properties.iter().any(|(name, _)| name.contains(part))
-            || properties.listener_values().any(|(name, _)| name.contains(part))
-    };
-    let uses_tls = is_set("ssl.keystore.") || is_set("ssl.truststore.") || is_set("jwks.endpoint.url");
-    let has_trust_store = properties.iter().any(|(name, value)| {
-        matches!(name, "ssl.truststore.location" | "ssl.truststore.certificates") && !value.trim().is_empty()
-    });
+    let uses_tls = uses_tls(properties);
     let error = |option: &str| {
         let option = option.replace(['"', '\''], "");
         if uses_tls && (option.starts_with('@') || option.starts_with("-XX:VMOptionsFile=")) {
@@ -43,7 +36,9 @@ pub(super) fn errors(variable: &str, value: &str, properties: &Properties) -> Ve
             }
             "org.apache.kafka.automatic.config.providers" if variable != APPLIED => "move it to KAFKA_OPTS",
             _ if !uses_tls => return None,
-            "javax.net.ssl.trustStore" if variable != APPLIED && !has_trust_store => "move it to KAFKA_OPTS",
+            "javax.net.ssl.trustStore" if variable != APPLIED && uses_java_trust_store(properties) => {
+                "move it to KAFKA_OPTS"
+            }
             "com.sun.net.ssl.checkRevocation" if value.eq_ignore_ascii_case("true") => {
                 "Milena does not check revocation: deny the revoked principals with ACLs, and remove the option"
             }
@@ -62,4 +57,20 @@ pub(super) fn errors(variable: &str, value: &str, properties: &Properties) -> Ve
         Some(format!("-D{name} in {variable} would be ignored; {reason}"))
     };
     value.split_ascii_whitespace().filter_map(error).collect()
+}
+
+/// Returns true if `javax.net.ssl.trustStore` can have an effect.
+pub(super) fn uses_java_trust_store(properties: &Properties) -> bool {
+    let has_trust_store = properties.iter().any(|(name, value)| {
+        matches!(name, "ssl.truststore.location" | "ssl.truststore.certificates") && !value.trim().is_empty()
+    });
+    uses_tls(properties) && !has_trust_store
+}
+
+fn uses_tls(properties: &Properties) -> bool {
+    let is_set = |part: &str| {
+        properties.iter().any(|(name, _)| name.contains(part))
+            || properties.listener_values().any(|(name, _)| name.contains(part))
+    };
+    is_set("ssl.keystore.") || is_set("ssl.truststore.") || is_set("jwks.endpoint.url")
 }

@@ -50,7 +50,7 @@ impl CheckedNode {
 
 impl Config {
     /// Adds the findings for the node that `file`, `overrides` and `environment` configure. Returns the node if its id is valid.
-    /// Blocks while it reads files.
+    /// `syntax` describes the arguments of a broker. Blocks while it reads files.
     ///
     /// # Errors
     /// Fails if `file` cannot be read.
@@ -59,12 +59,14 @@ impl Config {
         overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
         cluster_id: Option<&str>,
+        syntax: clap::Command,
         report: &mut Report,
     ) -> anyhow::Result<Option<CheckedNode>> {
         let entries = source::read_properties_file(file)?;
         let to_milena = report.target() == Target::Milena;
         let start = Start {
             is_milena: to_milena,
+            dir: std::env::current_dir()?,
             file: Some(file.to_owned()),
             overrides: overrides.to_vec(),
             environment: environment.collect(),
@@ -75,7 +77,7 @@ impl Config {
         let metadata_dir =
             (!dirs.is_empty()).then(|| directories::parse_metadata_dir(&merged.properties, &dirs));
         let mut next = next_start(&merged, &entries);
-        if let Some(process) = Start::find(dirs.iter().chain(&metadata_dir))
+        if let Some(process) = Start::find(dirs.iter().chain(&metadata_dir), syntax)
             && let Ok(running) = process.read()
         {
             let is_kept = |old: &source::Entry| {
@@ -86,6 +88,8 @@ impl Config {
             next.replaced = replaced.map(|it| (it.name.clone(), it.origin.clone())).collect();
             next.running_names = Some(running.entries.iter().map(|it| it.name.clone()).collect());
             check_process(&process, &running, &start, report);
+        } else {
+            next.hidden_options = file_options(&merged);
         }
         let (config, mut errors) = load(merged);
         if to_milena {
@@ -125,10 +129,10 @@ impl Config {
 /// Reports the settings of the running process that DescribeConfigs does not list, and that the next start would drop.
 fn check_process(process: &Start, running: &source::MergedSettings, next: &Start, report: &mut Report) {
     const OWNER: &str = "running process";
-    for property in ["java.security.auth.login.config", "javax.net.ssl.trustStore"] {
-        let remedy = match process.java_option(property) {
-            option if option == next.java_option(property) => continue,
-            Some(option) => format!("Put {option} in KAFKA_OPTS."),
+    for property in file_options(running) {
+        let remedy = match process.java_file(property) {
+            file if file == next.java_file(property) => continue,
+            Some(file) => format!("Put -D{property}={} in KAFKA_OPTS.", file.display()),
             None => "The node runs without this option. Remove it from KAFKA_OPTS.".to_owned(),
         };
         report.add(Code::ConfigDifference, format!("{OWNER}: {property}"), remedy);
@@ -151,6 +155,17 @@ fn check_process(process: &Start, running: &source::MergedSettings, next: &Start
             Setting { name: &entry.name, value: Some(&entry.value), source: Source::StaticBroker },
         );
     }
+}
+
+/// Returns the Java options whose files can decide on access.
+fn file_options(settings: &source::MergedSettings) -> Vec<&'static str> {
+    let uses_sasl = settings
+        .entries
+        .iter()
+        .any(|it| it.name.starts_with("listener") && it.value.to_uppercase().contains("SASL_"));
+    let trust_store =
+        java_options::uses_java_trust_store(&settings.properties).then_some("javax.net.ssl.trustStore");
+    uses_sasl.then_some("java.security.auth.login.config").into_iter().chain(trust_store).collect()
 }
 
 fn next_start(merged: &source::MergedSettings, file: &BTreeMap<String, String>) -> NextStart {

@@ -145,7 +145,7 @@ fn file_and_variables_of_the_process_are_the_running_side() {
     );
     check(&cluster, 1, "", "--to kafka").assert_has("milena-only", "topic.names");
     let unseen = check(&cluster, 1, "log.dirs=unlocked\n", "--to kafka");
-    ["super.users", "directory"].iter().for_each(|it| unseen.assert_has("not-compared", it));
+    ["super.users", "directory", "trustStore"].iter().for_each(|it| unseen.assert_has("not-compared", it));
 }
 
 #[test]

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::config::java_options::{APPLIED, VARIABLES};
+use crate::config::java_options::APPLIED;
 use crate::config::source;
 
 /// The sources of a node's configuration.
 pub(super) struct Start {
     pub(super) is_milena: bool,
+    /// The working directory.
+    pub(super) dir: PathBuf,
     pub(super) file: Option<PathBuf>,
     pub(super) overrides: Vec<String>,
     /// For a running JVM, `KAFKA_OPTS` has all its options.
@@ -18,7 +20,7 @@ pub(super) struct Start {
 
 impl Start {
     /// Finds the process that has locked one of `dirs`. Returns `None` if this user cannot see it.
-    pub(super) fn find<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Option<Self> {
+    pub(super) fn find<'a>(dirs: impl Iterator<Item = &'a PathBuf>, syntax: clap::Command) -> Option<Self> {
         let locks = Vec::from_iter(dirs.filter_map(|dir| dir.join(".lock").canonicalize().ok()));
         let has_lock = |process: &PathBuf| {
             list(&process.join("fd")).any(|it| it.read_link().is_ok_and(|path| locks.contains(&path)))
@@ -26,31 +28,34 @@ impl Start {
         let process = list(Path::new("/proc")).find(has_lock)?;
         let read =
             |name: &str| Some(String::from_utf8_lossy(&fs::read(process.join(name)).ok()?).into_owned());
-        Self::parse(&read("cmdline")?, &read("environ")?, &process.join("cwd").read_link().ok()?)
+        Self::parse(&read("cmdline")?, &read("environ")?, &process.join("cwd").read_link().ok()?, syntax)
     }
 
-    fn parse(line: &str, variables: &str, dir: &Path) -> Option<Self> {
+    fn parse(line: &str, variables: &str, dir: &Path, syntax: clap::Command) -> Option<Self> {
         let variables = variables.split('\0').filter_map(|it| it.split_once('='));
         let mut environment =
             BTreeMap::from_iter(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        let line = line.replace("\0-override", "\0--override").replace("\0--override\0", "\0--override=");
-        let words = Vec::from_iter(line.split('\0'));
+        let line = line.replace("\0-override", "\0--override");
+        let words = Vec::from_iter(line.split_terminator('\0'));
         let main_class = words.iter().position(|it| it.ends_with(".Kafka"));
-        let (options, arguments) = words.split_at(main_class.unwrap_or(0));
+        let has_subcommand = Path::new(words.first()?).ends_with("milena") || words.get(1) == Some(&"broker");
+        let (options, arguments) = words.split_at(main_class.unwrap_or(has_subcommand.into()));
         if main_class.is_some() {
             // The JVM reads these variables itself. The start script has put the others on the command line.
-            let read =
-                VARIABLES.iter().filter(|it| it.contains("JAVA_")).filter_map(|it| environment.get(*it));
-            let all = Vec::from_iter(read.map(String::as_str).chain(options.iter().copied())).join(" ");
-            environment.insert(APPLIED.to_owned(), all);
+            let [first, second, last] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"]
+                .map(|name| environment.get(name).map_or("", String::as_str));
+            let options = Vec::from_iter(options.iter().map(|it| it.replace(char::is_whitespace, "%20")));
+            environment.insert(APPLIED.to_owned(), [first, second, &options.join(" "), last].join(" "));
         }
-        let positional = arguments.windows(2).filter(|it| !it[0].starts_with("--") || it[0].contains('='));
-        let file = positional.map(|it| dir.join(it[1])).find(|it| it.is_file());
-        let overrides =
-            arguments.iter().filter_map(|it| it.strip_prefix("--override=")).map(str::to_owned).collect();
-        let is_milena = main_class.is_none();
-        let is_known = if is_milena { !words[0].ends_with("java") } else { file.is_some() };
-        is_known.then_some(Self { is_milena, file, overrides, environment })
+        // Milena's arguments include those of Kafka.
+        let parsed = syntax.try_get_matches_from(arguments).ok()?;
+        Some(Self {
+            is_milena: main_class.is_none(),
+            dir: dir.to_owned(),
+            file: parsed.get_one::<PathBuf>("properties").map(|it| dir.join(it)),
+            overrides: parsed.get_many::<String>("overrides").into_iter().flatten().cloned().collect(),
+            environment,
+        })
     }
 
     /// Kafka's start script passes the Java options, and converts no variable to a key.
@@ -63,10 +68,13 @@ impl Start {
         self.environment.get(APPLIED).map_or("", String::as_str)
     }
 
-    /// Returns the option that sets a system property.
-    pub(super) fn java_option(&self, property: &str) -> Option<String> {
+    /// Returns the file that a system property names.
+    pub(super) fn java_file(&self, property: &str) -> Option<PathBuf> {
         let (options, prefix) = (self.java_options().replace(['"', '\''], ""), format!("-D{property}="));
-        options.split_ascii_whitespace().rfind(|it| it.starts_with(&prefix)).map(str::to_owned)
+        let value = options.split_ascii_whitespace().rev().find_map(|it| it.strip_prefix(&prefix))?;
+        let path =
+            self.dir.join(value.trim_start_matches('=').trim_start_matches("file:").replace("%20", " "));
+        Some(path.canonicalize().unwrap_or(path))
     }
 
     /// Returns the values of the variables that a config provider could put into `value`.
@@ -90,16 +98,22 @@ mod tests {
     #[test]
     fn command_line_names_the_program_and_its_sources() {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let parse = |line: &str| Start::parse(&line.replace(' ', "\0"), "JDK_JAVA_OPTIONS=-Dx=1\0", dir);
+        let parse = |line: &str| {
+            Start::parse(&line.replace(' ', "\0"), "_JAVA_OPTIONS=-Dx=2\0", dir, crate::command_line())
+        };
         for (line, is_milena) in [
-            ("java -cp src/lib.rs -Dy=2 kafka.Kafka Cargo.toml -override a=b", false),
-            ("milena broker --audit-log src/lib.rs --override a=b Cargo.toml", true),
+            ("java -cp src/lib.rs -Dx=1 -Dy=2 kafka.Kafka Cargo.toml -override a=b", false),
+            (
+                "milena broker --audit-log src/lib.rs --override a=b --ignore-invalid-listener-configs Cargo.toml",
+                true,
+            ),
         ] {
             let start = parse(line).unwrap();
-            assert_eq!(["x", "y"].map(|it| start.java_option(it).is_none()), [is_milena; 2]);
+            assert_eq!(["x", "y"].map(|it| start.java_file(it) == Some(dir.join("2"))), [!is_milena; 2]);
             assert_eq!((start.is_milena, start.file), (is_milena, Some(dir.join("Cargo.toml"))));
             assert_eq!(start.overrides, ["a=b"]);
         }
-        assert!(parse("java kafka.Kafka deleted").is_none() && parse("java -jar Cargo.toml").is_none());
+        assert!(parse("milena-broker deleted").unwrap().read().is_err());
+        assert!(parse("java -jar Cargo.toml").is_none());
     }
 }

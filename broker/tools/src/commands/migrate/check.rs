@@ -86,7 +86,14 @@ fn check_file(
     };
     let environment =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let node = Config::check_migration(file, overrides, environment, cluster_id, report);
+    let node = Config::check_migration(
+        file,
+        overrides,
+        environment,
+        cluster_id,
+        milena_broker::command_line(),
+        report,
+    );
     let node = node.map_err(|error| Failure::Failed(format!("{error:#}")))?;
     if node.is_none() {
         report.add(Code::NotCompared, file.display().to_string(), "Set a valid node.id in the file.");
