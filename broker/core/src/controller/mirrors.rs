@@ -192,6 +192,14 @@ impl MirrorChange<'_> {
         if let Some(index) = new.failures.keys().find(|index| index.0 >= count) {
             return invalid(format!("Topic {topic} has no partition {index}."));
         }
+        let mut cleared = old.failures.iter().filter(|(index, _)| !new.failures.contains_key(index));
+        if old.state < TopicState::Stopped
+            && cleared.any(|(_, cause)| cause.contains(mirror::divergence::MAY_LACK_TOMBSTONES))
+        {
+            return invalid(format!(
+                "Topic {topic} may lack tombstones. Delete it here to copy it again, or fail over."
+            ));
+        }
         let is_promotion = old.state == TopicState::Stopped && new.state == TopicState::Promoted;
         if is_promotion && !new.ends.keys().copied().eq((0..count).map(PartitionIndex)) {
             return invalid(format!(

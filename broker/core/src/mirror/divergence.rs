@@ -38,14 +38,17 @@ pub enum Divergence {
     MarkerRemoved(Offset),
     /// Offsets after this end of the copy have no records, and may have had tombstones or markers.
     #[error(
-        "the source compacted records after offset {0}, and the copy was not up to date within delete.retention.ms, so it may \
-         lack tombstones or transaction markers"
+        "the source compacted records after offset {0}, and the copy was behind for longer than a current or earlier \
+         delete.retention.ms, so it {MAY_LACK_TOMBSTONES} or transaction markers; delete the topic here to copy it again"
     )]
     Expired(Offset),
     /// The copy would have more open transactions than this limit.
     #[error("the source has more than {0} open transactions in this partition")]
     TooManyTransactions(usize),
 }
+
+/// Identifies the stored text of [`Divergence::Expired`], which no later comparison could detect again.
+pub(crate) const MAY_LACK_TOMBSTONES: &str = "may lack tombstones";
 
 /// The result of comparing two batch headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +119,8 @@ pub enum RecordDifference {
 /// # Errors
 /// Returns the first difference.
 pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offset, RecordDifference> {
+    const FEWER: &str = "lacks records of the source";
+    const MORE: &str = "has records that the source lacks";
     let [copied, source] = fetched.map(|bytes| {
         let whole = batches(bytes).take_while(|it| !matches!(it, Err(BatchError::Truncated { .. })));
         let checked =
@@ -138,7 +143,7 @@ pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offse
                 Comparison::Compacted
                     if !range.is_compacted && copied.header().count != source.header().count =>
                 {
-                    "has another number of records in the batch"
+                    if copied.header().count < source.header().count { FEWER } else { MORE }
                 }
                 Comparison::Compacted if records_match(copied, source).unwrap_or(false) => {
                     continue;
@@ -146,8 +151,8 @@ pub fn compare_fetched(range: &OffsetRange, fetched: [Bytes; 2]) -> Result<Offse
                 _ if range.is_compacted && copied.header().count.min(source.header().count) == 0 => continue,
                 _ => "has different records",
             },
-            (Some(only), None) if !may_be_missing(only) => "has records that the source lacks",
-            (None, Some(only)) if !may_be_missing(only) => "lacks records of the source",
+            (Some(only), None) if !may_be_missing(only) => MORE,
+            (None, Some(only)) if !may_be_missing(only) => FEWER,
             _ => continue,
         };
         return Err(RecordDifference::Unequal(problem, *offset));
@@ -190,7 +195,7 @@ pub(super) mod tests {
             (vec![&a], false, Ok(1)),
             (vec![], false, Ok(0)),
             (vec![&a, &c], false, Err("lacks records of the source at offset 1")),
-            (vec![&a, &without(&b, 1)], false, Err("has another number of records in the batch at offset 1")),
+            (vec![&a, &without(&b, 1)], false, Err("lacks records of the source at offset 1")),
             (vec![&without(&b, 1), &c], true, Ok(4)),
             (vec![&a, &batch(1, "b x")], true, Err("has different records at offset 1")),
         ] {

@@ -116,6 +116,9 @@ fn invalid_topic_changes_are_rejected() {
         assert_invalid(set(&mut quorum, Topic, "t", &[(key, value)]), expected);
     }
     assert_invalid(quorum.alter(Topic, "t", &[(STATE, DELETE, None)]), "only together");
+    let expired = crate::mirror::divergence::Divergence::Expired(Offset(1)).to_string();
+    set(&mut quorum, Topic, "t", &[("mirror.failed.1", &expired)]).unwrap();
+    assert_invalid(quorum.alter(Topic, "t", &[("mirror.failed.1", DELETE, None)]), "copy it again");
     quorum.create(new_topic("plain", &[])).unwrap();
     assert_invalid(set(&mut quorum, Topic, "plain", &FOLLOWING), "that a mirror has created");
 }

@@ -67,7 +67,10 @@ impl Completeness {
 fn retentions_ms(copy: &TopicCopy) -> [i64; 2] {
     let current = copy.values.get(DELETE_RETENTION_MS.name).and_then(|it| it.parse().ok());
     let is_compacted = copy.values.get(CLEANUP_POLICY.name).is_some_and(|it| it.contains("compact"));
-    [current.filter(|_| is_compacted), copy.mirrored.shortest_retention_ms].map(|it| it.unwrap_or(i64::MAX))
+    let [current, stored] = [current.filter(|_| is_compacted), copy.mirrored.shortest_retention_ms]
+        .map(|it| it.unwrap_or(i64::MAX));
+    // A failed partition can continue later, and is still behind then.
+    [if copy.mirrored.failures.is_empty() { current } else { current.min(stored) }, stored]
 }
 
 fn is_due(now: Timestamp, copy: &TopicCopy) -> bool {
