@@ -39,7 +39,6 @@ mod mirror;
 mod names;
 mod operator;
 mod ownership;
-mod quantity;
 mod queue;
 mod replicas;
 mod report;

@@ -18,6 +18,7 @@ pub mod mirror;
 pub mod partition;
 pub mod placement;
 pub mod principal;
+pub mod quantity;
 pub mod quota;
 pub mod raft;
 pub mod remote;

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use milena_core::metadata::features::METADATA_VERSION_LEVEL;
-use milena_core::metadata::releases::{FEATURES, FIRST, NAMES};
+use milena_core::metadata::releases::{FEATURES, NAMES};
 pub(crate) use milena_core::metadata::releases::{features, name};
 
 use crate::Out;
@@ -14,11 +14,7 @@ pub(crate) const METADATA_VERSION: &str = "metadata.version";
 
 /// Returns the `metadata.version` level of a release, such as `4.3-IV0` or `4.3`.
 pub(crate) fn level(release: &str) -> Result<i16, Failure> {
-    let levels = || (FIRST..).zip(NAMES);
-    let exact = levels().find(|(_, name)| *name == release);
-    // A release without an `-IV` suffix means its highest level.
-    let found = exact.or_else(|| levels().filter(|(_, name)| name.split('-').next() == Some(release)).last());
-    found.map(|(level, _)| level).ok_or_else(|| {
+    milena_core::metadata::releases::level(release).ok_or_else(|| {
         Failure::Failed(format!(
             "Version {release} is not a valid version. The minimum version is {}",
             NAMES[0]

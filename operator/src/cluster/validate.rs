@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::ResourceExt;
 use milena_core::config::{Properties, constraints, stall_timeout, unsupported};
 use milena_core::mirror::is_mirror_key;
+use milena_core::quantity;
 use thiserror::Error;
 
 use super::plan::tls_migration::Encryption;
@@ -19,7 +20,6 @@ use crate::crd::{
     PodTemplate, Storage, TopicNames,
 };
 use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
-use crate::quantity;
 
 mod console;
 pub(crate) mod layout;

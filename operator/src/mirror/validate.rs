@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kube::ResourceExt;
 use milena_core::config::effective::Values;
 use milena_core::mirror::{MirrorSettings, keys};
+use milena_core::quantity;
 use serde_json::json;
 use thiserror::Error;
 use uuid::Uuid;
@@ -12,7 +13,6 @@ use uuid::Uuid;
 use crate::conditions::Health;
 use crate::crd::KafkaMirror;
 use crate::names::ClusterKey;
-use crate::quantity;
 
 /// The keys of a mirror, without the prefix `mirror.NAME.`.
 pub(super) type Settings = BTreeMap<String, String>;

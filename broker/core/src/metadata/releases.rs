@@ -28,6 +28,12 @@ pub fn name(level: i16) -> Option<&'static str> {
     NAMES.get(usize::try_from(level.checked_sub(FIRST)?).ok()?).copied()
 }
 
+/// Returns the `metadata.version` level of a release, such as `4.3-IV0`. A release without that suffix means its highest level.
+pub fn level(release: &str) -> Option<i16> {
+    let is_match = |name: &str| name == release || name.split('-').next() == Some(release);
+    (FIRST..).zip(NAMES).filter(|(_, name)| is_match(name)).map(|(level, _)| level).last()
+}
+
 /// Returns the features of a release with their levels, except `metadata.version`.
 pub fn features(metadata_version: i16) -> impl Iterator<Item = (&'static str, i16)> {
     FEATURES.into_iter().map(move |(name, levels)| {

@@ -4,6 +4,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
+use milena_core::quantity::{is_less, is_same};
 use milena_protocol::NodeId;
 use serde_json::json;
 
@@ -16,7 +17,6 @@ use crate::cluster::resources::Kind;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::KafkaCluster;
 use crate::names::{INSTANCE_LABEL, Role};
-use crate::quantity::{is_less, is_same};
 
 /// Applies `deleteClaims: false` even if the rest of the spec is rejected or must wait, because the cluster may be deleted
 /// first. `deleteClaims: true` is never applied from a rejected spec. The next valid spec sets the PVC retention policy

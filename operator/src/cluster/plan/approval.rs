@@ -129,9 +129,9 @@ pub(crate) fn plan(
         if !leaving.is_empty() {
             let names: Vec<_> = leaving.iter().map(ToString::to_string).collect();
             let (names, count) = (names.join(", "), affected.count());
-            let size = view
-                .required_and_free_bytes(&leaving)
-                .map_or(String::new(), |(size, _)| format!(" ({})", crate::quantity::format_bytes(size)));
+            let size = view.required_and_free_bytes(&leaving).map_or(String::new(), |(size, _)| {
+                format!(" ({})", milena_core::quantity::format_bytes(size))
+            });
             steps.push(format!(
                 "stop brokers {names}, once {count} partitions{size} have moved to the others"
             ));

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
+use milena_core::quantity;
 use milena_protocol::NodeId;
 
 use super::roll::{is_ready, is_running};
@@ -22,7 +23,6 @@ use crate::cluster::resources::Manifest;
 use crate::cluster::resources::replacement::{self, is_built_from};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
-use crate::quantity;
 
 /// Annotation on an unbound PVC that was created from an earlier PVC template.
 pub(crate) const OUTDATED_ANNOTATION: &str = "kafka.milena.dev/outdated";

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_core::clamp;
+use milena_core::quantity::format_bytes;
 use milena_protocol::NodeId;
 
 use super::nodes::CurrentNodes;
@@ -23,7 +24,6 @@ use super::scale_up::{Step, internal_replicas};
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
 use crate::cluster::resources::config::desired_min_in_sync;
 use crate::cluster::validate::ValidatedCluster;
-use crate::quantity::format_bytes;
 use crate::replicas::{Assignments, MOVING_MAX, Spread};
 
 /// Maximum number of topics listed by name in a message.

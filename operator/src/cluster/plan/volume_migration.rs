@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
+use milena_core::quantity::is_less;
 use milena_protocol::NodeId;
 
 use super::pvcs::capacity;
@@ -14,7 +15,6 @@ use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::{Node, ObservedCluster, requested_size};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
-use crate::quantity::is_less;
 
 /// Annotation on a PVC that the operator is replacing. The operator may stop the pod that uses the PVC. The volume and its
 /// records are then deleted.

@@ -1,6 +1,7 @@
 //! Compares the volumes of a cluster with its spec. This module does no I/O.
 
 use kube::ResourceExt;
+use milena_core::quantity::{bytes, is_less};
 
 use super::pod_failure;
 use crate::cluster::observe::ObservedCluster;
@@ -10,7 +11,6 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::conditions::Health;
 use crate::crd::KafkaClusterSpec;
 use crate::names::Role;
-use crate::quantity::{bytes, is_less};
 
 /// Counts the volumes that are missing, unbound or too small. Returns `None` if there are none. The spec may be invalid, because
 /// the count allows the user to lower a size that is rejected.

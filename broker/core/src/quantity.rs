@@ -5,7 +5,7 @@ const DECIMAL: [&str; 7] = ["", "k", "M", "G", "T", "P", "E"];
 const BINARY: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
 /// Parses a quantity as a number of bytes. Returns `None` if `text` is not a valid quantity.
-pub(crate) fn bytes(text: &str) -> Option<f64> {
+pub fn bytes(text: &str) -> Option<f64> {
     // Try a plain number first, because `E` can be an exponent or a unit: `2E9` is two billion bytes, but `2E` is two exabytes.
     if let Ok(plain) = text.parse::<f64>() {
         return plain.is_finite().then_some(plain);
@@ -27,17 +27,17 @@ pub(crate) fn bytes(text: &str) -> Option<f64> {
 
 /// Returns true if both are valid quantities, and `a` is smaller by at least one byte. The API server rounds and reformats
 /// quantities, so smaller differences are meaningless.
-pub(crate) fn is_less(a: &str, b: &str) -> bool {
+pub fn is_less(a: &str, b: &str) -> bool {
     bytes(a).zip(bytes(b)).is_some_and(|(a, b)| b - a >= 1f64.max(b * 4.0 * f64::EPSILON))
 }
 
 /// Returns true if neither quantity [`is_less`] than the other.
-pub(crate) fn is_same(a: &str, b: &str) -> bool {
+pub fn is_same(a: &str, b: &str) -> bool {
     !is_less(a, b) && !is_less(b, a)
 }
 
 /// Formats a number of bytes for display, such as `3.4 GiB`.
-pub(crate) fn format_bytes(bytes: u64) -> String {
+pub fn format_bytes(bytes: u64) -> String {
     let power = (0..BINARY.len() - 1).rev().find(|power| bytes >> (10 * power) > 0).unwrap_or(0);
     let value = bytes as f64 / 1024f64.powi(i32::try_from(power).expect("there are only a few units"));
     if power == 0 { format!("{bytes} bytes") } else { format!("{value:.1} {}B", BINARY[power]) }
