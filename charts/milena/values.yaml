@@ -29,6 +29,8 @@ crds:
 
 rbac:
   create: true
+  # Lets the Kubernetes role view read Milena's resources, and the roles edit and admin change them.
+  createAggregateRoles: false
 
 serviceAccount:
   create: true
@@ -61,7 +63,7 @@ metrics:
 
 # For clusters with the Prometheus operator, and with Grafana's sidecar for dashboards.
 monitoring:
-  # Labels of the PodMonitors and the PrometheusRule, for a Prometheus that selects them by label.
+  # Labels of the PodMonitors and the PrometheusRules, for a Prometheus that selects them by label.
   labels: {}
   podMonitor:
     enabled: false
@@ -69,6 +71,9 @@ monitoring:
     # Also scrape metrics under the names of kafka_exporter, for existing dashboards and alerts.
     kafkaExporter: false
   alerts:
+    enabled: false
+  # Records metrics under the names and labels that they have with Strimzi's JMX exporter. Needs podMonitor.enabled.
+  strimziMetrics:
     enabled: false
   dashboards:
     enabled: false

@@ -3,6 +3,9 @@
 set -euo pipefail
 source "$(dirname "$0")/../../hack/kubernetes/paths.sh"
 
+# The tests render the chart.
+[[ -x $bin/helm ]] || "$here/tools.sh" clients
+
 target=${XDG_CACHE_HOME:-$HOME/.cache}/milena/prometheus
 [[ ! -x $target/promtool ]] || exit 0
 work=$(mktemp -d)

@@ -13,6 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 mod load;
+mod strimzi;
 
 use load::Load;
 
@@ -52,7 +53,7 @@ fn every_alert_fires_when_it_should_and_not_before() {
     assert!(output.status.success(), "{}", output_text(&output));
 }
 
-/// A server that scrapes every node of a cluster twice a second.
+/// A server that scrapes every node of a cluster.
 struct Prometheus {
     address: String,
     _process: Process,
@@ -70,7 +71,11 @@ impl Prometheus {
             })
         };
         let jobs = [job("milena", "/metrics"), job("exporter", "/metrics/kafka-exporter")];
-        let config = serde_json::json!({ "scrape_configs": jobs });
+        Self::from_config(dir, &serde_json::json!({ "scrape_configs": jobs }))
+    }
+
+    /// Starts a server in `dir`. Relative paths in `config` refer to that directory.
+    fn from_config(dir: TempDir, config: &Value) -> Self {
         // JSON is YAML.
         fs::write(dir.path().join("prometheus.yml"), config.to_string()).unwrap();
         let address = format!("127.0.0.1:{}", milena_tests::ports::free_port().unwrap());

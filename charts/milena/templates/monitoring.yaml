@@ -38,6 +38,21 @@ spec:
           targetLabel: cluster
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: instance
+        {{- if ($.Values.monitoring.strimziMetrics).enabled }}
+        {{- $cluster := "__meta_kubernetes_pod_label_kafka_milena_dev_cluster" }}
+        {{- $component := ternary "kafka" "kafka-exporter" (eq . "/metrics") }}
+        {{- /* The first label distinguishes Milena's series from Strimzi's. The others are those of Strimzi's PodMonitor. */}}
+        - {sourceLabels: [{{ $cluster }}], targetLabel: kafka_milena_dev_cluster}
+        - {sourceLabels: [{{ $cluster }}], targetLabel: strimzi_io_cluster}
+        - {sourceLabels: [{{ $cluster }}], targetLabel: strimzi_io_name, replacement: $1-{{ $component }}}
+        - {targetLabel: strimzi_io_kind, replacement: Kafka}
+        - {targetLabel: strimzi_io_component_type, replacement: {{ $component }}}
+        - {sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component], targetLabel: strimzi_io_pool_name}
+        - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: strimzi_io_pod_name}
+        - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: kubernetes_pod_name}
+        - {sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: node_name}
+        - {sourceLabels: [__meta_kubernetes_pod_host_ip], targetLabel: node_ip}
+        {{- end }}
     {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
