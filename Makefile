@@ -96,6 +96,7 @@ lint-other:
 	! helm template milena charts/milena --set uninstallGuard.enabled=false | grep '^kind: Job'
 	! helm template "$$(printf 'r%.0s' {1..53})" charts/milena | grep -E '^  name: .{64}'
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
+	"$$(go env GOROOT)/bin/gofmt" -d tests/ecosystem/keda
 
 TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
 # These targets bind Kafka's fixed ports, so they must be in one lane.
@@ -251,8 +252,8 @@ test-monitoring: binaries ## alerts, dashboards and lag, as Prometheus sees them
 
 LONG_STREAMS := streams_kills streams_groups
 .PHONY: test-ecosystem
-test-ecosystem: setup binaries ## Connect, MirrorMaker 2, Streams, the calls of Kafdrop and the test suite of franz-go
-	@tests/kafka/install.sh ecosystem
+test-ecosystem: setup binaries ## Connect, Debezium, MirrorMaker 2, Streams, the calls of Kafdrop and KEDA, and the test suite of franz-go
+	@tests/ecosystem/install.sh
 	$(NEXTEST) --test ecosystem --test-threads=1 -- $(addprefix --skip ,$(LONG_STREAMS))
 
 .PHONY: test-streams

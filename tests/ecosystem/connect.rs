@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use milena_tests::ports::free_port;
-use milena_tests::{Process, TestBroker, eventually};
+use milena_tests::{Process, TestBroker, eventually, http, within};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{TIMEOUT, java, write};
@@ -14,6 +14,48 @@ use crate::{TIMEOUT, java, write};
 const LINES: &str = "one\ntwo\nthree\n";
 const CONVERTERS: &str = "key.converter=org.apache.kafka.connect.storage.StringConverter\n\
      value.converter=org.apache.kafka.connect.storage.StringConverter\n";
+
+/// The configuration of one worker in distributed mode.
+pub(crate) struct Distributed {
+    rest_address: String,
+    properties: String,
+    _dir: TempDir,
+}
+
+impl Distributed {
+    /// `replicas` applies to Connect's own topics. `settings` has additional lines for the worker's properties.
+    pub(crate) fn new(bootstrap: &str, replicas: i32, settings: &str) -> Self {
+        let dir = TempDir::with_prefix("milena-connect-").unwrap();
+        let rest_address = format!("127.0.0.1:{}", free_port().unwrap());
+        let mut text = format!(
+            "bootstrap.servers={bootstrap}\n{CONVERTERS}group.id=connect\noffset.flush.interval.ms=500\n\
+             listeners=http://{rest_address}\n{settings}"
+        );
+        for topic in ["offset", "config", "status"] {
+            text += &format!("{topic}.storage.topic=connect-{topic}s\n");
+            text += &format!("{topic}.storage.replication.factor={replicas}\n");
+        }
+        Self { rest_address, properties: write(&dir, "worker.properties", &text), _dir: dir }
+    }
+
+    pub(crate) fn start_worker(&self) -> Process {
+        let mut command = java();
+        command.arg("org.apache.kafka.connect.cli.ConnectDistributed").arg(&self.properties);
+        Process::start(command).unwrap()
+    }
+
+    /// Creates a connector as soon as the worker is ready.
+    pub(crate) fn put_connector(&self, name: &str, config: &Value) {
+        let (call, body) = (format!("PUT /connectors/{name}/config"), config.to_string());
+        let headers = "Content-Type: application/json\r\n";
+        let mut last_response = None;
+        let created = within(TIMEOUT, || {
+            last_response = http::send_request(&self.rest_address, &call, headers, body.as_bytes()).ok();
+            matches!(last_response.as_ref()?.status, 200 | 201).then_some(())
+        });
+        assert!(created.is_some(), "connector {name}: {last_response:?}");
+    }
+}
 
 /// Returns the config of a connector that reads or writes a file.
 fn connector(kind: &str, topics: &str, file: &Path) -> BTreeMap<String, String> {
@@ -67,36 +109,16 @@ fn connect_keeps_its_state_in_topics() {
     let dir = TempDir::with_prefix("milena-connect-").unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     fs::write(&from, LINES).unwrap();
-    let rest = format!("http://127.0.0.1:{}", free_port().unwrap());
-    let mut text = format!(
-        "bootstrap.servers={}\n{CONVERTERS}group.id=connect\noffset.flush.interval.ms=500\nlisteners={rest}\n\
-         exactly.once.source.support=enabled\n",
-        broker.bootstrap()
-    );
-    for topic in ["offset", "config", "status"] {
-        text += &format!("{topic}.storage.topic=connect-{topic}s\n{topic}.storage.replication.factor=1\n");
-    }
-    let properties = write(&dir, "worker.properties", &text);
-    let start = || {
-        let mut command = java();
-        command.arg("org.apache.kafka.connect.cli.ConnectDistributed").arg(&properties);
-        Process::start(command).unwrap()
-    };
-    let mut worker = start();
+    let connect = Distributed::new(&broker.bootstrap(), 1, "exactly.once.source.support=enabled\n");
+    let mut worker = connect.start_worker();
     for (kind, topics, file) in [("Source", "topic", &from), ("Sink", "topics", &to)] {
-        let body = serde_json::json!({"name": kind, "config": connector(kind, topics, file)}).to_string();
-        let url = format!("{rest}/connectors");
-        eventually("a connector", TIMEOUT, || {
-            let json = "Content-Type: application/json";
-            let curl = Command::new("curl").args(["-sf", "-H", json, "-d", &body, &url]).output().unwrap();
-            curl.status.success().then_some(())
-        });
+        connect.put_connector(kind, &json!(connector(kind, topics, file)));
     }
     wait_for_lines(&mut worker, &to);
     worker.terminate(TIMEOUT);
     fs::remove_file(&to).unwrap();
     let more = "four\n";
     fs::write(&from, format!("{LINES}{more}")).unwrap();
-    let _worker = start();
+    let _worker = connect.start_worker();
     eventually("only the new line", TIMEOUT, || (fs::read_to_string(&to).ok()? == more).then_some(()));
 }

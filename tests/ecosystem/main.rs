@@ -1,10 +1,10 @@
-//! Tests programs from Kafka's ecosystem, installed from Maven Central: Connect, MirrorMaker 2, Streams, and Kafdrop's requests.
+//! Tests programs from Kafka's ecosystem: Connect, Debezium, MirrorMaker 2, Streams, and the requests of Kafdrop and KEDA.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,9 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 mod connect;
+mod debezium;
 mod franz_go;
+mod keda;
 mod streams_groups;
 mod streams_kills;
 mod word_count;
@@ -38,7 +40,14 @@ fn java_with(jars: &str) -> Command {
     command
 }
 
-fn source(name: &str) -> std::path::PathBuf {
+/// Returns a path that `install.sh` has created in the cache.
+fn installed(name: &str) -> PathBuf {
+    let path = paths::cache().join(name);
+    assert!(path.exists(), "{} is missing: make test-ecosystem", path.display());
+    path
+}
+
+fn source(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("ecosystem").join(name)
 }
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Fetches the jars of Apache Kafka by Maven coordinates (pom.xml) into the cache, once per version of the pom.
-# Usage: install.sh [kafka|kafka-3.9|kafka-4.1|ecosystem|streams]. kafka is the broker and its tools, and kafka-X.Y is an older
-# release of them. ecosystem is the programs that use a broker. streams is only Kafka Streams, in the release of kafka.
+# Usage: install.sh [kafka|kafka-3.9|kafka-4.1|ecosystem|streams|debezium]. kafka is the broker and its tools, and kafka-X.Y is an
+# older release of them. ecosystem is the programs that use a broker. streams is only Kafka Streams, in the release of kafka.
+# debezium is a plugin of Kafka Connect.
 set -euo pipefail
 name=${1:-kafka}
 pom=$(< "$(dirname "$0")/pom.xml")
@@ -15,6 +16,7 @@ with_version() {
 case $name in
   kafka) ;;
   ecosystem) pom=$(< "$(dirname "$0")/../ecosystem/pom.xml") ;;
+  debezium) pom=$(< "$(dirname "$0")/../ecosystem/debezium/pom.xml") ;;
   streams) pom=$(sed -E 's/>kafka_2.13</>kafka-streams</; />kafka-(tools|shell)</d' <<< "$pom") ;;
   kafka-3.9) pom=$(with_version 3.9.1) ;;
   kafka-4.1) pom=$(with_version 4.1.1) ;;
@@ -27,7 +29,7 @@ flock 9
 if [[ -f $stamp && $(< "$stamp") == "$pom" ]]; then
   exit 0
 fi
-echo "$name: fetching the jars of Apache Kafka"
+echo "$name: fetching the jars"
 # The jars of another version must not stay on the class path.
 rm -rf "$stamp" "$target/libs"
 mkdir -p "$target/libs"
