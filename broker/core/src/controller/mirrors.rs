@@ -192,9 +192,10 @@ impl MirrorChange<'_> {
         if let Some(index) = new.failures.keys().find(|index| index.0 >= count) {
             return invalid(format!("Topic {topic} has no partition {index}."));
         }
-        let mut cleared = old.failures.iter().filter(|(index, _)| !new.failures.contains_key(index));
+        let is_permanent = |cause: &str| cause.contains(mirror::divergence::MAY_LACK_TOMBSTONES);
+        let mut permanent = old.failures.iter().filter(|(_, cause)| is_permanent(cause));
         if old.state < TopicState::Stopped
-            && cleared.any(|(_, cause)| cause.contains(mirror::divergence::MAY_LACK_TOMBSTONES))
+            && permanent.any(|(index, _)| !new.failures.get(index).is_some_and(|it| is_permanent(it)))
         {
             return invalid(format!(
                 "Topic {topic} may lack tombstones. Delete it here to copy it again, or fail over."

@@ -119,6 +119,7 @@ fn invalid_topic_changes_are_rejected() {
     let expired = crate::mirror::divergence::Divergence::Expired(Offset(1)).to_string();
     set(&mut quorum, Topic, "t", &[("mirror.failed.1", &expired)]).unwrap();
     assert_invalid(quorum.alter(Topic, "t", &[("mirror.failed.1", DELETE, None)]), "copy it again");
+    assert_invalid(set(&mut quorum, Topic, "t", &[("mirror.failed.1", "other")]), "copy it again");
     quorum.create(new_topic("plain", &[])).unwrap();
     assert_invalid(set(&mut quorum, Topic, "plain", &FOLLOWING), "that a mirror has created");
 }
