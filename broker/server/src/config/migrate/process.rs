@@ -47,8 +47,8 @@ impl Start {
             let options = Vec::from_iter(options.iter().map(|it| it.replace(char::is_whitespace, "%20")));
             environment.insert(APPLIED.to_owned(), [first, second, &options.join(" "), last].join(" "));
         }
-        // Milena's arguments include those of Kafka.
-        let parsed = syntax.try_get_matches_from(arguments).ok()?;
+        // Milena's arguments include those of Kafka. The variables of this process are not those of the node.
+        let parsed = syntax.mut_args(|it| it.env(None)).try_get_matches_from(arguments).ok()?;
         Some(Self {
             is_milena: main_class.is_none(),
             dir: dir.to_owned(),
