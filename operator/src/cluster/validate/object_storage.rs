@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::{ValidationError, check_keys};
+use super::ValidationError;
+use super::config::check_keys;
 use crate::crd::ObjectStorage;
 
 const TIERING_KEY: &str = "remote.log.storage.system.enable";
