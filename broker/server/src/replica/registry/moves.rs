@@ -51,6 +51,13 @@ impl Moves {
         Self { moving: Mutex::default(), preferred_dirs: Mutex::default(), throttle }
     }
 
+    pub(super) fn prefer_dir(&self, key: PartitionKey, dir: &Arc<LogDir>) {
+        let mut preferred_dirs = self.preferred_dirs.lock();
+        if preferred_dirs.len() < PREFERRED_DIRS_MAX || preferred_dirs.contains_key(&key) {
+            preferred_dirs.insert(key, dir.clone());
+        }
+    }
+
     /// Removes and returns the preferred directory of a replica, if that directory is online and not stalled.
     pub(super) fn take_preferred_dir(&self, key: &PartitionKey) -> Option<Arc<LogDir>> {
         self.preferred_dirs.lock().remove(key).filter(|dir| dir.health.check_read().is_ok())
@@ -118,10 +125,7 @@ impl Partitions {
             }
             Err(ErrorCode::KafkaStorageError) => Err(ErrorCode::KafkaStorageError),
             Err(_) => {
-                let mut preferred_dirs = self.0.moves.preferred_dirs.lock();
-                if preferred_dirs.len() < PREFERRED_DIRS_MAX || preferred_dirs.contains_key(&key) {
-                    preferred_dirs.insert(key, dir.clone());
-                }
+                self.0.moves.prefer_dir(key, dir);
                 Err(ErrorCode::ReplicaNotAvailable)
             }
         }

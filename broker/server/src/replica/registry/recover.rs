@@ -303,7 +303,7 @@ impl Inner {
 
     fn known_logs_in(
         &self,
-        dir: &LogDir,
+        dir: &Arc<LogDir>,
         image: &MetadataImage,
     ) -> anyhow::Result<Vec<(PartitionKey, Recovery)>> {
         let (disk, path) = (&*self.disk, &dir.path);
@@ -340,7 +340,11 @@ impl Inner {
 
     /// Classifies the subdirectories of a log directory. Returns the logs that `image` assigns to this broker, schedules partly
     /// deleted logs for removal, and renames unknown logs to `-stray` directories.
-    fn classify_subdirs(&self, dir: &LogDir, image: &MetadataImage) -> anyhow::Result<Vec<PartitionKey>> {
+    fn classify_subdirs(
+        &self,
+        dir: &Arc<LogDir>,
+        image: &MetadataImage,
+    ) -> anyhow::Result<Vec<PartitionKey>> {
         let mut known = Vec::new();
         let mut deleted = Vec::new();
         let entries = self.disk.list(&dir.path).with_context(|| format!("list {}", dir.path.display()))?;
@@ -364,8 +368,11 @@ impl Inner {
             match PartitionKey::from_dir_name(&entry.name) {
                 Some(key) if key.topic == METADATA_TOPIC => {}
                 Some(key) if self.is_replica(image, &key) => known.push(key),
-                Some(key) => self.set_aside_unless_full(dir, &key, &path)?,
-                None => {}
+                // If the next log with this name were in another directory and got lost, a start would take this one for it.
+                Some(key) if !self.set_aside_unless_full(dir, &key, &path)? => {
+                    self.moves.prefer_dir(key, dir)
+                }
+                _ => {}
             }
         }
         deleted.into_iter().for_each(|path| self.pending_deletes.add(path, self.delete_delay_ms()));
@@ -384,17 +391,17 @@ impl Inner {
             && image.partition(&key.topic, key.index).is_some_and(|it| is_electable(self.node_id, it))
     }
 
-    /// Like `set_aside`, but ignores a full disk, because a full directory must still open. The rename is retried at the next
+    /// Like `set_aside`, but returns false on a full disk, because a full directory must still open. The rename is retried at the next
     /// startup or when a log with this name is created.
     fn set_aside_unless_full(
         &self,
         dir: &LogDir,
         key: &PartitionKey,
         path: &Path,
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
         match self.set_aside(dir, key, path) {
-            Err(error) if error.is_full() => Ok(()),
-            renamed => renamed,
+            Err(error) if error.is_full() => Ok(false),
+            renamed => renamed.map(|()| true),
         }
     }
 

@@ -233,6 +233,17 @@ async fn duplicate_log_in_the_assigned_directory_is_chosen() {
 }
 
 #[tokio::test]
+async fn log_that_could_not_be_renamed_gets_no_duplicate_in_another_directory() {
+    let disk = MemDisk::new();
+    open(&disk, &mk_image(&[IDS[1]]), &[]).await.close(7).await.unwrap();
+    disk.inject_error(Call::Rename, Some(Errno::NOSPC.raw_os_error()));
+    let partitions = open(&disk, &MetadataImage::default(), &[]).await;
+    disk.inject_error(Call::Rename, None);
+    partitions.apply(&mk_image(&[UNASSIGNED]));
+    assert_eq!(DIR_PATHS.map(|dir| names(&disk, dir).contains(&format!("{TOPIC}-0"))), [false, true]);
+}
+
+#[tokio::test]
 async fn duplicate_log_of_another_topic_is_never_chosen() {
     let (disk, image) = (MemDisk::new(), mk_image(&[IDS[0]]));
     produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::runtime::clock::now());
