@@ -16,6 +16,14 @@ impl Backup {
         Ok(self.bucket.put(&format!("{PREFIX}{}", self.timeline), vec![choice.into()]).await?)
     }
 
+    /// Returns true if `settings` select a backup, but this timeline did not begin with that choice.
+    pub async fn ignores_choice(&self, settings: &RestoreSettings) -> Result<bool, BackupError> {
+        let Some(choice) = encode(settings) else { return Ok(false) };
+        let name = self.timeline.to_string();
+        let is_stored = self.list(PREFIX).await?.iter().any(|object| object.name == name);
+        Ok(!is_stored || self.required(&format!("{PREFIX}{name}")).await? != choice)
+    }
+
     /// Fails if a cluster has run since a restore with the same choice, unless its newest timeline is `abandoned`.
     pub async fn check_choice(
         &self,

@@ -36,7 +36,7 @@ mod java_options;
 mod limits;
 mod listeners;
 mod migrate;
-mod object_storage;
+pub(crate) mod object_storage;
 mod providers;
 mod roles;
 mod secrets;
@@ -84,6 +84,8 @@ pub struct Config {
     pub(crate) topic_names: Option<TopicNames>,
     /// If true, the aborted transaction index of every log is rebuilt from its transaction markers at startup.
     pub(crate) rebuilds_aborted_indexes: bool,
+    /// The level of `initial.release.version`.
+    pub(crate) initial_metadata_version: Option<i16>,
     /// `log.dir.stall.timeout.ms`.
     pub(crate) stall_timeout: Duration,
     /// All keys that were set. Unset keys return their defaults. Read dynamic keys from [`LiveProperties`] instead.
@@ -157,6 +159,7 @@ impl Config {
             addresses: source_config.addresses,
             tls_optional: source_config.tls_optional,
             topic_names: topic_names.unwrap_or_default(),
+            initial_metadata_version: source_config.initial_metadata_version,
             rebuilds_aborted_indexes: source_config.rebuilds_aborted_indexes,
             stall_timeout: source_config.stall_timeout.unwrap_or(stall_timeout::DEFAULT),
             listeners: parsed,

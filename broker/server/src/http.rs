@@ -1,5 +1,5 @@
 //! HTTP endpoints for metrics and health checks: `/metrics`, `/metrics/kafka-exporter`, `/metrics/certificates`, `/livez`,
-//! `/readyz`, `/backup`.
+//! `/readyz`, `/backup`, `/node`.
 //!
 //! `/livez` succeeds if the event loop runs and no essential task has panicked. It never depends on the quorum: a failed liveness
 //! probe restarts this broker, and that would not repair the other nodes. `/readyz` succeeds if the logs are recovered and this
@@ -10,7 +10,7 @@
 pub(crate) mod console;
 pub(crate) mod prometheus;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::Ipv6Addr;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use milena_core::lifecycle;
+use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -118,6 +119,7 @@ pub(crate) async fn serve(socket: TcpListener, state: HttpState, stop: Cancellat
     let router = Router::new()
         .route("/livez", get(live))
         .route("/readyz", get(ready))
+        .route("/node", get(node))
         .route("/backup", get(backup))
         .route("/metrics", get(async |state| metrics(state, Dialect::Milena).await))
         .route("/metrics/kafka-exporter", get(async |state| metrics(state, Dialect::KafkaExporter).await))
@@ -170,13 +172,25 @@ async fn ready(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     }
 }
 
+/// The operator reads this page, because a node that cannot join its quorum serves no Kafka requests.
+async fn node(State(state): State<HttpState>) -> Response {
+    let Some(broker) = state.broker.get() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "recovering\n").into_response();
+    };
+    let image = broker.quorum.committed();
+    let features = BTreeMap::from_iter(image.features().iter().map(|(name, level)| (&**name, level)));
+    let version = env!("CARGO_PKG_VERSION");
+    Json(json!({"clusterId": &*broker.cluster_id, "version": version, "features": features})).into_response()
+}
+
 async fn backup(State(state): State<HttpState>) -> Response {
     let Some(broker) = state.broker.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "recovering\n").into_response();
     };
     match &broker.remote {
         Some(remote) => {
-            Json(remote.backup_status(&broker.quorum, broker.config.roles.is_broker)).into_response()
+            Json(remote.backup_status(&broker.quorum, &broker.partitions, broker.config.roles.is_broker))
+                .into_response()
         }
         None => (StatusCode::NOT_FOUND, "object.storage.url is not set\n").into_response(),
     }

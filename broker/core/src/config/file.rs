@@ -106,7 +106,8 @@ pub fn line(name: &str, value: &str) -> String {
     line
 }
 
-fn decode(file: &[u8]) -> Result<String, FileError> {
+/// Decodes a text file in one of the encodings that editors write, without its byte order mark.
+pub fn decode(file: &[u8]) -> Result<String, FileError> {
     let marked = Encoding::for_bom(file).map(|(encoding, mark)| (encoding, &file[mark..]));
     // Text never starts with a NUL character, so a zero among the first two bytes indicates UTF-16.
     let unmarked = || match file {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::features::{KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL, is_supported};
+use super::features::{
+    KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL_MIN, is_supported,
+};
+use crate::config::ConfigError;
 
 /// The release name of each `metadata.version` level, starting at [`FIRST`].
 pub const NAMES: [&str; 28] = [
@@ -11,6 +14,8 @@ pub const NAMES: [&str; 28] = [
     "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0", "4.4-IV1", "4.4-IV2",
     "4.5-IV0",
 ];
+/// The broker key with the release whose feature levels a new cluster gets.
+pub const INITIAL_KEY: &str = "initial.release.version";
 /// The lowest level that Apache Kafka 4 supports.
 pub const FIRST: i16 = 7;
 /// The features other than `metadata.version`. For each level from 1, the list has the first `metadata.version` that enables it.
@@ -32,6 +37,15 @@ pub fn name(level: i16) -> Option<&'static str> {
 pub fn level(release: &str) -> Option<i16> {
     let is_match = |name: &str| name == release || name.split('-').next() == Some(release);
     (FIRST..).zip(NAMES).filter(|(_, name)| is_match(name)).map(|(level, _)| level).last()
+}
+
+/// Like [`level`], for a release whose level this version can run.
+pub fn supported_level(release: &str) -> Result<i16, ConfigError> {
+    level(release).filter(|level| is_supported(METADATA_VERSION, *level)).ok_or_else(|| {
+        let [min, max] =
+            [METADATA_VERSION_LEVEL_MIN, METADATA_VERSION_LEVEL].map(|it| name(it).unwrap_or_default());
+        ConfigError(format!("{release:?} is not a release from {min} to {max}"))
+    })
 }
 
 /// Returns the features of a release with their levels, except `metadata.version`.

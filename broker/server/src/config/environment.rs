@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use milena_core::config::{broker, file, unsupported};
+use milena_core::metadata::releases;
 
 use super::source::{
     ADDRESSES, CLUSTER_ID, CREATE_TOPICS, CREATE_USERS, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, TOPIC_NAMES,
@@ -220,6 +221,7 @@ fn setting(variable: &str) -> Setting {
 fn is_key(name: &str) -> bool {
     [CLUSTER_ID, INITIAL_CONTROLLERS, CREATE_TOPICS, CREATE_USERS, ADDRESSES, TOPIC_NAMES, TOPIC_NAMES_WORDS]
         .contains(&name)
+        || name == releases::INITIAL_KEY
         || is_kafka_key(name)
 }
 

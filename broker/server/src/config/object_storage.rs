@@ -131,7 +131,7 @@ fn check_urls(properties: &Properties) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn selects_backup(properties: &Properties) -> bool {
+pub(crate) fn selects_backup(properties: &Properties) -> bool {
     [&tier::RESTORE_FROM, &tier::RESTORE_TIME, &tier::RESTORE_TIMELINE]
         .into_iter()
         .any(|key| properties.text(key).is_some())
@@ -145,7 +145,7 @@ fn timeline(properties: &Properties, key: &Key) -> anyhow::Result<Option<Timelin
     properties.text(key).map(parse).transpose()
 }
 
-fn restore_settings(properties: &Properties) -> anyhow::Result<RestoreSettings> {
+pub(crate) fn restore_settings(properties: &Properties) -> anyhow::Result<RestoreSettings> {
     let time = properties.text(&tier::RESTORE_TIME).map(|text| {
         let time = text.parse::<jiff::Timestamp>().ok().map(|time| Timestamp(time.as_millisecond()));
         time.with_context(|| {

@@ -14,6 +14,7 @@ use milena_core::config::broker::security;
 use milena_core::config::file::{entries, line};
 use milena_core::config::{ConfigError, Properties, broker, constraints, stall_timeout, unsupported};
 use milena_core::controller::TopicNames;
+use milena_core::metadata::releases;
 
 use super::environment::{self, Environment};
 use super::providers::{self, ConfigProviders};
@@ -46,7 +47,8 @@ const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 /// The keys that are not in the table of broker keys.
-pub(super) const OTHER_KEYS: [&str; 12] = [
+pub(super) const OTHER_KEYS: [&str; 13] = [
+    releases::INITIAL_KEY,
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
     CREATE_TOPICS,
@@ -126,6 +128,7 @@ pub(super) struct MergedSettings {
     pub(super) tls_optional: Vec<String>,
     pub(super) topic_names: RawTopicNames,
     pub(super) rebuilds_aborted_indexes: bool,
+    pub(super) initial_metadata_version: Option<i16>,
     pub(super) stall_timeout: Option<std::time::Duration>,
     /// Topics to create.
     pub(super) create_topics: Vec<InitialTopic>,
@@ -239,6 +242,9 @@ impl MergedSettings {
             }
             stall_timeout::KEY => {
                 self.stall_timeout = text.as_deref().map(stall_timeout::parse).transpose()?;
+            }
+            releases::INITIAL_KEY => {
+                self.initial_metadata_version = text.as_deref().map(releases::supported_level).transpose()?;
             }
             TOPIC_NAMES => self.topic_names.pattern = text,
             TOPIC_NAMES_WORDS => self.topic_names.words = text,

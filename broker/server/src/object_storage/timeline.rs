@@ -285,7 +285,7 @@ impl RemoteStorage {
     }
 }
 
-fn has_tiered_topic(image: &MetadataImage) -> bool {
+pub(super) fn has_tiered_topic(image: &MetadataImage) -> bool {
     image
         .configs()
         .filter(|(resource, _)| resource.resource_type == ResourceType::Topic)

@@ -27,6 +27,7 @@ use anyhow::{Context as _, bail, ensure};
 use milena_core::config::broker::tier::OBJECT_STORAGE_URL;
 use milena_core::controller::{bootstrap_records, feature_records};
 use milena_core::metadata::MetadataImage;
+use milena_core::metadata::features::METADATA_VERSION;
 use milena_core::metadata::releases::bootstrap_levels;
 use milena_protocol::ids::base64;
 use milena_protocol::messages::metadata_records::{
@@ -253,8 +254,7 @@ fn format(
     let own = own.filter(|_| known_cluster_id.is_some() && !config.voters.is_static());
     let directory_id = own.map_or_else(random_id, |own| initial_id(&cluster_id, own));
     let meta = MetaProperties { cluster_id, node_id: config.node_id, directory_id };
-    let credentials = config.create_users.iter().flat_map(InitialUser::credentials).map(MetadataRecord::from);
-    let records: Vec<_> = feature_records().chain(credentials).collect();
+    let records = configured_records(config);
     replace(disk, &dir.join(BOOTSTRAP), &snapshot::bootstrap(&records, now))?;
     if !config.voters.is_static() {
         let initial = voters::initial(config, &meta.cluster_id, directory_id);
@@ -307,12 +307,25 @@ pub(super) fn write_bootstrap(
     credentials: Vec<UserScramCredentialRecord>,
     now: Timestamp,
 ) -> anyhow::Result<()> {
-    let levels = bootstrap_levels(levels).into_iter();
+    replace(disk, &dir.bootstrap, &snapshot::bootstrap(&initial_records(levels, credentials), now))
+}
+
+fn configured_records(config: &Config) -> Vec<MetadataRecord> {
+    let levels = config.initial_metadata_version.map(|level| (METADATA_VERSION.to_owned(), level));
+    initial_records(
+        levels.as_slice(),
+        config.create_users.iter().flat_map(InitialUser::credentials).collect(),
+    )
+}
+
+fn initial_records(
+    levels: &[(String, i16)],
+    credentials: Vec<UserScramCredentialRecord>,
+) -> Vec<MetadataRecord> {
     let record =
         |(name, feature_level): (&str, i16)| FeatureLevelRecord { name: name.into(), feature_level }.into();
     let credentials = credentials.into_iter().map(MetadataRecord::from);
-    let records: Vec<MetadataRecord> = levels.map(record).chain(credentials).collect();
-    replace(disk, &dir.bootstrap, &snapshot::bootstrap(&records, now))
+    bootstrap_levels(levels).into_iter().map(record).chain(credentials).collect()
 }
 
 fn replace(disk: &dyn Disk, path: &Path, contents: &[u8]) -> anyhow::Result<()> {

@@ -14,8 +14,11 @@ use milena_sync::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::object_storage::{Backoff, RemoteStorage};
+use crate::config::object_storage::{restore_settings, selects_backup};
+use crate::object_storage::timeline::has_tiered_topic;
+use crate::object_storage::{Backoff, RemoteStorage, check_logs_are_local};
 use crate::quorum::QuorumHandle;
+use crate::replica::registry::Partitions;
 use crate::runtime::clock::now;
 
 /// A new active controller first pauses this long between searches for points. The pause doubles up to the task interval.
@@ -39,6 +42,8 @@ struct State {
     points: Option<Points>,
     /// Describes the restore that began the timeline.
     restored: Option<String>,
+    /// True if the keys that select a backup had no effect, because the cluster already had metadata.
+    ignores_restore: bool,
 }
 
 /// The result of the searches for points.
@@ -79,14 +84,26 @@ impl RemoteStorage {
     }
 
     /// Returns the response to `GET /backup`. The operator reads it.
-    pub(crate) fn backup_status(&self, quorum: &QuorumHandle, is_broker: bool) -> Value {
+    pub(crate) fn backup_status(
+        &self,
+        quorum: &QuorumHandle,
+        partitions: &Partitions,
+        is_broker: bool,
+    ) -> Value {
         let (image, restore_error) = (quorum.committed(), quorum.restore_error());
         let lag_seconds = self.backup_lag_seconds(is_broker);
+        let is_needed =
+            has_tiered_topic(&image) || is_importing(&image) || check_logs_are_local(partitions).is_err();
+        // A restore commits its timeline in one transaction with the feature levels.
+        let began_empty = !image.features().is_empty() && Timeline::of(&image).is_none();
         let state = self.status.lock();
         let range = state.points.as_ref().and_then(|points| points.range);
         json!({
             "timeline": Timeline::of(&image).map(|timeline| timeline.to_string()),
             "knowsVoters": quorum.knows_voters(),
+            "timelineOpen": self.timeline.get().is_some(),
+            "needsBucket": is_needed,
+            "ignoresRestore": state.ignores_restore || began_empty && selects_backup(&self.live.current()),
             "lagSeconds": lag_seconds,
             "error": quorum.restore_bucket_error().as_ref().map(describe_error).or_else(|| state.error()),
             "from": range.map(|(from, _)| format_time(from)),
@@ -122,6 +139,11 @@ impl RemoteStorage {
     async fn describe_restore(&self, backup: &Backup) -> Result<(), BackupError> {
         let plan = backup.plan().await?;
         self.status.lock().restored = plan.as_ref().map(describe);
+        if let Ok(settings) = restore_settings(&self.live.current())
+            && backup.ignores_choice(&settings).await?
+        {
+            self.status.lock().ignores_restore = true;
+        }
         Ok(())
     }
 
