@@ -117,6 +117,16 @@ spec:
                 required:
                 - type
                 type: object
+              bootstrapAliases:
+                description: >-
+                  Names of additional bootstrap Services, such as the one of a previous cluster.
+                  The brokers' certificate includes them.
+                items:
+                  maxLength: 63
+                  pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                  type: string
+                maxItems: 8
+                type: array
               brokers:
                 description: >-
                   Number of brokers. It can be raised or lowered. Replicas are moved off a broker
@@ -232,6 +242,71 @@ spec:
                       The listener that authenticates console users. Defaults to the first with
                       scram-sha-512, else the first without authentication.
                     type: string
+                  networkPolicyPeers:
+                    description: >-
+                      The sources that may connect, in the format of a NetworkPolicy. Defaults to
+                      those of the console's listener.
+                    items:
+                      properties:
+                        ipBlock:
+                          properties:
+                            cidr:
+                              type: string
+                            except:
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                        podSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                      type: object
+                    type: array
                   route:
                     description: An HTTPRoute from a Gateway to the console.
                     properties:
@@ -401,6 +476,53 @@ spec:
                 items:
                   description: An address that clients connect to.
                   properties:
+                    advertised:
+                      description: >-
+                        Replaces the addresses that the brokers advertise, for clients that connect
+                        through your own proxy.
+                      properties:
+                        brokers:
+                          description: Addresses of single brokers. They take precedence.
+                          items:
+                            description: The advertised address of one broker.
+                            properties:
+                              broker:
+                                description: The broker id.
+                                format: int32
+                                maximum: 999.0
+                                minimum: 0.0
+                                type: integer
+                              host:
+                                description: A host name or an IP address.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              port:
+                                description: The port.
+                                format: int32
+                                maximum: 65535.0
+                                minimum: 1.0
+                                type: integer
+                            required:
+                            - broker
+                            type: object
+                          maxItems: 1000
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - broker
+                          x-kubernetes-list-type: map
+                        host:
+                          description: The host of each broker. {id} is replaced by the broker id.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        port:
+                          description: The port of each broker.
+                          format: int32
+                          maximum: 65535.0
+                          minimum: 1.0
+                          type: integer
+                      type: object
                     alternativeNames:
                       description: Additional subject alternative names for the certificate.
                       items:
@@ -583,6 +705,69 @@ spec:
                         rule: self.matches('^[a-z][a-z0-9]*$')
                       - message: controller, replication and http are reserved names
                         rule: "!(self in ['controller', 'replication', 'http'])"
+                    networkPolicyPeers:
+                      description: The sources that may connect, in the format of a NetworkPolicy. Empty means all.
+                      items:
+                        properties:
+                          ipBlock:
+                            properties:
+                              cidr:
+                                type: string
+                              except:
+                                items:
+                                  type: string
+                                type: array
+                            required:
+                            - cidr
+                            type: object
+                          namespaceSelector:
+                            properties:
+                              matchExpressions:
+                                items:
+                                  properties:
+                                    key:
+                                      type: string
+                                    operator:
+                                      type: string
+                                    values:
+                                      items:
+                                        type: string
+                                      type: array
+                                  required:
+                                  - key
+                                  - operator
+                                  type: object
+                                type: array
+                              matchLabels:
+                                additionalProperties:
+                                  type: string
+                                type: object
+                            type: object
+                          podSelector:
+                            properties:
+                              matchExpressions:
+                                items:
+                                  properties:
+                                    key:
+                                      type: string
+                                    operator:
+                                      type: string
+                                    values:
+                                      items:
+                                        type: string
+                                      type: array
+                                  required:
+                                  - key
+                                  - operator
+                                  type: object
+                                type: array
+                              matchLabels:
+                                additionalProperties:
+                                  type: string
+                                type: object
+                            type: object
+                        type: object
+                      type: array
                     port:
                       description: Port of the listener.
                       format: int32
@@ -617,6 +802,9 @@ spec:
                               maxLength: 253
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
+                            loadBalancerIP:
+                              description: The IP address to request from the load balancer.
+                              type: string
                             nodePort:
                               description: A fixed node port. Kubernetes chooses one if unset.
                               format: int32
@@ -625,25 +813,32 @@ spec:
                               type: integer
                           type: object
                         brokers:
-                          description: Fixed node ports. Kubernetes chooses the ports of brokers that are not listed.
+                          description: Settings for the Services of single brokers.
                           items:
                             description: The external Service of one broker.
                             properties:
+                              annotations:
+                                additionalProperties:
+                                  type: string
+                                description: Annotations in addition to those of all Services.
+                                type: object
                               broker:
                                 description: The broker id.
                                 format: int32
                                 maximum: 999.0
                                 minimum: 0.0
                                 type: integer
+                              loadBalancerIP:
+                                description: The IP address to request from the load balancer.
+                                type: string
                               nodePort:
-                                description: The node port.
+                                description: A fixed node port. Kubernetes chooses one if unset.
                                 format: int32
                                 maximum: 65535.0
                                 minimum: 1.0
                                 type: integer
                             required:
                             - broker
-                            - nodePort
                             type: object
                           maxItems: 1000
                           type: array
@@ -747,6 +942,14 @@ spec:
                   type: string
                 maxItems: 20
                 type: array
+              metadataVersion:
+                description: >-
+                  The Kafka release whose feature levels the cluster has, such as "4.3" or
+                  "4.4-IV2". Levels can be raised, but not lowered. If unset, a new cluster gets the
+                  newest levels, and an existing one keeps its own.
+                maxLength: 16
+                minLength: 1
+                type: string
               moveRate:
                 description: >-
                   Limit on each broker's reassignment traffic in bytes per second, such as 50Mi.
@@ -760,12 +963,82 @@ spec:
               networkPolicy:
                 description: Settings of the pods' NetworkPolicy.
                 properties:
+                  create:
+                    description: >-
+                      Defaults to true. If false, the operator writes no NetworkPolicy, so that only
+                      your own policies apply.
+                    type: boolean
                   enabled:
                     default: true
                     description: >-
                       Whether only the cluster's pods and the operator may reach the internal
                       listeners. If false, all traffic is allowed.
                     type: boolean
+                  metricsPeers:
+                    description: >-
+                      The sources that may read the metrics, in the format of a NetworkPolicy. Empty
+                      means all.
+                    items:
+                      properties:
+                        ipBlock:
+                          properties:
+                            cidr:
+                              type: string
+                            except:
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                        podSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                      type: object
+                    type: array
                   ports:
                     description: "Ports to open in addition to the listeners. A service mesh needs its port: 15008 for Istio's ambient mode, 4143 for Linkerd."
                     items:
@@ -816,6 +1089,13 @@ spec:
                         minLength: 1
                         type: string
                     type: object
+                  copiedFrom:
+                    description: >-
+                      The previous url. It confirms that all objects have been copied from there,
+                      which allows a stopped cluster a new url.
+                    maxLength: 1000
+                    minLength: 1
+                    type: string
                   credentials:
                     description: "Source of the credentials: environment (the default) for variables, or instance for the provider's metadata server."
                     pattern: ^(environment|instance)$
@@ -1588,6 +1868,11 @@ spec:
                       x-kubernetes-int-or-string: true
                     type: object
                 type: object
+              stopped:
+                description: >-
+                  Whether all nodes are stopped. Their PVCs and Services stay. Not allowed with
+                  ephemeral storage.
+                type: boolean
               storage:
                 description: Storage of each broker. It can be expanded.
                 properties:
@@ -1719,6 +2004,14 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              features:
+                additionalProperties:
+                  format: int32
+                  maximum: 2147483647
+                  minimum: -2147483648
+                  type: integer
+                description: The finalized feature levels.
+                type: object
               labelSelector:
                 description: Label selector of the broker pods, for autoscalers.
                 type: string
@@ -1773,6 +2066,9 @@ spec:
                   - name
                   type: object
                 type: array
+              metadataVersion:
+                description: The name of the cluster's metadata.version, such as 4.4-IV2.
+                type: string
               objectStorage:
                 description: The timeline in the bucket, and the times that can be restored.
                 properties:
@@ -1826,6 +2122,11 @@ spec:
                 maximum: 2147483647
                 minimum: -2147483648
                 type: integer
+              versions:
+                description: The versions of Milena that the nodes run.
+                items:
+                  type: string
+                type: array
             type: object
         required:
         - spec

@@ -89,7 +89,7 @@ spec:
                     minimum: 1.0
                     type: integer
                   type:
-                    description: "tls: a certificate in the Secret named like this resource. tls-external: an externally issued certificate for CN=<name>. scram-sha-512: a password in the Secret named like this resource."
+                    description: "tls: a certificate in the user's Secret. tls-external: an externally issued certificate for CN=<name>. scram-sha-512: a password in the user's Secret."
                     enum:
                     - tls
                     - tls-external
@@ -251,6 +251,14 @@ spec:
                     - message: quotas.requestPercentage must be more than 0
                       rule: self > 0.0
                 type: object
+              secretName:
+                description: >-
+                  Name of the Secret with the credentials. Defaults to the resource's name.
+                  Immutable.
+                maxLength: 253
+                minLength: 1
+                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                type: string
               template:
                 description: Additions to the objects that the operator generates for the user.
                 properties:
@@ -281,6 +289,10 @@ spec:
             x-kubernetes-validations:
             - message: clusterRef is immutable
               rule: self.clusterRef == oldSelf.clusterRef
+            - message: secretName is immutable
+              rule: >-
+                has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) ||
+                self.secretName == oldSelf.secretName)
           status:
             description: The observed state of the user.
             properties:

@@ -8,6 +8,7 @@ image:
 # The broker image for clusters that do not specify one.
 brokerImage: localhost/milena-broker:dev
 
+# Clusters without their own imagePullSecrets use these names too. Create the Secrets in each cluster's namespace.
 imagePullSecrets: []
 
 nameOverride: ""

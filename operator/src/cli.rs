@@ -73,6 +73,9 @@ pub(crate) struct RunOptions {
     /// Broker image for clusters that do not specify one.
     #[arg(long, env = "MILENA_BROKER_IMAGE", default_value = "localhost/milena-broker:dev")]
     pub(crate) broker_image: String,
+    /// Comma-separated Secrets for pulling the image of clusters that specify none. They must be in the cluster's namespace.
+    #[arg(long, env = "MILENA_IMAGE_PULL_SECRETS", value_delimiter = ',')]
+    pub(crate) image_pull_secrets: Vec<String>,
     /// Listen address for /metrics, /livez and /readyz.
     #[arg(long, env = "MILENA_HTTP_LISTEN", default_value = "[::]:8080")]
     pub(crate) http_listen: SocketAddr,

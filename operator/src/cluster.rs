@@ -12,10 +12,13 @@ pub(crate) mod resources;
 mod status;
 pub(crate) mod validate;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
+use milena_core::metadata::features::METADATA_VERSION;
+use milena_core::metadata::releases;
 use thiserror::Error;
 
 use self::apply::ApplyError;
@@ -125,24 +128,26 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         observed.read_pvcs(&operator.client, key).await.map_err(Box::new)?;
     }
     observed.read_orphaned_pods(&operator.client, key).await.map_err(Box::new)?;
-    if cluster.spec.object_storage.is_some() {
+    observed.read_reports().await;
+    if cluster.spec.object_storage.is_some() || observed.applied_storage.is_some() {
         observed.read_backups().await;
     }
     let layout = observed.layout(&cluster.spec.listeners);
     let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout);
-    let outcome = match validated.and_then(|validated| check_adoption(validated, &observed)) {
-        Err(error) => reconcile_invalid(operator, &error, &cluster, uid, &observed).await,
-        Ok(validated) => {
-            let target = Target::choose(&cluster, validated, &operator.options.broker_image, &observed);
-            let may_have_unused = target.is_new || has_failed_write(&cluster);
-            observed
-                .read_optional_kinds(&operator.client, &target.cluster, may_have_unused)
-                .await
-                .map_err(Box::new)?;
-            observed.read_node_addresses(&operator.client, &target.cluster).await;
-            reconcile::reconcile_valid(operator, &cluster, target, &observed).await
-        }
-    };
+    let outcome =
+        match validated.and_then(|it| validate::changes::check(&cluster, &it, &observed).map(|()| it)) {
+            Err(error) => reconcile_invalid(operator, &error, &cluster, uid, &observed).await,
+            Ok(validated) => {
+                let target = Target::choose(&cluster, validated, &operator.options.broker_image, &observed);
+                let may_have_unused = target.is_new || has_failed_write(&cluster);
+                observed
+                    .read_optional_kinds(&operator.client, &target.cluster, may_have_unused)
+                    .await
+                    .map_err(Box::new)?;
+                observed.read_node_addresses(&operator.client, &target.cluster).await;
+                reconcile::reconcile_valid(operator, &cluster, target, &observed).await
+            }
+        };
     let mut requeue = outcome.requeue;
     let health = outcome.health.clone();
     let offer = outcome.scaling.as_ref().and_then(status::offer);
@@ -174,23 +179,6 @@ fn require_uid(cluster: &KafkaCluster) -> Result<&str, ClusterError> {
         .as_deref()
         .filter(|uid| uuid::Uuid::parse_str(uid).is_ok())
         .ok_or(ClusterError::InvalidUid)
-}
-
-/// Rejects a new cluster that does not match the PVCs of an earlier cluster with the same name.
-fn check_adoption(
-    cluster: ValidatedCluster,
-    observed: &ObservedCluster,
-) -> Result<ValidatedCluster, ValidationError> {
-    if observed.nodes() == 0 {
-        validate::check_adoption(&cluster, |role| observed.volumes(role))?;
-        let is_omitted =
-            |((role, _), volume): &&(observe::Node, i32)| *volume >= cluster.storage_of(*role).volumes;
-        if let Some(((role, _), volume)) = observed.pvcs.keys().rfind(is_omitted) {
-            let wants = cluster.storage_of(*role).volumes;
-            return Err(ValidationError::EarlierVolumeCount { role: *role, has: volume + 1, wants });
-        }
-    }
-    Ok(cluster)
 }
 
 /// Reports an invalid spec, and maintains the existing PVCs, disruption budgets and certificates.
@@ -228,7 +216,7 @@ async fn update_budgets(
     if observed.nodes() <= 1 {
         return Ok(Requeue::Never);
     }
-    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let key = cluster.key();
     let pods = roll::pods(observed).unwrap_or_default();
     let view = reconcile::describe(operator, &key, observed.replicas(Role::Broker), &pods)
         .await
@@ -251,7 +239,7 @@ fn build_status(
     let generation = cluster.metadata.generation;
     let now = Timestamp::now();
     let count = status::count(observed);
-    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let key = cluster.key();
     let selector: Vec<_> =
         key.selector(Role::Broker).into_iter().map(|(label, value)| format!("{label}={value}")).collect();
     let mut conditions = outcome.health.conditions(&before.conditions, generation, now);
@@ -259,9 +247,16 @@ fn build_status(
         Some(scaling) => conditions.push(status::balanced(scaling, &before.conditions, generation, now)),
         None => conditions.extend(conditions::find(&before.conditions, status::BALANCED).cloned()),
     }
-    let (object_storage, backup_conditions) = status::object_storage::assess(cluster, &observed.backups, now);
+    let (object_storage, backup_conditions) =
+        status::object_storage::assess(cluster, observed.applied_storage.as_ref(), &observed.backups, now);
     conditions.extend(backup_conditions);
+    let features = observed.features().cloned().unwrap_or(before.features);
+    let release =
+        features.get(METADATA_VERSION).and_then(|level| releases::name(i16::try_from(*level).ok()?));
     ClusterStatus {
+        versions: Vec::from_iter(BTreeSet::from_iter(observed.reports.values().map(|it| it.version.clone()))),
+        metadata_version: release.map(str::to_owned),
+        features,
         object_storage,
         observed_generation: generation,
         conditions,

@@ -18,6 +18,8 @@ pub(crate) enum Health {
     ReadyWithWarning { message: String, reason: &'static str, warning: String },
     /// The resource is converging to its spec and needs no user action.
     Progressing { reason: &'static str, message: String },
+    /// The cluster is stopped, as its spec requests.
+    Stopped,
     /// The spec was rejected. The user must change either the spec or an object that the spec refers to.
     Rejected { reason: String, message: String },
     /// An operation failed and will be retried.
@@ -35,6 +37,17 @@ impl Health {
 
     pub(crate) fn failing(reason: impl Into<String>, message: impl Into<String>) -> Self {
         Self::Failing { reason: reason.into(), message: message.into() }
+    }
+
+    /// Adds a warning to a ready state. A condition has one reason, but its message lists all warnings.
+    pub(crate) fn with_warning(self, reason: &'static str, warning: String) -> Self {
+        match self {
+            Self::Ready { message } => Self::ReadyWithWarning { message, reason, warning },
+            Self::ReadyWithWarning { message, reason, warning: first } => {
+                Self::ReadyWithWarning { message, reason, warning: format!("{first}; {warning}") }
+            }
+            other => other,
+        }
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -69,6 +82,11 @@ impl Health {
             Self::Progressing { reason, message } => vec![
                 make("Ready", false, reason, message),
                 make("Progressing", true, reason, message),
+                make("Degraded", false, "AsExpected", ""),
+            ],
+            Self::Stopped => vec![
+                make("Ready", false, "Stopped", "all nodes are stopped"),
+                make("Progressing", false, "Settled", "the resource matches its spec"),
                 make("Degraded", false, "AsExpected", ""),
             ],
             Self::Rejected { reason, message } => vec![

@@ -47,6 +47,10 @@ pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
 const CRD_BYTES_MAX: usize = 100_000;
 
 impl KafkaCluster {
+    pub(crate) fn key(&self) -> ClusterKey {
+        ClusterKey::new(self.namespace().unwrap_or_default(), self.name_any())
+    }
+
     /// Returns the larger of the desired and the current broker count. The current count matters because brokers that are being
     /// removed may still have replicas.
     pub(crate) fn brokers(&self) -> i32 {
@@ -83,11 +87,15 @@ impl KafkaUser {
         self.spec.cluster_ref.key(self.namespace())
     }
 
+    pub(crate) fn secret_name(&self) -> String {
+        self.spec.secret_name.clone().unwrap_or_else(|| self.name_any())
+    }
+
     /// Returns true if the Secret `name` is this user's own Secret, or is the source of this user's password. The caller must
     /// check that the namespaces match.
     pub(crate) fn uses_secret(&self, name: &str) -> bool {
         let password = self.spec.authentication.as_ref().and_then(|it| it.password.as_ref());
-        self.metadata.name.as_deref() == Some(name)
+        self.secret_name() == name
             || password.is_some_and(|password| password.value_from.secret_key_ref.name == name)
     }
 }

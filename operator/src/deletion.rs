@@ -1,15 +1,17 @@
-//! Delays the deletion of topics and users in a cluster that has a backup.
+//! Decides whether the data of a cluster outlives it, and delays the deletion of topics and users if it does.
 //!
 //! A namespace or a set of manifests is deleted in no fixed order. If the operator deleted the topics and users just before their
-//! cluster, the newest backup would be empty. Once the cluster is deleted, their finalizers are removed without changing Kafka.
+//! cluster, the kept volumes and the newest backup would be empty. Once the cluster is deleted, their finalizers are removed without
+//! changing Kafka.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::PostParams;
+use kube::api::{ObjectMeta, PostParams};
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 
@@ -28,6 +30,32 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The status codes with which a quota, an admission policy or an existing object rejects a ConfigMap.
 const REJECTED: [u16; 4] = [400, 403, 409, 422];
 
+/// Returns true if volumes or a backup may remain after the cluster is deleted. Its CA and ownership entries must then remain too.
+pub(crate) fn data_outlives(operator: &Operator, key: &ClusterKey) -> bool {
+    let Some(cluster) = operator.caches.clusters.get(&key.namespace, &key.name) else { return true };
+    // The spec of a paused or rejected cluster has not been applied, so the StatefulSet and the status must agree with it.
+    let brokers = operator.caches.stateful_sets.get(&key.namespace, &key.brokers());
+    let deletes_volumes = (cluster.spec.delete_claims || cluster.spec.storage.ephemeral)
+        && brokers.is_some_and(|set| set.spec.as_ref().is_some_and(leaves_no_volumes));
+    let bucket = cluster.status.as_ref().and_then(|it| it.object_storage.as_ref());
+    !deletes_volumes || cluster.backs_up() || bucket.is_some_and(|it| it.restorable_until.is_some())
+}
+
+fn leaves_no_volumes(set: &StatefulSetSpec) -> bool {
+    let policy = set.persistent_volume_claim_retention_policy.as_ref();
+    // Kubernetes applies the policy only to PVCs that have a pod.
+    policy.and_then(|policy| policy.when_deleted.as_deref()) == Some("Delete") && set.replicas != Some(0)
+        || set.volume_claim_templates.as_ref().is_none_or(Vec::is_empty)
+}
+
+/// Returns true if the resource was deleted together with an earlier cluster of the same name. Times have whole seconds.
+pub(crate) fn is_for_earlier_cluster(resource: &ObjectMeta, cluster: &KafkaCluster) -> bool {
+    let created = &cluster.metadata.creation_timestamp;
+    resource.deletion_timestamp.is_some()
+        && resource.deletion_timestamp <= *created
+        && resource.creation_timestamp < *created
+}
+
 /// The UIDs of the deleted resources whose state must stay in Kafka for now.
 #[derive(Debug, Default)]
 pub(crate) struct DelayedDeletions(BTreeSet<String>);
@@ -38,7 +66,9 @@ impl DelayedDeletions {
         cluster: Option<&KafkaCluster>,
         resources: &[Arc<K>],
     ) -> Self {
-        let Some(cluster) = cluster.filter(|cluster| cluster.backs_up()) else { return Self::default() };
+        let Some(cluster) = cluster.filter(|cluster| data_outlives(operator, &cluster.key())) else {
+            return Self::default();
+        };
         let (mut delayed, mut due) = (BTreeSet::new(), Vec::new());
         for resource in resources.iter().filter(|resource| finalizer::is_set::<K>(resource)) {
             match resource.meta().deletion_timestamp.as_ref().map(|time| time.0.as_second()) {
@@ -65,9 +95,7 @@ impl DelayedDeletions {
 
     /// Returns the state to report for each of the resources.
     pub(crate) fn health() -> Health {
-        let message = format!(
-            "the cluster has a backup: waiting {DELAY_SECONDS} seconds to see whether it is deleted too"
-        );
+        let message = format!("waiting {DELAY_SECONDS} seconds to see whether the cluster is deleted too");
         Health::progressing("DeletionDelayed", message)
     }
 
@@ -78,7 +106,7 @@ impl DelayedDeletions {
 
 /// Returns true if the API server confirms that neither the cluster nor its namespace is being deleted.
 async fn stays(operator: &Operator, cluster: &KafkaCluster) -> Result<bool, kube::Error> {
-    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let key = cluster.key();
     // A terminating namespace rejects new objects. A dry run shows this without a permission to read namespaces.
     let api: Api<ConfigMap> = Api::namespaced(operator.client.clone(), &key.namespace);
     let mut probe = ConfigMap::default();

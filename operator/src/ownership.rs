@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{Patch, PatchParams, PostParams};
@@ -24,6 +23,7 @@ use uuid::Uuid;
 
 use crate::conditions::Health;
 use crate::crd::KafkaCluster;
+use crate::deletion::data_outlives;
 use crate::names::{ClusterKey, MANAGED_BY_LABEL, MANAGER};
 use crate::operator::{Operator, is_alive};
 use crate::report::error_message;
@@ -73,13 +73,9 @@ impl OwnershipStore {
     /// Reads the entries from the cache, and corrects the owner references of the ConfigMaps. `kind` is part of their names.
     pub(crate) async fn open(operator: &Operator, key: &ClusterKey, kind: &str) -> Self {
         let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-        let owners = cluster.filter(|it| it.metadata.deletion_timestamp.is_none()).map(|cluster| {
-            // The spec of a paused or rejected cluster has not reached the StatefulSet.
-            let brokers = operator.caches.stateful_sets.get(&key.namespace, &key.brokers());
-            let deletes_volumes = (cluster.spec.delete_claims || cluster.spec.storage.ephemeral)
-                && brokers.is_some_and(|set| set.spec.as_ref().is_some_and(leaves_no_volumes));
-            Vec::from_iter(cluster.owner_ref(&()).filter(|_| deletes_volumes && !cluster.backs_up()))
-        });
+        let owners = cluster
+            .filter(|it| it.metadata.deletion_timestamp.is_none())
+            .map(|cluster| Vec::from_iter(cluster.owner_ref(&()).filter(|_| !data_outlives(operator, key))));
         let shard = |index: usize| {
             let name = format!("{}-{kind}-owners-{index}", key.name);
             Shard {
@@ -226,12 +222,6 @@ impl WriteError {
         let Self::Request(error) = self else { return false };
         matches!(&**error, kube::Error::Api(status) if TOO_LARGE.contains(&status.code))
     }
-}
-
-fn leaves_no_volumes(set: &StatefulSetSpec) -> bool {
-    let policy = set.persistent_volume_claim_retention_policy.as_ref();
-    policy.and_then(|policy| policy.when_deleted.as_deref()) == Some("Delete")
-        || set.volume_claim_templates.as_ref().is_none_or(Vec::is_empty)
 }
 
 /// Returns the ConfigMap of an entry. This function is part of the stored format.

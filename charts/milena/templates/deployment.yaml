@@ -55,6 +55,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- with .Values.imagePullSecrets }}
+            - name: MILENA_IMAGE_PULL_SECRETS
+              value: "{{ range $index, $secret := . }}{{ if $index }},{{ end }}{{ $secret.name }}{{ end }}"
+            {{- end }}
             - name: MILENA_BROKER_IMAGE
               value: {{ .Values.brokerImage | quote }}
             - name: MILENA_WATCH_NAMESPACES

@@ -2,6 +2,7 @@
 
 pub(crate) mod kafka;
 pub(crate) mod log_dirs;
+pub(crate) mod nodes;
 pub(crate) mod object_storage;
 pub(crate) mod pages;
 pub(crate) mod pod_events;
@@ -23,12 +24,13 @@ use uuid::Uuid;
 use super::observe::kafka::ClusterView;
 use super::plan::nodes::CurrentNodes;
 use super::plan::roll::is_ready;
+use super::plan::target::applied_spec;
 use super::resources::replacement::REPLACEMENT_LABEL;
-use super::resources::{CONTAINER, Kind, PvcTemplate, config};
+use super::resources::{CONTAINER, Kind, PvcTemplate, STOPPED_ANNOTATION, config};
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{VOLUMES_MAX, ValidatedCluster};
 use crate::cache::{Cache, Caches};
-use crate::crd::{ClusterStatus, KafkaCluster, KafkaClusterSpec, Listener};
+use crate::crd::{ClusterStatus, KafkaCluster, KafkaClusterSpec, Listener, ObjectStorage};
 use crate::names::{CLUSTER_ID_ANNOTATION, CLUSTER_LABEL, ClusterKey, INITIAL_CONTROLLERS_ANNOTATION, Role};
 
 /// Maximum number of pods per role that are looked up.
@@ -54,6 +56,10 @@ pub(crate) struct ObservedCluster {
     pub(crate) node_addresses: BTreeMap<i32, Result<Vec<NodeAddress>, kube::Error>>,
     /// The state of the backup on each node that has responded.
     pub(crate) backups: BTreeMap<Node, object_storage::BackupReport>,
+    /// The bucket in the spec that was applied last.
+    pub(crate) applied_storage: Option<ObjectStorage>,
+    /// The identity and feature levels of each node that has responded.
+    pub(crate) reports: BTreeMap<Node, nodes::NodeReport>,
 }
 
 /// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.
@@ -87,6 +93,7 @@ pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec
             observed.pods.extend(pod.map(|pod| ((role, id), pod)));
         }
     }
+    observed.applied_storage = applied_spec(key, &observed).and_then(|it| it.object_storage);
     observed
 }
 
@@ -144,8 +151,12 @@ impl ObservedCluster {
     }
 
     /// Returns the replica count of a role's StatefulSet. While the StatefulSet is being recreated, the count is derived from its
-    /// orphaned pods.
+    /// orphaned pods. Stopped nodes count too, because they still hold replicas.
     pub(crate) fn replicas(&self, role: Role) -> i32 {
+        let stopped = self.stateful_sets.get(&role).and_then(|set| set.annotations().get(STOPPED_ANNOTATION));
+        if let Some(count @ 1..=PODS_MAX) = stopped.and_then(|it| it.parse().ok()) {
+            return count;
+        }
         let spec = self.stateful_sets.get(&role).and_then(|set| set.spec.as_ref());
         let orphaned = self
             .pods
@@ -203,20 +214,36 @@ impl ObservedCluster {
         })
     }
 
-    /// Returns the Kafka cluster id. The id on the PVCs is preferred, so that a recreated cluster can adopt those PVCs. If the
-    /// PVCs have no id, the id in the status or in the pods is used. The id of a new cluster is derived from the resource's UID.
+    /// Returns the Kafka cluster id. The id that the ready nodes report is preferred, because new PVCs can have retained volumes.
+    /// The pod template keeps that id, and the PVCs pass it to a recreated cluster. The id of a new cluster is derived from the
+    /// resource's UID.
     pub(crate) fn cluster_id(&self, cluster: &KafkaCluster, uid: &str) -> String {
         let before = || cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
         let annotated =
             self.read_annotation(Role::Broker, |annotations| annotations.get(CLUSTER_ID_ANNOTATION).cloned());
         let of_pods = || self.pods.values().find_map(|pod| variable(pod.spec.as_ref()?, "CLUSTER_ID"));
-        annotated.or_else(before).or_else(of_pods).unwrap_or_else(|| kafka_uuid(uid))
+        let of_set = || {
+            variable(
+                self.stateful_sets.get(&Role::Broker)?.spec.as_ref()?.template.spec.as_ref()?,
+                "CLUSTER_ID",
+            )
+        };
+        self.reported_cluster_id()
+            .or_else(of_set)
+            .or(annotated)
+            .or_else(before)
+            .or_else(of_pods)
+            .unwrap_or_else(|| kafka_uuid(uid))
     }
 
     /// Returns the initial voters with which empty volumes are formatted. While a new metadata quorum is forming, this list must
     /// not change, so that all volumes get the same voters. Returns an empty list once several nodes have formed the quorum.
     pub(crate) fn first_voters(&self, cluster: &ValidatedCluster, view: Option<&ClusterView>) -> Vec<i32> {
-        if view.is_some_and(ClusterView::has_quorum) {
+        // A cluster on retained volumes formed its quorum earlier, even if a voter is missing now.
+        let first_id =
+            self.claim_templates(Role::Broker).find_map(|it| it.annotations().get(CLUSTER_ID_ANNOTATION));
+        let is_retained = first_id.zip(self.reported_cluster_id()).is_some_and(|(first, id)| *first != id);
+        if view.is_some_and(|view| view.has_quorum() || is_retained && view.voters.len() > 1) {
             return Vec::new();
         }
         if let Some(only) = view.and_then(ClusterView::only_voter).filter(|_| cluster.voters().len() == 1) {
@@ -246,11 +273,13 @@ impl ObservedCluster {
     pub(crate) fn templates(&self, cluster: &ValidatedCluster) -> BTreeMap<Role, PvcTemplate> {
         let template = |role| match self.claim_templates(role).next() {
             Some(pvc) => PvcTemplate {
+                cluster_id: pvc.annotations().get(CLUSTER_ID_ANNOTATION).cloned(),
                 size: requested_size(pvc).unwrap_or_default().to_owned(),
                 class: pvc.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
                 initial_controllers: initial_controllers(pvc.annotations()).unwrap_or(1),
             },
             None => PvcTemplate {
+                cluster_id: None,
                 size: cluster.storage_of(role).size.clone(),
                 class: cluster.storage_of(role).storage_class_name.clone(),
                 initial_controllers: match role == cluster.voting_role() {
@@ -294,7 +323,7 @@ fn initial_controllers(annotations: &BTreeMap<String, String>) -> Option<i32> {
 }
 
 /// Formats a UID as a Kafka UUID.
-fn kafka_uuid(uid: &str) -> String {
+pub(super) fn kafka_uuid(uid: &str) -> String {
     TopicId(Uuid::parse_str(uid).expect("`require_uid` has checked the UID")).to_string()
 }
 

@@ -1,7 +1,9 @@
 //! Decides the next changes to a cluster. These modules take observed values and never hold a client.
 
 pub(crate) mod approval;
+pub(crate) mod bucket;
 pub(crate) mod external_access;
+pub(crate) mod features;
 pub(crate) mod nodes;
 pub(crate) mod pvcs;
 pub(crate) mod quorum;

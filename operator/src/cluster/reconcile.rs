@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use k8s_openapi::jiff::Timestamp;
 use milena_client::ClientError;
-use serde_json::json;
+use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::apply::manifests::{self, AppliedObjects, PodChange};
@@ -20,6 +20,7 @@ use super::observe::ObservedCluster;
 use super::observe::kafka::{self, ClusterView};
 use super::observe::{log_dirs, object_storage};
 use super::plan::external_access::Addresses;
+use super::plan::features::{self, FeaturePlan};
 use super::plan::nodes::{self, CurrentNodes};
 use super::plan::pvcs::{self as pvc_plan, PvcPlan};
 use super::plan::roll::{self, PodView, Roll};
@@ -29,7 +30,7 @@ use super::plan::served::{SERVED_ANNOTATION, ServedRecord};
 use super::plan::target::{SPEC_ANNOTATION, Target};
 use super::plan::volume_loss::{self, LOSS_ANNOTATION, VOLUMES_ANNOTATION, VolumeRecord};
 use super::plan::volume_migration::{self, VolumeMigration};
-use super::plan::{approval, tls_migration};
+use super::plan::{approval, bucket, tls_migration};
 use super::resources::{self, BuildContext, Kind};
 use super::validate::ValidatedCluster;
 use super::{REQUEUE_DELAY, ReconcileOutcome, apply_one};
@@ -57,7 +58,8 @@ struct Reconciler<'a> {
     current: CurrentNodes,
     /// True if the cluster has one node. The operator restarts that node without checking its state in Kafka.
     is_single: bool,
-    /// The state that Kafka reported. `None` for a single node, or if no broker is ready.
+    is_stopped: bool,
+    /// The state that Kafka reported. `None` for a single node, a stopped cluster, or if no broker is ready.
     response: Option<Result<ClusterView, ClientError>>,
     /// Number of pods that restart in the next maintenance window. They do not count as outdated until then.
     deferred_restarts: usize,
@@ -203,8 +205,12 @@ impl<'a> Reconciler<'a> {
         // cleaned up.
         let is_single = cluster.is_single() && observed.nodes() <= 1 && current.volumes <= 1;
         let brokers = cluster.brokers.max(current.pods);
-        let mut response =
-            if is_single { None } else { describe(operator, &cluster.key, brokers, &pods).await };
+        let is_stopped = nodes::running(cluster, current, None).is_stopped;
+        let mut response = if is_single || is_stopped {
+            None
+        } else {
+            describe(operator, &cluster.key, brokers, &pods).await
+        };
         // Skip the log directories if `--broker-address-override` is set, because the operator then cannot reach a specific
         // broker.
         if let Some(Ok(view)) = &mut response
@@ -225,6 +231,7 @@ impl<'a> Reconciler<'a> {
             applying,
             current,
             is_single,
+            is_stopped,
             response,
             target,
             deferred_restarts,
@@ -261,12 +268,16 @@ impl<'a> Reconciler<'a> {
         let roll =
             approval::postpone_roll(roll, &self.pods, self.pending_approval().filter(|_| !must_finish()));
         let roll = volume_migration::postpone_roll(roll, observed, view);
+        let roll = bucket::postpone_roll(roll, cluster, observed, &self.pods);
         // While approval is pending, pass no view. `nodes::running` then keeps all existing nodes and their roles.
         let running =
             nodes::running(cluster, self.current, view.filter(|_| self.pending_approval().is_none()));
         let pods = Some(&*self.pods).filter(|_| self.applying.is_none());
         let encryption = tls_migration::desired_stage(cluster.encryption, observed, pods);
         let mut running = ValidatedCluster { encryption, ..running };
+        if bucket::ignored_restore(cluster, observed).is_some() {
+            running.config.retain(|key, _| !bucket::RESTORE_KEYS.contains(&key.as_str()));
+        }
         let pvcs = pvc_plan::plan(cluster, observed, view);
         // New nodes wait for the new PVC template.
         for role in &pvcs.recreate {
@@ -313,7 +324,7 @@ impl<'a> Reconciler<'a> {
         failures.extend(objects.failures);
         // After a change to a StatefulSet the caches are out of date, so the steps below wait for the next reconcile.
         let changed = objects.are_pods_pending;
-        let mut may_replace_pods = !changed && can_start;
+        let mut may_replace_pods = !changed && can_start && !self.is_stopped;
         addresses::refresh_pods(&operator.client, running, observed, addresses).await;
         // The API server has accepted the rest of the StatefulSet, so it will also accept its successor.
         if may_replace_pods && !changes.pvcs.recreate.is_empty() {
@@ -393,6 +404,39 @@ impl<'a> Reconciler<'a> {
             || self.view().is_some_and(|view| approval::is_repair(step, self.cluster, view))
     }
 
+    /// Adds the operator's pull Secrets to those of the ServiceAccount. An apply replaces the whole list, to which OpenShift adds.
+    fn pull_secrets(&self) -> Vec<Value> {
+        let names = self.operator.options.image_pull_secrets.iter().filter(|name| !name.is_empty());
+        let own = Vec::from_iter(names.map(|name| json!({"name": name})));
+        let account = self.observed.objects.get(&(Kind::ServiceAccount, self.cluster.key.brokers()));
+        let present = account.and_then(|it| it["imagePullSecrets"].as_array()).filter(|_| !own.is_empty());
+        own.iter().chain(present.into_iter().flatten().filter(|it| !own.contains(it))).cloned().collect()
+    }
+
+    /// Raises the feature levels once all other changes are complete, and adds the result to `health`.
+    async fn apply_features(&self, health: Health) -> Health {
+        if !health.is_ready() || self.deferred_restarts > 0 {
+            return health;
+        }
+        let problem = match features::plan(self.cluster, self.observed) {
+            FeaturePlan::Done => return health,
+            FeaturePlan::Blocked(problem) => problem,
+            FeaturePlan::Raise(levels) => {
+                tracing::info!(cluster = %self.cluster.key, ?levels, "raising feature levels");
+                match admin::raise_features(
+                    &self.operator.admin(&self.cluster.key, self.cluster.brokers),
+                    levels,
+                )
+                .await
+                {
+                    Ok(()) => return Health::progressing("Applying", "raising the feature levels"),
+                    Err(error) => error.to_string(),
+                }
+            }
+        };
+        health.with_warning("MetadataVersionNotApplied", format!("metadataVersion: {problem}"))
+    }
+
     /// Builds and applies the objects. `can_start` is false if new pods would fail to start because a Secret is missing.
     async fn apply_objects(&self, changes: &Changes, can_start: bool) -> AppliedObjects {
         let (operator, observed, view) = (self.operator, self.observed, self.view());
@@ -402,6 +446,12 @@ impl<'a> Reconciler<'a> {
         if changes.volumes.used.is_some() {
             records.insert(VOLUMES_ANNOTATION, json!(changes.volumes).to_string());
         }
+        let ignored = bucket::ignored_restore(self.cluster, observed);
+        records.extend(ignored.map(|hash| (bucket::IGNORED_RESTORE_ANNOTATION, json!(hash).to_string())));
+        records.extend(
+            bucket::OpenedTimeline::record(self.cluster, observed)
+                .map(|it| (bucket::TIMELINE_ANNOTATION, it)),
+        );
         let context = BuildContext {
             routing: &routing,
             records: &records,
@@ -412,6 +462,7 @@ impl<'a> Reconciler<'a> {
             budget: roll::budget(view, &self.pods, &changes.roll, self.is_single),
             console_broker: observed.first_ready_broker().unwrap_or(0),
             operator_namespace: &operator.options.namespace,
+            pull_secrets: &self.pull_secrets(),
         };
         let manifests = resources::build(&changes.running, context);
         if self.target.is_frozen {

@@ -19,7 +19,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
 
-pub(crate) use self::stateful_set::{CONFIG_ANNOTATION, pod_template, set};
+pub(crate) use self::stateful_set::{CONFIG_ANNOTATION, STOPPED_ANNOTATION, pod_template, set};
 use super::plan::external_access::Addresses;
 use super::plan::routing::Routing;
 use super::validate::ValidatedCluster;
@@ -116,11 +116,15 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) console_broker: i32,
     /// The operator's namespace, for the NetworkPolicy.
     pub(crate) operator_namespace: &'a str,
+    /// The image pull Secrets of the ServiceAccount. In the pod template, they would restart the pods of existing clusters.
+    pub(crate) pull_secrets: &'a [Value],
 }
 
 /// The values in a role's PVC template. They are immutable for the lifetime of the StatefulSet, even if the spec changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PvcTemplate {
+    /// `None` for a new template.
+    pub(crate) cluster_id: Option<String>,
     pub(crate) size: String,
     /// The storage class, or `None` for the default class.
     pub(crate) class: Option<String>,
@@ -149,14 +153,17 @@ impl Budget {
 pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Vec<Manifest> {
     let key = &cluster.key;
     let identity = cluster.object_storage.as_ref().map(|it| &it.service_account_annotations);
-    let account = json!({"automountServiceAccountToken": false, "metadata": {"annotations": identity}});
+    let mut account = json!({"automountServiceAccountToken": false, "metadata": {"annotations": identity}});
+    set(&mut account, "imagePullSecrets", json!(context.pull_secrets));
     let mut parts = vec![(Kind::ServiceAccount, Role::Broker, key.brokers(), account)];
     let mut pods = Vec::new();
     for role in Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0) {
         parts.push((Kind::Service, role, key.headless_service(role), services::headless(cluster, role)));
         let policy = policies::network(cluster, role, context);
         let budget = policies::disruption_budget(key, role, context.budget.for_role(role));
-        pods.push((Kind::NetworkPolicy, role, key.pods(role), policy));
+        pods.extend(
+            cluster.network_policy.is_created().then(|| (Kind::NetworkPolicy, role, key.pods(role), policy)),
+        );
         pods.push((Kind::PodDisruptionBudget, role, key.pods(role), budget));
     }
     for role in cluster.roles() {

@@ -4,6 +4,8 @@ pub(crate) mod object_storage;
 pub(crate) mod scale_down;
 pub(crate) mod volumes;
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
@@ -13,8 +15,9 @@ use milena_protocol::NodeId;
 
 use super::apply::ApplyError;
 use super::certificates::reconcile::CertificatesOutcome;
-use super::observe::ObservedCluster;
 use super::observe::kafka::ClusterView;
+use super::observe::{ObservedCluster, kafka_uuid};
+use super::plan::bucket::{self, ROLL_STOPPED};
 use super::plan::pvcs::PvcPlan;
 use super::plan::roll::{Roll, is_ready};
 use super::plan::scale_up::{Balance, ScalingPlan};
@@ -37,6 +40,8 @@ pub(super) const FAILURE_REASONS: [&str; 6] = [
 
 /// Maximum number of failures that a message lists.
 const FAILURES_MAX: usize = 3;
+const RESTORE_IGNORED: &str = "objectStorage.restore has no effect, because the cluster already has data: remove its from, \
+    timeline and time";
 
 /// The numbers of existing and ready brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -58,6 +63,7 @@ pub(crate) fn count(observed: &ObservedCluster) -> BrokerCount {
 #[derive(Debug, Clone)]
 pub(super) struct StatusInputs<'a> {
     pub(crate) roll: &'a Roll,
+    pub(crate) is_stopped: bool,
     /// `None` if the Kafka cluster was not queried.
     pub(crate) view: Option<&'a Result<ClusterView, ClientError>>,
     pub(crate) scaling: Option<&'a ScalingPlan>,
@@ -110,6 +116,8 @@ pub(super) fn assess(
     }
     let too_small = inputs.expansion_error.clone().or_else(|| volumes::too_small(cluster, observed));
     let warnings = [
+        object_storage::first_error(&observed.backups).map(|(_, it)| ("BucketFailed", it)),
+        bucket::ignored_restore(cluster, observed).map(|_| ("RestoreIgnored", RESTORE_IGNORED.to_owned())),
         volumes::deleted(cluster, observed).map(|it| ("VolumeDeleted", it)),
         blocked,
         too_small.map(|it| ("VolumesTooSmall", it)),
@@ -117,12 +125,22 @@ pub(super) fn assess(
         rejected_route(observed).map(|it| ("RouteNotAccepted", it)),
         racks,
     ];
-    // A condition has one reason, but its message lists all warnings.
-    let (reasons, warnings): (Vec<_>, Vec<_>) = warnings.into_iter().flatten().unzip();
-    match reasons.first() {
-        Some(reason) => Health::ReadyWithWarning { message, reason, warning: warnings.join("; ") },
-        None => Health::Ready { message },
-    }
+    warnings
+        .into_iter()
+        .flatten()
+        .fold(Health::Ready { message }, |health, (reason, it)| health.with_warning(reason, it))
+}
+
+/// Lists the nodes of each cluster id, if there are several ids.
+fn mixed_volumes(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+    let mut nodes = BTreeMap::<_, Vec<_>>::new();
+    observed.reports.iter().for_each(|((_, id), it)| nodes.entry(&it.cluster_id).or_default().push(id));
+    let groups = nodes.iter().map(|(id, nodes)| {
+        let origin =
+            if **id == kafka_uuid(&cluster.uid) { "this KafkaCluster" } else { "an earlier cluster" };
+        format!("the volumes of nodes {nodes:?} have the cluster id {id}, from {origin}")
+    });
+    (nodes.len() > 1).then(|| Vec::from_iter(groups).join("; "))
 }
 
 /// Describes a route that its Gateway has rejected.
@@ -155,6 +173,21 @@ fn assess_brokers(
     if let Some(missing) = &inputs.certificates.missing {
         return Health::progressing("CertificatesPending", missing.clone());
     }
+    if inputs.is_stopped {
+        let scales = observed
+            .stateful_sets
+            .values()
+            .any(|set| set.spec.as_ref().is_some_and(|it| it.replicas != Some(0)));
+        let is_done = observed.pods.is_empty() && !scales;
+        return if is_done {
+            Health::Stopped
+        } else {
+            Health::progressing("Stopping", "waiting for the pods to stop")
+        };
+    }
+    if let Some(message) = mixed_volumes(cluster, observed) {
+        return Health::failing("ClusterIdMismatch", message);
+    }
     if let Some((reason, message)) = observed.pods.values().find_map(|pod| pod_failure(pod)) {
         return Health::failing(reason, message);
     }
@@ -169,6 +202,7 @@ fn assess_brokers(
             let message = format!("{} {restart} for the changed spec", pods.join(", "));
             Health::progressing("Rolling", message)
         }
+        Roll::Waiting { reason: ROLL_STOPPED, message } => Health::failing(ROLL_STOPPED, message),
         Roll::Waiting { reason, message } => Health::progressing(reason, message.clone()),
         Roll::Settled if count.ready < cluster.brokers => Health::progressing("BrokersStarting", brokers),
         Roll::Settled => match &inputs.view {
@@ -318,6 +352,7 @@ mod tests {
         StatusInputs {
             certificates: Box::leak(Box::default()),
             roll: &Roll::Settled,
+            is_stopped: false,
             view: None,
             scaling: None,
             failure: None,

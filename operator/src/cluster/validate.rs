@@ -1,24 +1,25 @@
 //! Validates a spec and converts it to a `ValidatedCluster`. It rejects errors that the CRD's validation rules do not catch. This
 //! module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
 use jiff_cron::{Schedule, TimeUnitSpec as _};
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
-use kube::ResourceExt;
+use milena_core::metadata::releases;
 use milena_core::quantity;
 use thiserror::Error;
 
 use super::plan::tls_migration::Encryption;
 use super::validate::layout::Layout;
 use crate::crd::{
-    AuditLog, ClusterCa, Console, Controllers, KafkaCluster, Listener, NetworkAccess, ObjectStorage,
-    PodTemplate, Storage, TopicNames,
+    AuditLog, ClusterCa, Console, Controllers, KafkaCluster, KafkaClusterSpec, Listener, NetworkAccess,
+    ObjectStorage, PodTemplate, Storage, TopicNames,
 };
 use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
 
+pub(crate) mod changes;
 mod config;
 mod console;
 pub(crate) mod layout;
@@ -55,6 +56,9 @@ pub(crate) struct ValidatedCluster {
     pub(crate) uid: String,
     pub(crate) layout: Layout,
     pub(crate) brokers: i32,
+    pub(crate) is_stopped: bool,
+    /// The level of the release whose features the cluster must have.
+    pub(crate) metadata_version: Option<i16>,
     /// The number of brokers after scaling has finished. Configuration and scheduling use this number, so that they change only
     /// once during scaling.
     pub(crate) sized_for: i32,
@@ -72,6 +76,7 @@ pub(crate) struct ValidatedCluster {
     pub(crate) object_storage: Option<ObjectStorage>,
     /// Never empty.
     pub(crate) listeners: Vec<Listener>,
+    pub(crate) bootstrap_aliases: BTreeSet<String>,
     /// The current or target TLS stage of the traffic between nodes.
     pub(crate) encryption: Encryption,
     /// The super users. `None` if authorization is off.
@@ -113,6 +118,11 @@ impl ValidatedCluster {
         let uses_tls =
             || self.listeners.iter().any(|listener| listener.tls || listener.trusted_certificate().is_some());
         self.encryption.has_certificates() || role == Role::Broker && uses_tls()
+    }
+
+    /// Returns the names of the Services for all brokers and listeners.
+    pub(crate) fn bootstrap_services(&self) -> impl Iterator<Item = String> {
+        std::iter::once(self.key.bootstrap_service()).chain(self.bootstrap_aliases.iter().cloned())
     }
 
     /// Returns the storage settings of a role.
@@ -199,6 +209,20 @@ pub(crate) enum ValidationError {
     InvalidConsole(String),
     #[error("objectStorage: {0}")]
     InvalidObjectStorage(String),
+    #[error(
+        "networkPolicy: the peers of port {port} have no effect with create: false, enabled: false or that port in ports"
+    )]
+    InvalidNetworkPolicy { port: i32 },
+    #[error("metadataVersion: {0}")]
+    InvalidMetadataVersion(String),
+    #[error(
+        "the default image of this operator cannot run {feature}={level}: upgrade the operator, or set spec.image"
+    )]
+    ImageTooOld { feature: String, level: i32 },
+    #[error("stopped: the nodes have ephemeral storage, so a stop would delete their data")]
+    StopsEphemeralStorage,
+    #[error("controllers: they can be removed only while the cluster runs")]
+    RemovesStoppedControllers,
     #[error("topicNames: {0}")]
     InvalidTopicNames(String),
     #[error("podTemplate: env: {0} is reserved for the operator; use spec.config to set Kafka keys")]
@@ -219,7 +243,7 @@ impl ValidationError {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::InvalidBrokers { .. } => "InvalidBrokers",
-            Self::InvalidControllers(_) => "InvalidControllers",
+            Self::InvalidControllers(_) | Self::RemovesStoppedControllers => "InvalidControllers",
             Self::EarlierVolumes { .. } | Self::EarlierVolumeCount { .. } => "EarlierVolumes",
             Self::NotEnoughBrokers { .. } => "NotEnoughBrokers",
             Self::OperatorOwnedKey { .. } => "OperatorOwnedKey",
@@ -232,7 +256,10 @@ impl ValidationError {
             Self::OperatorOwnedVariable(_) => "OperatorOwnedVariable",
             Self::InvalidMaintenanceWindow(_) => "InvalidMaintenanceWindow",
             Self::InvalidMoveRate(_) => "InvalidMoveRate",
-            Self::InvalidVolumes(_) => "InvalidStorage",
+            Self::InvalidNetworkPolicy { .. } => "InvalidNetworkPolicy",
+            Self::InvalidMetadataVersion(_) => "InvalidMetadataVersion",
+            Self::ImageTooOld { .. } => "ImageTooOld",
+            Self::InvalidVolumes(_) | Self::StopsEphemeralStorage => "InvalidStorage",
             Self::InvalidStorage(_) => "InvalidStorage",
         }
     }
@@ -246,22 +273,20 @@ pub(crate) fn validate(
     layout: Layout,
 ) -> Result<ValidatedCluster, ValidationError> {
     let spec = &cluster.spec;
-    if !(1..=BROKERS_MAX).contains(&spec.brokers) {
-        return Err(ValidationError::InvalidBrokers { brokers: spec.brokers });
-    }
-    check_storage(&spec.storage)?;
-    if let Some(controllers) = &spec.controllers {
-        if !(1..=CONTROLLERS_MAX).contains(&controllers.replicas) || controllers.replicas % 2 == 0 {
-            return Err(ValidationError::InvalidControllers(controllers.replicas));
-        }
-        check_storage(&controllers.storage)?;
-    }
-    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+    check_nodes(spec)?;
+    let key = cluster.key();
     for listener in spec.listeners.iter().filter(|listener| listener.is_external()) {
         listeners::check_services(&key, spec.brokers, listener)?;
     }
     let listeners = listeners::listeners(&spec.listeners, layout)?;
+    listeners.iter().try_for_each(|it| listeners::check_advertised(spec.brokers, it))?;
+    let console = console::console(spec.console.as_ref(), &listeners, layout)?;
+    let metadata_version = spec.metadata_version.as_deref().map(releases::supported_level).transpose();
     Ok(ValidatedCluster {
+        is_stopped: spec.stopped == Some(true),
+        metadata_version: metadata_version
+            .map_err(|error| ValidationError::InvalidMetadataVersion(error.0))?,
+        bootstrap_aliases: listeners::aliases(&key, &spec.bootstrap_aliases)?,
         key,
         uid: uid.to_owned(),
         layout,
@@ -278,7 +303,8 @@ pub(crate) fn validate(
         image_pull_secrets: spec.image_pull_secrets.clone(),
         storage: spec.storage.clone(),
         object_storage: spec.object_storage.clone(),
-        console: console::console(spec.console.as_ref(), &listeners, layout)?,
+        network_policy: security::network_policy(spec, console.as_ref())?,
+        console,
         listeners,
         encryption: security::encryption(spec, layout)?,
         super_users: security::super_users(spec)?,
@@ -289,13 +315,31 @@ pub(crate) fn validate(
             .iter()
             .map(|it| window(it))
             .collect::<Result<_, _>>()?,
-        network_policy: spec.network_policy.clone(),
         config: config::config(cluster)?,
         topic_names: topic_names(spec.topic_names.as_ref())?,
         resources: spec.resources.clone(),
         template: template(&spec.pod_template)?,
         delete_claims: spec.delete_claims,
     })
+}
+
+fn check_nodes(spec: &KafkaClusterSpec) -> Result<(), ValidationError> {
+    if !(1..=BROKERS_MAX).contains(&spec.brokers) {
+        return Err(ValidationError::InvalidBrokers { brokers: spec.brokers });
+    }
+    check_storage(&spec.storage)?;
+    if let Some(controllers) = &spec.controllers {
+        if !(1..=CONTROLLERS_MAX).contains(&controllers.replicas) || controllers.replicas % 2 == 0 {
+            return Err(ValidationError::InvalidControllers(controllers.replicas));
+        }
+        check_storage(&controllers.storage)?;
+    }
+    let is_ephemeral =
+        spec.storage.ephemeral || spec.controllers.as_ref().is_some_and(|it| it.storage.ephemeral);
+    if spec.stopped == Some(true) && is_ephemeral {
+        return Err(ValidationError::StopsEphemeralStorage);
+    }
+    Ok(())
 }
 
 /// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. Every PVC needs a node that adopts it,

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     Affinity, EnvVar, LocalObjectReference, PodSecurityContext, ResourceRequirements, Toleration,
     TopologySpreadConstraint, VolumeMount,
 };
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::core::Rule;
 use kube::{CustomResource, KubeSchema};
@@ -48,6 +49,9 @@ pub(crate) struct KafkaClusterSpec {
     /// Number of brokers. It can be raised or lowered. Replicas are moved off a broker before it is removed.
     #[schemars(range(min = 1, max = 1000))]
     pub(crate) brokers: i32,
+    /// Whether all nodes are stopped. Their PVCs and Services stay. Not allowed with ephemeral storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stopped: Option<bool>,
     /// Dedicated controller pods. If unset, the first broker forms the metadata quorum, or the first three if there are at least
     /// three. Can be changed while the cluster runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,6 +74,11 @@ pub(crate) struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub(crate) image: Option<String>,
+    /// The Kafka release whose feature levels the cluster has, such as "4.3" or "4.4-IV2". Levels can be raised, but not lowered.
+    /// If unset, a new cluster gets the newest levels, and an existing one keeps its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 16))]
+    pub(crate) metadata_version: Option<String>,
     /// Secrets for pulling the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<LocalObjectReference>>")]
@@ -82,6 +91,10 @@ pub(crate) struct KafkaClusterSpec {
         validation = Rule::new("self.all(a, self.exists_one(b, a.port == b.port))").message("two listeners cannot share a port")
     )]
     pub(crate) listeners: Vec<Listener>,
+    /// Names of additional bootstrap Services, such as the one of a previous cluster. The brokers' certificate includes them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8), inner(length(max = 63), pattern("^[a-z]([-a-z0-9]*[a-z0-9])?$")))]
+    pub(crate) bootstrap_aliases: Vec<String>,
     /// Enables ACLs. If unset, all operations are allowed. Requires TLS between the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorization: Option<Authorization>,
@@ -237,6 +250,9 @@ pub(crate) struct TopicNames {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NetworkAccess {
+    /// Defaults to true. If false, the operator writes no NetworkPolicy, so that only your own policies apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) create: Option<bool>,
     /// Whether only the cluster's pods and the operator may reach the internal listeners. If false, all traffic is allowed.
     #[serde(default = "yes")]
     pub(crate) enabled: bool,
@@ -245,15 +261,23 @@ pub(crate) struct NetworkAccess {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(range(min = 1, max = 65535)))]
     pub(crate) ports: Vec<i32>,
+    /// The sources that may read the metrics, in the format of a NetworkPolicy. Empty means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "bare::<Vec<NetworkPolicyPeer>>")]
+    pub(crate) metrics_peers: Vec<NetworkPolicyPeer>,
 }
 
 impl Default for NetworkAccess {
     fn default() -> Self {
-        Self { enabled: true, ports: Vec::new() }
+        Self { create: None, enabled: true, ports: Vec::new(), metrics_peers: Vec::new() }
     }
 }
 
 impl NetworkAccess {
+    pub(crate) fn is_created(&self) -> bool {
+        self.create != Some(false)
+    }
+
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -337,6 +361,15 @@ pub(crate) struct ClusterStatus {
     /// The Kafka cluster id, which is stored on the volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_id: Option<String>,
+    /// The versions of Milena that the nodes run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) versions: Vec<String>,
+    /// The name of the cluster's metadata.version, such as 4.4-IV2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) metadata_version: Option<String>,
+    /// The finalized feature levels.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) features: BTreeMap<String, i32>,
     /// Addresses by listener.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) listeners: Vec<ListenerStatus>,

@@ -1,8 +1,10 @@
 //! The console settings of a `KafkaCluster`. The console has a Service and optionally an HTTPRoute.
 
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::schema::bare;
 use super::user::SecretKeyRef;
 
 /// The web console of the cluster.
@@ -23,6 +25,10 @@ pub(crate) struct Console {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 20), inner(length(max = 253), pattern(HOST)))]
     pub(crate) hosts: Vec<String>,
+    /// The sources that may connect, in the format of a NetworkPolicy. Defaults to those of the console's listener.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "bare::<Vec<NetworkPolicyPeer>>")]
+    pub(crate) network_policy_peers: Vec<NetworkPolicyPeer>,
     /// URL of a schema registry, for records in Avro and Protobuf.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2000), pattern(r"^https?://[^\s$]+$"))]

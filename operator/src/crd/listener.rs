@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,13 @@ pub(crate) struct Listener {
     /// Settings of the brokers' external Services.
     #[serde(default, skip_serializing_if = "ExternalService::is_empty")]
     pub(crate) service: ExternalService,
+    /// Replaces the addresses that the brokers advertise, for clients that connect through your own proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) advertised: Option<Advertised>,
+    /// The sources that may connect, in the format of a NetworkPolicy. Empty means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "bare::<Vec<NetworkPolicyPeer>>")]
+    pub(crate) network_policy_peers: Vec<NetworkPolicyPeer>,
 }
 
 impl Listener {
@@ -76,9 +84,59 @@ impl Listener {
         self.authentication.as_ref()?.tls_trusted_certificates.first()
     }
 
+    /// Returns true if the brokers read this listener's addresses from the address file.
+    pub(crate) fn is_in_address_file(&self) -> bool {
+        self.is_external() || self.advertised.is_some()
+    }
+
     /// Returns true if clients outside Kubernetes can reach the listener.
     pub(crate) fn is_external(&self) -> bool {
         self.kind != ListenerType::ClusterIP
+    }
+}
+
+/// The advertised addresses of a listener. A host or port that is not set keeps its default.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
+pub(crate) struct Advertised {
+    /// The host of each broker. {id} is replaced by the broker id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub(crate) host: Option<String>,
+    /// The port of each broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub(crate) port: Option<i32>,
+    /// Addresses of single brokers. They take precedence.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1000))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["broker".into()]))]
+    pub(crate) brokers: Vec<AdvertisedBroker>,
+}
+
+/// The advertised address of one broker.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct AdvertisedBroker {
+    /// The broker id.
+    #[schemars(range(min = 0, max = 999))]
+    pub(crate) broker: i32,
+    /// A host name or an IP address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub(crate) host: Option<String>,
+    /// The port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub(crate) port: Option<i32>,
+}
+
+impl Advertised {
+    pub(crate) fn host_of(&self, id: i32) -> Option<String> {
+        let own = self.brokers.iter().find(|it| it.broker == id).and_then(|it| it.host.as_ref());
+        own.or(self.host.as_ref()).map(|host| host.replace("{id}", &id.to_string()).to_ascii_lowercase())
+    }
+
+    pub(crate) fn port_of(&self, id: i32) -> Option<i32> {
+        self.brokers.iter().find(|it| it.broker == id).and_then(|it| it.port).or(self.port)
     }
 }
 
@@ -131,7 +189,7 @@ pub(crate) struct ExternalService {
     /// Adds one Service for all brokers, which clients use as their bootstrap server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) bootstrap: Option<BootstrapService>,
-    /// Fixed node ports. Kubernetes chooses the ports of brokers that are not listed.
+    /// Settings for the Services of single brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1000))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["broker".into()]))]
@@ -154,6 +212,9 @@ pub(crate) struct BootstrapService {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub(crate) node_port: Option<i32>,
+    /// The IP address to request from the load balancer.
+    #[serde(default, rename = "loadBalancerIP", skip_serializing_if = "Option::is_none")]
+    pub(crate) load_balancer_ip: Option<String>,
     /// Annotations in addition to those of the brokers' Services.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
@@ -166,9 +227,16 @@ pub(crate) struct BrokerService {
     /// The broker id.
     #[schemars(range(min = 0, max = 999))]
     pub(crate) broker: i32,
-    /// The node port.
+    /// A fixed node port. Kubernetes chooses one if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
-    pub(crate) node_port: i32,
+    pub(crate) node_port: Option<i32>,
+    /// The IP address to request from the load balancer.
+    #[serde(default, rename = "loadBalancerIP", skip_serializing_if = "Option::is_none")]
+    pub(crate) load_balancer_ip: Option<String>,
+    /// Annotations in addition to those of all Services.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
 /// The type of an address in the status of a Kubernetes node.

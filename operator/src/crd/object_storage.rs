@@ -13,6 +13,10 @@ pub(crate) struct ObjectStorage {
     /// Location of the objects, such as s3://bucket/prefix. Other schemes: gs, az and file. Each cluster needs its own URL.
     #[schemars(length(min = 1, max = 1000))]
     pub(crate) url: String,
+    /// The previous url. It confirms that all objects have been copied from there, which allows a stopped cluster a new url.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1000))]
+    pub(crate) copied_from: Option<String>,
     /// HTTP or HTTPS address of the storage server. Defaults to the cloud provider's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1000))]

@@ -32,7 +32,10 @@ use super::topic::{ClusterRef, INTEGER_MAX};
         .message("the name of a user with certificate authentication may have at most 64 characters")
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef is immutable"))]
+#[x_kube(
+    validation = Rule::new("self.clusterRef == oldSelf.clusterRef").message("clusterRef is immutable"),
+    validation = Rule::new("has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) || self.secretName == oldSelf.secretName)").message("secretName is immutable")
+)]
 pub(crate) struct KafkaUserSpec {
     /// The cluster that the user belongs to. Immutable.
     pub(crate) cluster_ref: ClusterRef,
@@ -40,6 +43,10 @@ pub(crate) struct KafkaUserSpec {
     /// configured on the brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authentication: Option<UserAuthentication>,
+    /// Name of the Secret with the credentials. Defaults to the resource's name. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
+    pub(crate) secret_name: Option<String>,
     /// The user's ACLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorization: Option<Authorization>,
@@ -92,8 +99,8 @@ pub(crate) struct UserSecretMetadata {
         .message("authentication.renewalDays (30 when absent) must be less than validityDays (365 when absent)")
 )]
 pub(crate) struct UserAuthentication {
-    /// tls: a certificate in the Secret named like this resource. tls-external: an externally issued certificate for CN=<name>.
-    /// scram-sha-512: a password in the Secret named like this resource.
+    /// tls: a certificate in the user's Secret. tls-external: an externally issued certificate for CN=<name>.
+    /// scram-sha-512: a password in the user's Secret.
     #[serde(rename = "type")]
     pub(crate) kind: UserAuthenticationType,
     /// The source of the password. If unset, the operator generates a random one.

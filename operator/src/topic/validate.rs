@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use super::claim::Claim;
 use crate::crd::{DeletionPolicy, KafkaCluster, KafkaTopic};
+use crate::deletion::is_for_earlier_cluster;
 use crate::names::ClusterKey;
 
 pub(super) const NAME_BYTES_MAX: usize = 249;
@@ -141,6 +142,7 @@ pub(super) fn resolve_ownership(
         }
     }
     let ownership = |topic: &Arc<KafkaTopic>| match may_own(key, cluster, topic) {
+        _ if is_for_earlier_cluster(&topic.metadata, cluster) => Ownership::Orphan,
         Err(rejection) => Ownership::Denied(rejection),
         Ok(()) => match owners.get(&topic.topic()) {
             Some(owner) if owner.metadata.uid != topic.metadata.uid => {

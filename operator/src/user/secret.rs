@@ -1,4 +1,4 @@
-//! Manages the Secret with a user's credentials. The Secret has the same name as the KafkaUser. A Secret with another owner is
+//! Manages the Secret with a user's credentials. By default, it has the name of the KafkaUser. A Secret with another owner is
 //! never modified. A Secret that has the operator's labels and no owner was restored or orphaned, and is adopted.
 //!
 //! A user's Secret is built from source Secrets: the cluster's CA Secrets, and optionally a Secret with the password. The caches
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Resource, ResourceExt};
@@ -19,7 +19,7 @@ use thiserror::Error;
 use super::rejection::Rejection;
 use super::{certificate, password, template};
 use crate::conditions::Health;
-use crate::crd::KafkaUser;
+use crate::crd::{GROUP, KafkaUser};
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::{Operator, is_alive};
 use crate::report::error_message;
@@ -61,7 +61,7 @@ pub(super) type Data = BTreeMap<String, ByteString>;
 /// Returns the cached version of the user's Secret, or `None` if it does not exist yet.
 pub(super) fn cached_version(operator: &Operator, user: &KafkaUser) -> Result<Option<String>, Rejection> {
     let namespace = user.namespace().unwrap_or_default();
-    let Some(cached) = operator.caches.secrets.get(&namespace, &user.name_any()) else { return Ok(None) };
+    let Some(cached) = operator.caches.secrets.get(&namespace, &user.secret_name()) else { return Ok(None) };
     check_owner(user, cached.meta())?;
     Ok(Some(template::version(user, cached.resource_version())))
 }
@@ -76,7 +76,7 @@ pub(super) async fn read(api: &Api<Secret>, name: &str) -> Result<Option<Secret>
 
 /// Reads the user's Secret. Fails if it has another owner.
 pub(super) async fn read_own(api: &Api<Secret>, user: &KafkaUser) -> Result<Option<Secret>, SecretError> {
-    let own = read(api, &user.name_any()).await?;
+    let own = read(api, &user.secret_name()).await?;
     if let Some(own) = &own {
         check_owner(user, &own.metadata)?;
     }
@@ -91,12 +91,12 @@ pub(super) async fn write(
     own: Option<Secret>,
     data: Data,
 ) -> Result<String, SecretError> {
-    let name = user.name_any();
+    let name = user.secret_name();
     let metadata = match own {
         Some(own) => {
             let changes = changes(&own.data.unwrap_or_default(), &data);
             let mut metadata = template::changes(user, &own.metadata);
-            let key = ClusterKey::new(user.namespace().unwrap_or_default(), &name);
+            let key = ClusterKey::new(user.namespace().unwrap_or_default(), user.name_any());
             let (client, uid) = (api.clone().into_client(), user.uid().unwrap_or_default());
             let is_orphaned = !metadata["ownerReferences"].is_null()
                 && !is_alive::<KafkaUser>(&client, &key, &uid).await.map_err(failed("adopt", &name))?;
@@ -131,15 +131,15 @@ fn changes(present: &Data, desired: &Data) -> BTreeMap<String, Value> {
 /// Deletes the Secret of a user that no longer needs one.
 pub(super) async fn remove(operator: &Operator, user: &KafkaUser) -> Result<(), SecretError> {
     let namespace = user.namespace().unwrap_or_default();
-    let Some(cached) = operator.caches.secrets.get(&namespace, &user.name_any()) else { return Ok(()) };
+    let Some(cached) = operator.caches.secrets.get(&namespace, &user.secret_name()) else { return Ok(()) };
     if owner(user, cached.meta()) != Owner::User {
         return Ok(());
     }
     let preconditions = Preconditions { uid: cached.uid(), resource_version: None };
     let params = DeleteParams::background().preconditions(preconditions);
-    match api(operator, user).delete(&user.name_any(), &params).await {
+    match api(operator, user).delete(&user.secret_name(), &params).await {
         Err(kube::Error::Api(status)) if status.code == NOT_FOUND => Ok(()),
-        result => result.map(drop).map_err(failed("delete", &user.name_any())),
+        result => result.map(drop).map_err(failed("delete", &user.secret_name())),
     }
 }
 
@@ -158,13 +158,16 @@ enum Owner {
 
 fn owner(user: &KafkaUser, secret: &ObjectMeta) -> Owner {
     let owners = || secret.owner_references.iter().flatten();
-    let has_same_name = |name: &str, kind: &str| name == user.name_any() && kind == KafkaUser::kind(&());
+    // Strimzi's resource has the same kind.
+    let is_earlier = |it: &OwnerReference| {
+        it.name == user.name_any() && it.kind == KafkaUser::kind(&()) && it.api_version.starts_with(GROUP)
+    };
     let label = |key: &str| secret.labels.as_ref().and_then(|labels| labels.get(key));
     let is_orphan = owners().next().is_none()
         && template::own_labels(user).iter().all(|(key, value)| label(key) == Some(value));
     if is_orphan || owners().any(|owner| Some(&owner.uid) == user.metadata.uid.as_ref()) {
         Owner::User
-    } else if owners().any(|owner| has_same_name(&owner.name, &owner.kind)) {
+    } else if owners().any(is_earlier) {
         Owner::EarlierUser
     } else {
         Owner::Other
@@ -172,7 +175,7 @@ fn owner(user: &KafkaUser, secret: &ObjectMeta) -> Owner {
 }
 
 fn check_owner(user: &KafkaUser, secret: &ObjectMeta) -> Result<(), Rejection> {
-    let name = user.name_any();
+    let name = user.secret_name();
     match owner(user, secret) {
         Owner::User => Ok(()),
         Owner::EarlierUser => Err(Rejection::EarlierSecret { name }),
@@ -205,7 +208,8 @@ mod tests {
         }))
         .unwrap();
         let owned = |kind: &str, name: &str, uid: &str| {
-            let owners = json!([{"apiVersion": "v1", "kind": kind, "name": name, "uid": uid}]);
+            let owners =
+                json!([{"apiVersion": KafkaUser::api_version(&()), "kind": kind, "name": name, "uid": uid}]);
             owner(&user, &serde_json::from_value(json!({"ownerReferences": owners})).unwrap())
         };
         assert_eq!(owned("KafkaUser", "alice", "2"), Owner::User);

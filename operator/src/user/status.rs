@@ -2,7 +2,6 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt;
 use milena_client::Refused;
 
 use super::member::ManagedUser;
@@ -101,7 +100,7 @@ pub(super) fn status(
         observed_generation: generation,
         conditions: health.conditions(&before.conditions, generation, now),
         principal: has_name.then(|| principal(&managed_user.name)),
-        secret: secret_state.is_some().then(|| managed_user.resource.name_any()),
+        secret: secret_state.is_some().then(|| managed_user.resource.secret_name()),
         certificate_expires: secret_state.as_ref().and_then(|secret_state| secret_state.expires).map(Time),
         secret_version: secret_state.map(|secret_state| secret_state.version),
         written: written.into(),

@@ -42,7 +42,7 @@ pub(super) fn metadata(user: &KafkaUser) -> ObjectMeta {
     }
     labels.extend(own_labels(user));
     ObjectMeta {
-        name: user.metadata.name.clone(),
+        name: Some(user.secret_name()),
         labels: Some(labels),
         annotations: Some(annotations),
         owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),

@@ -12,6 +12,7 @@ use super::acl::{self, AclEntry};
 use super::certificate::Validity;
 use super::rejection::Rejection;
 use crate::crd::{KafkaCluster, KafkaUser, Quotas, SecretKeyRef, UserAuthentication, UserAuthenticationType};
+use crate::deletion::is_for_earlier_cluster;
 use crate::names::ClusterKey;
 
 /// Default validity of a certificate, and the default number of days before its expiry at which it is renewed.
@@ -66,6 +67,7 @@ pub(super) fn resolve_ownership(
         }
     }
     let ownership = |user: &Arc<KafkaUser>| match (may_own(key, cluster, user), owners.get(&name(user))) {
+        _ if is_for_earlier_cluster(&user.metadata, cluster) => Ownership::Orphan,
         (Err(rejection), _) => Ownership::Denied(rejection),
         (Ok(()), Some(owner)) if owner.metadata.uid != user.metadata.uid => {
             let owner = format!("{}/{}", owner.namespace().unwrap_or_default(), owner.name_any());

@@ -1,10 +1,11 @@
-//! Executes the steps of a scaling plan through the Kafka admin API.
+//! Executes the steps of a scaling plan, and changes of feature levels, through the Kafka admin API.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{ConfigChange, ConfigResource, PerItem};
 use milena_client::{Admin, ClientError, Refused};
-use milena_protocol::NodeId;
+use milena_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use milena_protocol::{ErrorCode, NodeId};
 
 use crate::cluster::observe::kafka::{ALL_REPLICAS, MIN_IN_SYNC_KEY, THROTTLED_KEYS};
 use crate::cluster::plan::scale_up::Step;
@@ -15,6 +16,10 @@ const CORDONED_KEY: &str = "cordoned.log.dirs";
 
 /// The config keys that limit a broker's reassignment traffic, in bytes per second.
 const RATE_KEYS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+
+const UPDATE_FEATURES_TIMEOUT_MS: i32 = 10_000;
+/// The `upgrade_type` that forbids a downgrade.
+const UPGRADE: i8 = 1;
 
 /// Executes `step`. Returns the error message if it fails; the next reconcile then plans again.
 pub(crate) async fn execute(
@@ -64,6 +69,26 @@ pub(crate) async fn execute(
     let error = outcome.err()?;
     tracing::warn!(cluster = %cluster.key, %error, "scaling step failed");
     Some(error.to_string())
+}
+
+pub(crate) async fn raise_features(admin: &Admin, levels: Vec<(String, i16)>) -> Result<(), ClientError> {
+    let update = |(name, max_version_level): (String, i16)| FeatureUpdateKey {
+        feature: name.into(),
+        max_version_level,
+        allow_downgrade: false,
+        upgrade_type: UPGRADE,
+    };
+    let feature_updates = levels.into_iter().map(update).collect();
+    let request = UpdateFeaturesRequest {
+        timeout_ms: UPDATE_FEATURES_TIMEOUT_MS,
+        feature_updates,
+        validate_only: false,
+    };
+    let response = admin.connection().await?.send(&request).await?;
+    match ErrorCode::from(response.error_code) {
+        ErrorCode::None => Ok(()),
+        code => Err(Refused { code, message: response.error_message.map(|it| it.to_string()) }.into()),
+    }
 }
 
 /// Sets the replication throttle for these topics before their reassignments start.

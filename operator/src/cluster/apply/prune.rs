@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::target::applied_listeners;
+use crate::cluster::plan::target::applied_spec;
 use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
@@ -20,7 +20,7 @@ pub(super) fn unused(
 ) -> Vec<(Kind, ObjectMeta)> {
     let desired: HashSet<_> = manifests.iter().map(|it| (it.kind, it.name.as_str())).collect();
     let is_unused = |kind, name: &str| match kind {
-        Kind::Service | Kind::Certificate | Kind::TLSRoute | Kind::HTTPRoute => {
+        Kind::Service | Kind::NetworkPolicy | Kind::Certificate | Kind::TLSRoute | Kind::HTTPRoute => {
             !desired.contains(&(kind, name))
         }
         _ => name == cluster.key.pods(Role::Controller) && cluster.replicas(Role::Controller) == 0,
@@ -48,14 +48,16 @@ fn is_own(cluster: &ValidatedCluster, observed: &ObservedCluster, object: &Objec
 /// another name.
 fn is_generated_name(cluster: &ValidatedCluster, observed: &ObservedCluster, name: &str) -> bool {
     let key = &cluster.key;
-    let applied = applied_listeners(key, observed);
-    let listeners = || cluster.listeners.iter().chain(&applied).map(|it| it.name.as_str());
+    let applied = applied_spec(key, observed).unwrap_or_default();
+    let listeners = || cluster.listeners.iter().chain(&applied.listeners).map(|it| it.name.as_str());
     let of_node = |role: Role| {
         let rest = name.strip_prefix(&key.pod(role, "")).unwrap_or_default();
         let (id, suffix) = rest.split_once('-').unwrap_or((rest, ""));
         id.parse::<u16>().is_ok() && listeners().chain(["", "quorum"]).any(|it| it == suffix)
     };
-    let shared = [key.console(), key.pods(Role::Controller), key.headless_service(Role::Controller)];
+    let shared =
+        [key.console(), key.brokers(), key.pods(Role::Controller), key.headless_service(Role::Controller)];
     let of_listeners = listeners().flat_map(|it| [key.listener(it), key.external_bootstrap_service(it)]);
-    Role::ALL.into_iter().any(of_node) || of_listeners.chain(shared).any(|it| it == name)
+    Role::ALL.into_iter().any(of_node)
+        || of_listeners.chain(shared).chain(applied.bootstrap_aliases.clone()).any(|it| it == name)
 }

@@ -11,12 +11,13 @@ use serde_json::json;
 use super::{ApplyError, Objects};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::{ObservedCluster, requested_size};
+use crate::cluster::plan::bucket::{OpenedTimeline, TIMELINE_ANNOTATION};
 use crate::cluster::plan::pvcs::{capacity, in_use, phase};
 use crate::cluster::plan::volume_migration::{class_of, differs};
 use crate::cluster::resources::Kind;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::KafkaCluster;
-use crate::names::{INSTANCE_LABEL, Role};
+use crate::names::{CLUSTER_ID_ANNOTATION, INSTANCE_LABEL, Role};
 
 /// Applies `deleteClaims: false` even if the rest of the spec is rejected or must wait, because the cluster may be deleted
 /// first. `deleteClaims: true` is never applied from a rejected spec. The next valid spec sets the PVC retention policy
@@ -41,22 +42,39 @@ pub(crate) async fn retain_on_deletion(
         })?;
         tracing::info!(cluster = cluster.name_any(), name, "set the PVC retention policy to Retain");
     }
+    // The StatefulSet controller updates only the PVCs that have a pod.
+    let objects = Objects { client, namespace: cluster.metadata.namespace.as_deref().unwrap_or_default() };
+    for ((node, _), pvc) in &observed.pvcs {
+        let uid = observed.stateful_sets.get(&node.0).and_then(|set| set.uid());
+        let others = Vec::from_iter(pvc.owner_references().iter().filter(|it| Some(&it.uid) != uid.as_ref()));
+        if !observed.pods.contains_key(node) && others.len() < pvc.owner_references().len() {
+            let patch = json!({"metadata": {"uid": pvc.uid(), "ownerReferences": others}});
+            objects.merge(Kind::PersistentVolumeClaim, &pvc.name_any(), &patch).await?;
+        }
+    }
     Ok(())
 }
 
-/// Adds the spec's annotations directly to the PVCs, because a PVC template is immutable. Also removes Argo CD's application
-/// label, because Argo CD deletes a labelled PVC once no cluster owns it.
+/// Adds the spec's annotations, the cluster id and the timeline to the PVCs, because a PVC template is immutable. Also removes
+/// Argo CD's application label, because Argo CD deletes a labelled PVC once no cluster owns it.
 pub(crate) async fn update_metadata(
     objects: Objects<'_>,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
 ) -> Result<(), ApplyError> {
     let mut result = Ok(());
+    let (id, timeline) = (observed.reported_cluster_id(), OpenedTimeline::record(cluster, observed));
     for (((role, _), _), pvc) in &observed.pvcs {
+        let lacks_id = id.is_some() && pvc.annotations().get(CLUSTER_ID_ANNOTATION) != id.as_ref();
         let desired = &cluster.storage_of(*role).annotations;
         let is_annotated = desired.iter().all(|(name, value)| pvc.annotations().get(name) == Some(value));
         for (is_needed, metadata) in [
             (pvc.labels().contains_key(INSTANCE_LABEL), json!({"labels": {INSTANCE_LABEL: null}})),
+            (lacks_id, json!({"annotations": {CLUSTER_ID_ANNOTATION: id}})),
+            (
+                pvc.annotations().get(TIMELINE_ANNOTATION) != timeline.as_ref(),
+                json!({"annotations": {TIMELINE_ANNOTATION: timeline}}),
+            ),
             (!is_annotated, json!({"annotations": desired})),
         ] {
             if is_needed {

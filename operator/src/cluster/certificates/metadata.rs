@@ -1,19 +1,17 @@
 //! The owner references, labels and annotations of a cluster's certificate Secrets.
 //!
-//! The Secrets of the CA live as long as the volumes. Unless the PVCs are deleted with the cluster, these Secrets have neither an
+//! The Secrets of the CA live as long as the data. Unless all data is deleted with the cluster, these Secrets have neither an
 //! owner reference nor the label by which Argo CD prunes. A Secret without a controller belongs to the cluster if it has the
 //! cluster's labels, which a restore keeps.
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::cluster::apply::{self, ApplyError};
-use crate::cluster::observe::ObservedCluster;
 use crate::cluster::resources;
 use crate::crd::{ClusterCa, KafkaCluster};
 use crate::names::{ClusterKey, INSTANCE_LABEL, Role};
@@ -31,17 +29,7 @@ pub(super) struct Owner<'a> {
     pub(super) key: &'a ClusterKey,
     pub(super) uid: &'a str,
     pub(super) ca: &'a ClusterCa,
-    pub(super) deletes_volumes: bool,
-}
-
-/// Returns true if `deleteClaims: true` has reached the StatefulSets.
-pub(super) fn has_delete_policy(observed: &ObservedCluster) -> bool {
-    let sets = &observed.stateful_sets;
-    !sets.is_empty() && sets.values().all(|set| when_deleted(set) == Some("Delete"))
-}
-
-fn when_deleted(set: &StatefulSet) -> Option<&str> {
-    set.spec.as_ref()?.persistent_volume_claim_retention_policy.as_ref()?.when_deleted.as_deref()
+    pub(super) deletes_ca: bool,
 }
 
 impl Owner<'_> {
@@ -115,7 +103,7 @@ impl Owner<'_> {
         let name = secret.name_any();
         let role = self.role(&name);
         secret.labels_mut().extend(self.key.labels(role));
-        if !self.deletes_volumes && name != self.key.pods(role) {
+        if !self.deletes_ca && name != self.key.pods(role) {
             secret.labels_mut().remove(INSTANCE_LABEL);
             secret.owner_references_mut().retain(|owner| owner.uid != self.uid);
         } else if secret.owner_references().iter().all(|owner| owner.uid != self.uid) {

@@ -37,19 +37,19 @@ pub(crate) fn for_listener(cluster: &ValidatedCluster, name: &str, addresses: &A
     let listener = cluster.listeners.iter().find(|listener| listener.name == name);
     let Some(listener) = listener else { return Vec::new() };
     let mut names: BTreeSet<_> = listener.alternative_names.iter().cloned().collect();
-    if listener.is_external() {
-        names.extend(addresses.hosts(Some(name)));
-    } else {
+    names.extend(addresses.hosts(Some(name)));
+    if !listener.is_external() {
         names.extend(bootstrap_names(cluster));
         names.extend(broker_names(cluster));
     }
     names.into_iter().collect()
 }
 
-fn bootstrap_names(cluster: &ValidatedCluster) -> [String; 4] {
-    let (service, namespace) = (cluster.key.bootstrap_service(), &cluster.key.namespace);
-    let host = cluster.key.service_host(&service);
-    [format!("{service}.{namespace}"), format!("{host}.{DOMAIN}"), host, service]
+fn bootstrap_names(cluster: &ValidatedCluster) -> impl Iterator<Item = String> {
+    cluster.bootstrap_services().flat_map(|service| {
+        let host = cluster.key.service_host(&service);
+        [format!("{service}.{}", cluster.key.namespace), format!("{host}.{DOMAIN}"), host, service]
+    })
 }
 
 fn broker_names(cluster: &ValidatedCluster) -> Vec<String> {

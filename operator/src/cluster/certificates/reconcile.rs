@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt;
 
-use super::metadata::{Owner, has_delete_policy};
+use super::metadata::Owner;
 use super::names;
 use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, CertificatePlan, DesiredCerts, Pools};
 use super::provided::{self, ProvidedCerts};
@@ -18,6 +17,7 @@ use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::resources::config::listener_name;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{CertificateStatus, KafkaCluster};
+use crate::deletion::data_outlives;
 use crate::names::{ClusterKey, Role};
 use crate::operator::Operator;
 
@@ -49,8 +49,8 @@ pub(crate) async fn reconcile_certificates(
     observed: &ObservedCluster,
     addresses: &Addresses,
 ) -> CertificatesOutcome {
-    let deletes_volumes = cluster.delete_claims && has_delete_policy(observed);
-    let owner = Owner { key: &cluster.key, uid: &cluster.uid, ca: &cluster.ca, deletes_volumes };
+    let deletes_ca = cluster.delete_claims && !data_outlives(operator, &cluster.key);
+    let owner = Owner { key: &cluster.key, uid: &cluster.uid, ca: &cluster.ca, deletes_ca };
     let updated = owner.update_secrets(operator).await;
     let roles =
         Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0 && cluster.has_certificates(*role));
@@ -192,9 +192,9 @@ pub(crate) async fn renew_existing(
     uid: &str,
     observed: &ObservedCluster,
 ) -> (Option<Vec<CertificateStatus>>, Result<Duration, ApplyError>) {
-    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let deletes_volumes = cluster.spec.delete_claims && has_delete_policy(observed);
-    let owner = Owner { key: &key, uid, ca: &cluster.spec.cluster_ca, deletes_volumes };
+    let key = cluster.key();
+    let deletes_ca = cluster.spec.delete_claims && !data_outlives(operator, &key);
+    let owner = Owner { key: &key, uid, ca: &cluster.spec.cluster_ca, deletes_ca };
     let updated = owner.update_secrets(operator).await;
     let pools = Role::ALL.into_iter().filter(|role| owner.has_secret(operator, &key.pods(*role)));
     let desired = DesiredCerts {

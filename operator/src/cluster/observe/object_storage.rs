@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client};
 use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
@@ -20,12 +20,23 @@ pub(crate) struct BackupReport {
     /// Without a quorum leader, a node with a metadata log can lack the timeline, but it knows the voters.
     #[serde(default)]
     pub(crate) knows_voters: bool,
+    /// Whether the node has found its timeline in the bucket. Earlier versions omit this field and the next two.
+    pub(crate) timeline_open: Option<bool>,
+    pub(crate) needs_bucket: Option<bool>,
+    #[serde(default)]
+    pub(crate) ignores_restore: bool,
     pub(crate) lag_seconds: Option<f64>,
     pub(crate) error: Option<BucketFailure>,
     /// Only the active controller reports the range.
     pub(crate) from: Option<String>,
     pub(crate) until: Option<String>,
     pub(crate) restore: Option<RestoreReport>,
+}
+
+impl BackupReport {
+    pub(crate) fn is_open(&self) -> bool {
+        self.timeline_open.unwrap_or(self.timeline.is_some() && self.error.is_none())
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -51,14 +62,7 @@ pub(crate) enum RestoreState {
 impl ObservedCluster {
     /// Asks all pods, because none is ready while a restore waits.
     pub(crate) async fn read_backups(&mut self) {
-        let pods = Vec::from_iter(self.pods.values().map(|pod| &**pod));
-        let mut pages = pages::fetch(pods, "/backup").await;
-        for (node, pod) in &self.pods {
-            let page = pages.remove(&pod.name_any()).flatten();
-            if let Some(report) = page.and_then(|page| serde_json::from_str(&page).ok()) {
-                self.backups.insert(*node, report);
-            }
-        }
+        self.backups = pages::fetch_json(self.pods.iter().collect(), "/backup").await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::string::FromUtf8Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::uri::InvalidUri;
@@ -13,7 +14,9 @@ use hyper_util::rt::TokioExecutor;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use milena_protocol::Bytes;
+use serde::de::DeserializeOwned;
 
+use super::Node;
 use crate::names::HTTP_PORT;
 
 /// Limits on the number of concurrent requests, the request time and the response size.
@@ -28,6 +31,16 @@ pub(crate) async fn fetch(pods: Vec<&Pod>, path: &'static str) -> BTreeMap<Strin
         requests.push(async move { (pod.name_any(), fetch_from(pod, path).await) });
     }
     stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
+}
+
+/// Returns the decoded page at `path` of each node that served it.
+pub(super) async fn fetch_json<T: DeserializeOwned>(
+    pods: Vec<(&Node, &Arc<Pod>)>,
+    path: &'static str,
+) -> BTreeMap<Node, T> {
+    let mut pages = fetch(pods.iter().map(|(_, pod)| pod.as_ref()).collect(), path).await;
+    let mut decode = |pod: &Pod| serde_json::from_str(&pages.remove(&pod.name_any())??).ok();
+    pods.into_iter().filter_map(|(node, pod)| Some((*node, decode(pod)?))).collect()
 }
 
 async fn fetch_from(pod: &Pod, path: &str) -> Option<String> {

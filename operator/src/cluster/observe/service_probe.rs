@@ -42,7 +42,7 @@ pub(crate) fn is_waiting_for_services(health: &Health) -> bool {
 /// ignored.
 async fn find_unready_service(cluster: &ValidatedCluster) -> Option<String> {
     let brokers = cluster.ids(Role::Broker).map(|id| cluster.key.broker(id));
-    let services = std::iter::once(cluster.key.bootstrap_service()).chain(brokers);
+    let services = cluster.bootstrap_services().chain(brokers);
     let addresses = services.flat_map(|service| {
         let host = cluster.key.service_host(&service);
         cluster.listeners.iter().map(move |listener| format!("{host}:{}", listener.port))

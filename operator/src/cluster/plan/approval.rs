@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use milena_core::metadata::releases;
 use serde_json::{Value, json};
 
 use super::nodes::CurrentNodes;
@@ -22,6 +23,9 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster, Plan};
 use crate::names::Role;
 
+/// Later [`settings`] are part of the plan id only if they are set, so that an approval survives an upgrade of the operator.
+const RELEASED_SETTINGS: usize = 9;
+
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
 pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
     let id = id(cluster);
@@ -33,7 +37,9 @@ pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaClust
 /// Returns the plan id: a hash of everything that needs approval.
 fn id(cluster: &ValidatedCluster) -> String {
     let templates: Vec<_> = pod_templates(cluster).into_values().collect();
-    hash_of(&json!([settings(cluster).map(|(_, value)| value), templates]).to_string())
+    let settings = settings(cluster).into_iter().enumerate();
+    let settings = settings.filter(|(index, (_, value))| *index < RELEASED_SETTINGS || !value.is_null());
+    hash_of(&json!([Vec::from_iter(settings.map(|(_, (_, value))| value)), templates]).to_string())
 }
 
 /// Returns the pod templates that the roles have once the cluster matches its spec, without the cluster id.
@@ -42,7 +48,7 @@ pub(super) fn pod_templates(cluster: &ValidatedCluster) -> BTreeMap<Role, Value>
 }
 
 /// Returns the fields that need approval even if they restart no pod.
-fn settings(cluster: &ValidatedCluster) -> [(&'static str, Value); 9] {
+fn settings(cluster: &ValidatedCluster) -> [(&'static str, Value); 12] {
     let controllers = cluster.controllers.as_ref();
     [
         ("brokers", json!(cluster.brokers)),
@@ -54,6 +60,9 @@ fn settings(cluster: &ValidatedCluster) -> [(&'static str, Value); 9] {
         ("authorization", json!(cluster.super_users)),
         ("console", json!(cluster.console)),
         ("networkPolicy", json!(cluster.network_policy)),
+        ("stopped", json!(cluster.is_stopped.then_some(true))),
+        ("metadataVersion", json!(cluster.metadata_version.and_then(releases::name))),
+        ("bootstrapAliases", json!(Some(&cluster.bootstrap_aliases).filter(|it| !it.is_empty()))),
     ]
 }
 
@@ -154,6 +163,9 @@ pub(crate) fn plan(
         steps.push(message.clone());
     }
     steps.extend(target.proposed.iter().flat_map(|new| changes(&target.cluster, new)));
+    steps.extend(
+        (cluster.object_storage != target.cluster.object_storage).then(|| "change objectStorage".to_owned()),
+    );
     steps.extend(target.is_frozen.then(|| "change listeners and restart all brokers".to_owned()));
     (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(cluster), steps })
 }

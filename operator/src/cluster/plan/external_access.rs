@@ -32,6 +32,15 @@ pub(crate) struct Address {
 }
 
 impl Address {
+    fn advertised(self, listener: &Listener, id: i32) -> Self {
+        let Some(advertised) = &listener.advertised else { return self };
+        Self {
+            host: advertised.host_of(id).or(self.host),
+            port: advertised.port_of(id).map_or(self.port, i64::from),
+            ..self
+        }
+    }
+
     fn reachable_host(&self) -> Option<&str> {
         self.host.as_deref().or(self.node.as_deref())
     }
@@ -55,10 +64,16 @@ pub(crate) struct Addresses {
 impl Addresses {
     pub(crate) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
         let mut addresses = Self::default();
-        for listener in cluster.listeners.iter().filter(|listener| listener.is_external()) {
+        for listener in cluster.listeners.iter().filter(|listener| listener.is_in_address_file()) {
             let mut brokers = Vec::new();
             for id in cluster.ids(Role::Broker) {
-                let address = addresses.read_service(cluster, observed, listener, Backend::Broker(id));
+                let address = if listener.is_external() {
+                    addresses.read_service(cluster, observed, listener, Backend::Broker(id))
+                } else {
+                    let host = cluster.key.service_host(&cluster.key.broker(id));
+                    Some(Address { host: Some(host), node: None, port: listener.port.into() })
+                };
+                let address = address.map(|it| it.advertised(listener, id));
                 let address = address.and_then(|it| addresses.at_node(cluster, observed, listener, id, it));
                 brokers.extend(address.clone());
                 addresses.brokers.insert((id, listener.name.clone()), address);

@@ -47,8 +47,11 @@ pub(crate) fn running(
     // If the scale-down cannot start, keep `sized_for` at the current number of pods, so that the broker configuration does not
     // change.
     let may_scale_down = current.pods <= cluster.brokers || current.leaving_from == Some(cluster.brokers);
+    // The StatefulSet of controllers that are being removed is no longer applied, so their removal finishes first.
+    let is_stopped = cluster.is_stopped && (cluster.controllers.is_some() || current.controllers == 0);
     ValidatedCluster {
-        brokers: brokers(cluster, current, view),
+        is_stopped,
+        brokers: if is_stopped && current.pods > 0 { current.pods } else { brokers(cluster, current, view) },
         sized_for: if may_scale_down { cluster.brokers } else { current.pods },
         controllers: cluster.controllers.as_ref().map(dedicated),
         controller_nodes,

@@ -22,7 +22,7 @@ use crate::cluster::resources::config::server_properties;
 use crate::cluster::resources::{CONFIG_ANNOTATION, Kind, hash_of};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Console, Listener};
-use crate::names::{ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Role};
+use crate::names::{CONSOLE_PORT, ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Role};
 
 /// A label that no pod has. A Service that selects it keeps its address, but has no endpoints.
 pub(crate) const CLOSED_LABEL: &str = "kafka.milena.dev/waiting-for-restart";
@@ -130,6 +130,8 @@ pub(crate) struct Routing {
     brokers: BTreeMap<i32, Broker>,
     /// The existing Services that select pods.
     open_services: BTreeMap<String, Value>,
+    /// The existing NetworkPolicy of the brokers.
+    policy: Value,
     /// True if the listeners differ from those in the existing ConfigMap.
     pub(crate) changes_listeners: bool,
 }
@@ -154,6 +156,11 @@ impl Routing {
             changes_listeners: served.is_changed_by(cluster),
             // During a migration to TLS between the nodes, only the last configuration enforces ACLs.
             declared: Served { authorizes: cluster.super_users.is_some(), ..Served::parse(&properties) },
+            policy: observed
+                .objects
+                .get(&(Kind::NetworkPolicy, cluster.key.brokers()))
+                .cloned()
+                .unwrap_or_default(),
             console: cluster.console.clone(),
             served,
             brokers,
@@ -264,10 +271,29 @@ impl Routing {
         (old.security == new.security && self.declared.security_at(old.port).is_none()).then_some(old.port)
     }
 
-    /// Returns the ports that Services may still lead to, although no declared listener uses them.
-    pub(crate) fn previous_ports(&self) -> BTreeSet<i32> {
-        let ports =
-            |served| self.declared.listeners.keys().filter_map(move |name| self.previous_port(served, name));
-        self.served.configs.values().flat_map(ports).collect()
+    /// Returns the only sources that a port may admit until all brokers have the declared security, if it has such a limit now.
+    pub(crate) fn previous_peers(&self, port: i32) -> Option<&[Value]> {
+        let is_settled = self.brokers.iter().all(|(id, it)| {
+            self.certainly(it, |served| *served == self.declared) && self.console_selector(*id).is_none()
+        });
+        let rules = self.policy["spec"]["ingress"].as_array().filter(|_| !is_settled)?;
+        let covers = |rule: &&Value| {
+            rule["ports"].as_array().is_none_or(|ports| ports.iter().any(|it| it["port"] == port))
+        };
+        let is_served = |it: &Broker| {
+            port == CONSOLE_PORT && it.console_listener.is_some()
+                || self
+                    .served_by(it)
+                    .any(|served| served != &self.declared && served.security_at(port).is_some())
+        };
+        match rules.iter().find(covers) {
+            Some(rule) => rule["from"].as_array().map(Vec::as_slice),
+            None => self.brokers.values().any(is_served).then_some(&[]),
+        }
+    }
+
+    /// Returns the ports that the Services of a listener may still lead to, although no declared listener uses them.
+    pub(crate) fn previous_ports(&self, name: &str) -> BTreeSet<i32> {
+        self.served.configs.values().filter_map(|served| self.previous_port(served, name)).collect()
     }
 }

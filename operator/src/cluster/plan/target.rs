@@ -39,9 +39,9 @@ impl AppliedSpec {
     }
 }
 
-/// Returns the listeners of the spec that was applied last.
-pub(crate) fn applied_listeners(key: &ClusterKey, observed: &ObservedCluster) -> Vec<Listener> {
-    observed.record::<AppliedSpec>(key, SPEC_ANNOTATION).map(|it| it.spec.listeners).unwrap_or_default()
+/// Returns the spec that was applied last.
+pub(crate) fn applied_spec(key: &ClusterKey, observed: &ObservedCluster) -> Option<KafkaClusterSpec> {
+    observed.record::<AppliedSpec>(key, SPEC_ANNOTATION).map(|it| it.spec)
 }
 
 /// The spec that a reconcile works towards.

@@ -32,12 +32,13 @@ impl Reconciler<'_> {
             expansion_error: applied.expansion_error.clone(),
             pending_addresses: &applied.pending_addresses,
             failed_writes: &applied.failures,
+            is_stopped: self.is_stopped,
             pvcs: &applied.pvcs,
             deferred_restarts: self.deferred_restarts,
             certificates: &applied.certificates,
             pending_approval: self.pending_approval().filter(|_| plan.is_some()),
         };
-        let health = status::assess(cluster, observed, &inputs);
+        let health = self.apply_features(status::assess(cluster, observed, &inputs)).await;
         let health =
             if was_ready(self.resource) { health } else { service_probe::confirm(health, cluster).await };
         let before = self.resource.status.as_ref().and_then(|status| status.leaving.as_ref());
@@ -75,6 +76,12 @@ impl Reconciler<'_> {
         let soon = (started_at.elapsed() * REQUEUE_DELAY_FACTOR).clamp(REQUEUE_DELAY_MIN, REQUEUE_DELAY);
         let later = self.operator.options.drift_interval;
         let requeue = match applied.requeue {
+            _ if self.is_stopped => later,
+            Requeue::Never
+                if self.is_single && matches!(health, Health::Progressing { reason: "Applying", .. }) =>
+            {
+                soon
+            }
             Requeue::Never if service_probe::is_waiting_for_services(health) => soon,
             Requeue::Never if pod_events::has_missing_pods(self.observed) => REQUEUE_DELAY,
             Requeue::Never if applied.failed_to_add_voter => REQUEUE_DELAY,

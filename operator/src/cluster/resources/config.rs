@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use milena_core::metadata::releases;
 use serde_json::Value;
 
 use super::security;
@@ -64,6 +65,9 @@ pub(super) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32
         quorum.join(","),
         voters.join(",")
     );
+    if let Some(release) = cluster.metadata_version.and_then(releases::name) {
+        let _ = writeln!(text, "{}={release}", releases::INITIAL_KEY);
+    }
     if cluster.object_storage.is_some() {
         let brokers: Vec<_> = (0..cluster.sized_for).map(|id| id.to_string()).collect();
         let _ = writeln!(text, "restore.brokers={}", brokers.join(","));
@@ -146,7 +150,7 @@ fn managed_keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)>
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .into();
-    if role == Role::Broker && cluster.listeners.iter().any(Listener::is_external) {
+    if role == Role::Broker && cluster.listeners.iter().any(Listener::is_in_address_file) {
         keys.push(("advertised.listeners.file".to_owned(), format!("{CONFIG_DIR}/{ADDRESSES}")));
     }
     keys.extend(security::keys(cluster, role));

@@ -1,13 +1,14 @@
 //! Builds the NetworkPolicies and PodDisruptionBudgets of a cluster.
 
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use serde_json::{Value, json};
 
 use super::BuildContext;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
 
-/// Builds the NetworkPolicy of a role. Client listeners and metrics are open to all sources. Internal listeners are open only to
-/// the cluster's pods and the operator. If the spec disables the policy, the object is still built, but allows all traffic.
+/// Builds the NetworkPolicy of a role. Internal listeners are open only to the cluster's pods and the operator. Other ports are
+/// also open to their peers, or to all sources if they have none. With `enabled: false`, the policy allows all traffic.
 pub(super) fn network(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
     let ingress = match cluster.network_policy.enabled {
         true => ingress(cluster, role, context),
@@ -21,35 +22,53 @@ pub(super) fn network(cluster: &ValidatedCluster, role: Role, context: BuildCont
 }
 
 fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Vec<Value> {
-    let mut open: Vec<_> = match role {
-        Role::Broker => cluster
-            .listeners
-            .iter()
-            .map(|listener| listener.port)
-            .chain(context.routing.previous_ports())
-            .map(port)
-            .collect(),
-        Role::Controller => Vec::new(),
-    };
-    open.push(port(HTTP_PORT));
-    open.extend((role == Role::Broker && cluster.console.is_some()).then(|| port(CONSOLE_PORT)));
-    open.extend(cluster.network_policy.ports.iter().copied().map(port));
-    let peers: Vec<_> = Role::ALL
+    let nodes = Role::ALL.map(|role| json!({"podSelector": {"matchLabels": cluster.key.selector(role)}}));
+    let operator = json!({
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": context.operator_namespace}},
+        "podSelector": {"matchLabels": {COMPONENT_LABEL: "operator"}},
+    });
+    let previous = |number| context.routing.previous_peers(number);
+    let (open, restricted): (Vec<_>, Vec<_>) = peers_by_port(cluster, role, context)
         .into_iter()
-        .map(|role| json!({"podSelector": {"matchLabels": cluster.key.selector(role)}}))
-        .collect();
-    let mut ingress = vec![
-        json!({"ports": open}),
-        json!({"from": peers, "ports": [port(REPLICATION_PORT), port(cluster.layout.controller_port.into())]}),
-    ];
+        .partition(|(number, peers)| peers.is_empty() && previous(*number).is_none());
+    let open = Vec::from_iter(open.into_iter().map(|(number, _)| port(number)));
+    // A rule without ports would open all of them.
+    let mut ingress = Vec::from_iter((!open.is_empty()).then(|| json!({"ports": open})));
+    ingress.push(json!({"from": nodes, "ports": [port(REPLICATION_PORT), port(cluster.layout.controller_port.into())]}));
     if role == Role::Broker {
-        let operator = json!({
-            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": context.operator_namespace}},
-            "podSelector": {"matchLabels": {COMPONENT_LABEL: "operator"}},
-        });
         ingress.push(json!({"from": [operator], "ports": [port(REPLICATION_PORT)]}));
     }
+    for (number, peers) in restricted {
+        // The console is a client of its listener. The operator probes the Services, and reads pages from the metrics port.
+        let own = nodes.iter().chain([&operator]).cloned();
+        let mut from = Vec::from_iter(peers.iter().map(|it| json!(it)));
+        if let Some(previous) = previous(number) {
+            let is_kept =
+                |it: &&Value| from.contains(it) || peers.is_empty() && own.clone().all(|own| own != **it);
+            from = previous.iter().filter(is_kept).cloned().collect();
+        }
+        from.extend(own);
+        ingress.push(json!({"from": from, "ports": [port(number)]}));
+    }
     ingress
+}
+
+fn peers_by_port<'a>(
+    cluster: &'a ValidatedCluster,
+    role: Role,
+    context: BuildContext<'_>,
+) -> Vec<(i32, &'a [NetworkPolicyPeer])> {
+    let listeners = if role == Role::Broker { &*cluster.listeners } else { &[] };
+    let mut ports = Vec::from_iter(listeners.iter().map(|it| (it.port, &*it.network_policy_peers)));
+    for listener in listeners {
+        let previous = context.routing.previous_ports(&listener.name).into_iter();
+        ports.extend(previous.map(|number| (number, &*listener.network_policy_peers)));
+    }
+    ports.push((HTTP_PORT, &cluster.network_policy.metrics_peers));
+    let console = cluster.console.as_ref().filter(|_| role == Role::Broker);
+    ports.extend(console.map(|it| (CONSOLE_PORT, &*it.network_policy_peers)));
+    ports.extend(cluster.network_policy.ports.iter().map(|number| (*number, &[][..])));
+    ports
 }
 
 /// Builds the PodDisruptionBudget of a role. An unhealthy pod may always be evicted, so that it cannot block a node drain.

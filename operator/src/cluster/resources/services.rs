@@ -34,8 +34,11 @@ pub(super) fn headless(cluster: &ValidatedCluster, role: Role) -> Value {
 pub(super) fn for_clients(cluster: &ValidatedCluster, routing: &Routing) -> Vec<(Kind, String, Value)> {
     let key = &cluster.key;
     let brokers = || cluster.ids(Role::Broker).map(Backend::Broker);
-    let mut objects =
-        vec![(Kind::Service, key.bootstrap_service(), internal(cluster, routing, Backend::All))];
+    let mut objects = Vec::from_iter(
+        cluster
+            .bootstrap_services()
+            .map(|name| (Kind::Service, name, internal(cluster, routing, Backend::All))),
+    );
     for id in cluster.ids(Role::Broker) {
         objects.push((Kind::Service, key.broker(id), internal(cluster, routing, Backend::Broker(id))));
     }
@@ -86,7 +89,8 @@ fn external(cluster: &ValidatedCluster, routing: &Routing, backend: Backend, lis
     let bootstrap = options.bootstrap.as_ref().filter(|_| backend == Backend::All);
     let broker = options.brokers.iter().find(|it| backend == Backend::Broker(it.broker));
     let host = backend.host(listener).unwrap_or_default();
-    let annotations = options.annotations.iter().chain(bootstrap.into_iter().flat_map(|it| &it.annotations));
+    let own = bootstrap.map(|it| &it.annotations).or(broker.map(|it| &it.annotations));
+    let annotations = options.annotations.iter().chain(own.into_iter().flatten());
     let annotations = annotations.map(|(key, value)| (key, value.replace("{host}", &host)));
     let targets = routing.external(backend, listener, &backend.external_service(&cluster.key, listener));
     let mut port = port(&listener.name, listener.port);
@@ -94,7 +98,7 @@ fn external(cluster: &ValidatedCluster, routing: &Routing, backend: Backend, lis
     set(
         &mut port,
         "nodePort",
-        json!(broker.map(|it| it.node_port).or(bootstrap.and_then(|it| it.node_port))),
+        json!(broker.and_then(|it| it.node_port).or(bootstrap.and_then(|it| it.node_port))),
     );
     let mut service = json!({
         "metadata": {"annotations": annotations.collect::<BTreeMap<_, _>>()},
@@ -106,6 +110,8 @@ fn external(cluster: &ValidatedCluster, routing: &Routing, backend: Backend, lis
     });
     service["metadata"]["annotations"][ACCESS_ANNOTATION] = json!(access_hash(listener));
     let spec = &mut service["spec"];
+    let ip = bootstrap.map(|it| &it.load_balancer_ip).or(broker.map(|it| &it.load_balancer_ip));
+    set(spec, "loadBalancerIP", json!(ip));
     set(spec, "loadBalancerClass", json!(options.load_balancer_class));
     set(spec, "loadBalancerSourceRanges", json!(options.source_ranges));
     set(spec, "externalTrafficPolicy", json!(options.external_traffic_policy));

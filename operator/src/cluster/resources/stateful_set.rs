@@ -31,6 +31,8 @@ pub(super) const CONFIG_DIR: &str = "/etc/milena";
 pub(crate) const CONFIG_ANNOTATION: &str = "kafka.milena.dev/config";
 /// Pod annotation with a hash of the ServiceAccount's annotations. Providers inject an identity only when a pod is created.
 const IDENTITY_ANNOTATION: &str = "kafka.milena.dev/identity";
+/// Annotation of a stopped StatefulSet with its number of nodes.
+pub(crate) const STOPPED_ANNOTATION: &str = "kafka.milena.dev/stopped-replicas";
 
 /// A reference to the variable that holds the pod's ordinal, which is the node id.
 const NODE_ID: &str = "$(KAFKA_NODE_ID)";
@@ -53,6 +55,10 @@ pub(super) fn stateful_set(cluster: &ValidatedCluster, role: Role, context: Buil
     } else {
         let pvcs = (0..storage.volumes).map(|volume| pvc_template(cluster, role, context, volume));
         set["spec"]["volumeClaimTemplates"] = pvcs.collect();
+    }
+    if cluster.is_stopped {
+        set["spec"]["replicas"] = json!(0);
+        set["metadata"]["annotations"][STOPPED_ANNOTATION] = json!(cluster.replicas(role).to_string());
     }
     if role.first_id() > 0 {
         set["spec"]["ordinals"] = json!({"start": role.first_id()});
@@ -305,7 +311,8 @@ fn pvc_template(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_
         "resources": {"requests": {"storage": template.size}},
     });
     set(&mut spec, "storageClassName", json!(template.class));
-    let mut annotations = json!({CLUSTER_ID_ANNOTATION: context.cluster_id});
+    let mut annotations =
+        json!({CLUSTER_ID_ANNOTATION: template.cluster_id.as_deref().unwrap_or(context.cluster_id)});
     if template.initial_controllers > 1 {
         annotations[INITIAL_CONTROLLERS_ANNOTATION] = json!(template.initial_controllers.to_string());
     }

@@ -43,13 +43,15 @@ fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
         routing: &Routing::default(),
         records: &BTreeMap::new(),
         operator_namespace: "milena-system",
+        pull_secrets: &[],
     };
     build(cluster, context)
 }
 
 /// Returns the PVC templates of an existing broker StatefulSet.
 fn templates(size: &str) -> BTreeMap<Role, PvcTemplate> {
-    let template = PvcTemplate { size: size.to_owned(), class: None, initial_controllers: 1 };
+    let template =
+        PvcTemplate { cluster_id: None, size: size.to_owned(), class: None, initial_controllers: 1 };
     [(Role::Broker, template)].into()
 }
 
@@ -232,6 +234,7 @@ fn initial_voters_are_cleared_without_restarting_pods() {
         routing: &Routing::default(),
         records: &BTreeMap::new(),
         operator_namespace: "milena-system",
+        pull_secrets: &[],
     };
     let built = build(&grown, context);
     assert_eq!(first_voters(&built, "demo-broker").unwrap(), "0@demo-broker-0-quorum.ns.svc:9090");
@@ -387,6 +390,7 @@ fn pvc_template_keeps_its_size() {
         routing: &Routing::default(),
         records: &BTreeMap::new(),
         operator_namespace: "milena-system",
+        pull_secrets: &[],
     };
     let set = find(&build(&cluster, context), Kind::StatefulSet, "demo-broker");
     let pvc = &set["spec"]["volumeClaimTemplates"][0];

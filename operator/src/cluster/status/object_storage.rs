@@ -12,7 +12,7 @@ use super::FAILURES_MAX;
 use crate::cluster::observe::Node;
 use crate::cluster::observe::object_storage::{BackupReport, RestoreState};
 use crate::conditions;
-use crate::crd::{KafkaCluster, ObjectStorageStatus};
+use crate::crd::{KafkaCluster, ObjectStorage, ObjectStorageStatus};
 
 const BACKUP_CURRENT: &str = "BackupCurrent";
 const RESTORED: &str = "Restored";
@@ -46,10 +46,12 @@ fn is_own(condition: &Condition) -> bool {
 
 pub(crate) fn assess(
     cluster: &KafkaCluster,
+    applied: Option<&ObjectStorage>,
     reports: &Reports,
     now: Timestamp,
 ) -> (Option<ObjectStorageStatus>, Vec<Condition>) {
-    let Some(storage) = &cluster.spec.object_storage else { return (None, Vec::new()) };
+    // The removal of the field can be rejected.
+    let Some(storage) = cluster.spec.object_storage.as_ref().or(applied) else { return (None, Vec::new()) };
     let before = cluster.status.clone().unwrap_or_default();
     let old_status = before.object_storage.unwrap_or_default();
     let old = Vec::from_iter(before.conditions.into_iter().filter(is_own));
@@ -93,13 +95,19 @@ pub(crate) fn assess(
     (Some(ObjectStorageStatus { last_update_time: Some(Time(now)), ..status }), new)
 }
 
-/// A node that does not respond is ignored: the lag of the active controller includes all partitions.
-fn backup(reports: &Reports, status: &ObjectStorageStatus) -> State {
+/// Returns the reason and message of the most relevant error of the bucket.
+pub(super) fn first_error(reports: &Reports) -> Option<(&'static str, String)> {
     let errors = reports.iter().filter_map(|((_, id), report)| Some((id, report.error.as_ref()?)));
     // Nodes that wait for the active controller report `Unreachable`, which must not hide that controller's error.
-    if let Some((id, error)) = errors.min_by_key(|(_, error)| error.reason == "Unreachable") {
-        let reason = ["Denied", "Full"].into_iter().find(|it| *it == error.reason).unwrap_or("Unreachable");
-        return State(false, reason, format!("node {id}: {}", error.message));
+    let (id, error) = errors.min_by_key(|(_, error)| error.reason == "Unreachable")?;
+    let reason = ["Denied", "Full"].into_iter().find(|it| *it == error.reason).unwrap_or("Unreachable");
+    Some((reason, format!("node {id}: {}", error.message)))
+}
+
+/// A node that does not respond is ignored: the lag of the active controller includes all partitions.
+fn backup(reports: &Reports, status: &ObjectStorageStatus) -> State {
+    if let Some((reason, message)) = first_error(reports) {
+        return State(false, reason, message);
     }
     let lags = reports.values().filter(|it| it.timeline.is_some()).filter_map(|it| it.lag_seconds);
     let message = match lags.reduce(f64::max) {
@@ -156,7 +164,8 @@ mod tests {
             .zip(pages)
             .map(|(id, page)| ((Role::Broker, id), serde_saphyr::from_str(page).unwrap()))
             .collect();
-        let (object_storage, conditions) = assess(cluster, &reports, Timestamp::from_second(second).unwrap());
+        let (object_storage, conditions) =
+            assess(cluster, None, &reports, Timestamp::from_second(second).unwrap());
         let reasons = Vec::from_iter(conditions.iter().map(|it| it.reason.as_str())).join(" ");
         cluster.status = Some(ClusterStatus { object_storage, conditions, ..ClusterStatus::default() });
         reasons

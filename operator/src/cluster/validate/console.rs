@@ -19,7 +19,7 @@ pub(super) fn console(
     }
 }
 
-fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, ValidationError> {
+fn choose_listener(mut console: Console, listeners: &[Listener]) -> Result<Console, ValidationError> {
     if let Some(listener) = listeners.iter().find(|listener| listener.port == CONSOLE_PORT) {
         let message =
             format!("it needs port {CONSOLE_PORT}, which is used by the listener {}", listener.name);
@@ -31,7 +31,12 @@ fn choose_listener(console: Console, listeners: &[Listener]) -> Result<Console, 
             && console.listener.as_ref().is_none_or(|name| *name == listener.name)
     });
     match usable.min_by_key(|listener| (authentication(listener).is_none(), listener.is_external())) {
-        Some(listener) => Ok(Console { listener: Some(listener.name.clone()), ..console }),
+        Some(listener) => {
+            if console.network_policy_peers.is_empty() {
+                console.network_policy_peers.clone_from(&listener.network_policy_peers);
+            }
+            Ok(Console { listener: Some(listener.name.clone()), ..console })
+        }
         None => Err(ValidationError::InvalidConsole(format!(
             "the console's listener {}must exist, and must use scram-sha-512 or no authentication",
             console.listener.map(|name| name + " ").unwrap_or_default()

@@ -1,9 +1,11 @@
 //! Validates the client listeners of a spec. This module does no I/O.
 
+use std::collections::BTreeSet;
+
 use super::layout::Layout;
 use super::{ValidationError, security};
 use crate::crd::{Listener, ListenerType};
-use crate::names::ClusterKey;
+use crate::names::{ClusterKey, Role};
 
 /// The listener that is used if the spec lists none.
 const DEFAULT_LISTENER: (&str, i32) = ("plain", 9092);
@@ -61,8 +63,12 @@ pub(super) fn check_services(
     if let Some(long) = names.iter().flatten().find(|it| it.len() > SERVICE_NAME_MAX) {
         return reject(format!("{long} is too long for a Service: give {name} a shorter name"));
     }
-    let mut ports: Vec<_> =
-        service.brokers.iter().map(|it| it.node_port).chain(bootstrap.and_then(|it| it.node_port)).collect();
+    let mut ports: Vec<_> = service
+        .brokers
+        .iter()
+        .filter_map(|it| it.node_port)
+        .chain(bootstrap.and_then(|it| it.node_port))
+        .collect();
     ports.sort_unstable();
     if let Some(pair) = ports.windows(2).find(|pair| pair[0] == pair[1]) {
         return reject(format!("{name} has the node port {} twice", pair[0]));
@@ -80,5 +86,35 @@ pub(super) fn check_services(
             reject(format!("{name} needs type NodePort for preferredNodePortAddressType"))
         }
         _ => Ok(()),
+    }
+}
+
+/// Checks that the advertised hosts are valid, and that no two brokers have the same address.
+pub(super) fn check_advertised(brokers: i32, listener: &Listener) -> Result<(), ValidationError> {
+    let Some(advertised) = &listener.advertised else { return Ok(()) };
+    let mut addresses = BTreeSet::new();
+    // A broker that is being removed still has its entry in the address file.
+    for id in BTreeSet::from_iter((0..=brokers).chain(advertised.brokers.iter().map(|it| it.broker))) {
+        let Some(host) = advertised.host_of(id) else { continue };
+        security::check_host(&host, &host)?;
+        let port =
+            advertised.port_of(id).or((listener.kind != ListenerType::NodePort).then_some(listener.port));
+        if id < brokers && port.is_some() && !addresses.insert((host, port)) {
+            let message =
+                format!("on {}, broker {id} would advertise the address of another broker", listener.name);
+            return Err(ValidationError::InvalidListener(message));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects an alias that could be the name of another Service of the cluster.
+pub(super) fn aliases(key: &ClusterKey, aliases: &[String]) -> Result<BTreeSet<String>, ValidationError> {
+    let reserved = [key.bootstrap_service(), key.console(), key.brokers(), key.pods(Role::Controller)];
+    match aliases.iter().find(|alias| reserved.iter().any(|it| alias.starts_with(it))) {
+        Some(alias) => Err(ValidationError::InvalidListener(format!(
+            "the bootstrap alias {alias} is reserved for the operator"
+        ))),
+        None => Ok(aliases.iter().cloned().collect()),
     }
 }

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use super::ValidationError;
 use crate::cluster::plan::tls_migration::Encryption;
 use crate::cluster::validate::layout::Layout;
-use crate::crd::{KafkaClusterSpec, Listener};
+use crate::crd::{Console, KafkaClusterSpec, Listener, NetworkAccess};
+use crate::names::{CONSOLE_PORT, HTTP_PORT};
 
 /// This key belongs to the authorizer, so it is not in the table of broker config keys.
 pub(super) const ALLOW_IF_NO_ACL_KEY: &str = "allow.everyone.if.no.acl.found";
@@ -60,20 +61,37 @@ pub(super) fn super_users(spec: &KafkaClusterSpec) -> Result<Option<Vec<String>>
     }
 }
 
+/// Rejects peers that no policy would enforce.
+pub(super) fn network_policy(
+    spec: &KafkaClusterSpec,
+    console: Option<&Console>,
+) -> Result<NetworkAccess, ValidationError> {
+    let policy = &spec.network_policy;
+    let listeners = spec.listeners.iter().map(|it| (it.port, &it.network_policy_peers));
+    let console = console.map(|it| (CONSOLE_PORT, &it.network_policy_peers));
+    let is_open = |port: &i32| !policy.enabled || !policy.is_created() || policy.ports.contains(port);
+    let mut ports = listeners.chain(console).chain([(HTTP_PORT, &policy.metrics_peers)]);
+    match ports.find(|(port, peers)| !peers.is_empty() && is_open(port)) {
+        Some((port, _)) => Err(ValidationError::InvalidNetworkPolicy { port }),
+        None => Ok(policy.clone()),
+    }
+}
+
 /// Checks that a listener's alternative names are valid in a certificate.
 pub(super) fn check_listener(listener: &Listener) -> Result<(), ValidationError> {
-    let is_host = |name: &str| {
-        let labels = name.strip_prefix("*.").unwrap_or(name).split('.');
-        labels.into_iter().all(|label| {
-            !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
-        })
+    listener
+        .alternative_names
+        .iter()
+        .try_for_each(|name| check_host(name, name.strip_prefix("*.").unwrap_or(name)))
+}
+
+/// Checks that `name` is an IP address, or that its `labels` form a host name.
+pub(super) fn check_host(name: &str, labels: &str) -> Result<(), ValidationError> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
     };
-    let wrong =
-        listener.alternative_names.iter().find(|name| !is_host(name) && name.parse::<IpAddr>().is_err());
-    match wrong {
-        Some(name) => {
-            Err(ValidationError::InvalidListener(format!("{name:?} is neither a host name nor an address")))
-        }
-        None => Ok(()),
+    if labels.split('.').all(is_label) || name.parse::<IpAddr>().is_ok() {
+        return Ok(());
     }
+    Err(ValidationError::InvalidListener(format!("{name:?} is neither a host name nor an address")))
 }

@@ -1,0 +1,41 @@
+//! Reads the cluster id, the version and the feature levels that each node serves at `/node`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+
+use super::{ObservedCluster, pages};
+use crate::cluster::plan::roll::{is_ready, is_running};
+
+/// The response of one node.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NodeReport {
+    pub(crate) cluster_id: String,
+    pub(crate) version: String,
+    features: BTreeMap<String, i32>,
+}
+
+impl ObservedCluster {
+    pub(crate) async fn read_reports(&mut self) {
+        let pods =
+            self.pods.iter().filter(|(_, pod)| is_running(pod) && pod.metadata.deletion_timestamp.is_none());
+        self.reports = pages::fetch_json(pods.collect(), "/node").await;
+    }
+
+    /// Only a ready node has shown that it belongs to a quorum.
+    fn ready_reports(&self) -> impl Iterator<Item = &NodeReport> {
+        self.pods.iter().filter(|(_, pod)| is_ready(pod)).filter_map(|(node, _)| self.reports.get(node))
+    }
+
+    /// Returns the cluster id if all ready nodes have the same one.
+    pub(crate) fn reported_cluster_id(&self) -> Option<String> {
+        let mut ids = BTreeSet::from_iter(self.ready_reports().map(|it| &it.cluster_id));
+        ids.pop_first().filter(|_| ids.is_empty()).cloned()
+    }
+
+    /// Returns the finalized feature levels, if a ready node reports them.
+    pub(crate) fn features(&self) -> Option<&BTreeMap<String, i32>> {
+        self.ready_reports().map(|it| &it.features).find(|it| !it.is_empty())
+    }
+}
