@@ -76,7 +76,7 @@ enum Command {
     Quorum,
     /// Read logs to find damage, and wait for its repair
     Check(check::Arguments),
-    /// Check a move between Apache Kafka and Milena, node by node
+    /// Check a move between Apache Kafka and Milena, or convert Strimzi's resources
     #[command(subcommand)]
     Migrate(migrate::Command),
     /// Copy the topics of another cluster with their offsets

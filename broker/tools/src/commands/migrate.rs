@@ -1,6 +1,6 @@
-//! `milena migrate`: the checks before and after a node changes between Apache Kafka and Milena.
+//! `milena migrate`: the checks before and after a node changes between Apache Kafka and Milena, and the converter for Strimzi.
 //!
-//! Both commands only read. They never send FindCoordinator or name a topic in Metadata, because both can create topics.
+//! The checks only read. They never send FindCoordinator or name a topic in Metadata, because both can create topics.
 //! The rules are in `milena_core::migrate`.
 
 use std::io::Write as _;
@@ -20,6 +20,7 @@ mod first_batches;
 mod group_limits;
 mod local_starts;
 mod requests;
+mod strimzi;
 mod wait;
 
 /// Defaults that keep one unresponsive node from delaying a command for long.
@@ -55,6 +56,8 @@ pub(super) enum Command {
         #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
         timeout: u32,
     },
+    /// Convert Strimzi's resources, and list what changes. Exits with 1 if security or durability would be weaker
+    Strimzi(strimzi::Arguments),
 }
 
 pub(super) async fn run(
@@ -68,6 +71,7 @@ pub(super) async fn run(
         properties.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
     match command {
+        Command::Strimzi(arguments) => strimzi::run(&arguments, format, out),
         Command::Check { config, overrides, to, kafka_version } => {
             let cluster = Cluster::new(bootstrap, &properties, "milena")?;
             let target = if to == "kafka" { Target::Kafka } else { Target::Milena };

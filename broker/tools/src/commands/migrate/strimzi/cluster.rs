@@ -1,0 +1,156 @@
+//! Converts a Kafka resource and its node pools to a KafkaCluster.
+
+use serde_json::{Value, json};
+
+use super::config::{self, ALLOW_EVERYONE};
+use super::document::{Document, Field};
+use super::nodes::Nodes;
+use super::{Converter, copy, mirror, set, untracked};
+
+const NAME_BYTES_MAX: usize = 40;
+
+impl<'a> Converter<'a> {
+    pub(super) fn cluster(&mut self, source: &'a Document) {
+        let (name, kafka) = (self.cluster_name(source.name()), source.at("spec.kafka"));
+        let is_own = |it: &&Document| it.cluster() == Some(source.name()) && it.may_be_in(source.namespace());
+        let nodes = Nodes::new(source, self.of_kind("KafkaNodePool").filter(is_own));
+        let brokers = nodes.brokers().len();
+        if brokers == 0 {
+            return source.leave_out(true, "it has no brokers; add its KafkaNodePools to the input");
+        }
+        let mut spec = nodes.spec(&name);
+        let mut config = config::for_brokers(&kafka.get("config"), brokers);
+        let authorization = kafka.get("authorization");
+        if authorization.exists() {
+            spec["authorization"] = json!({"type": "simple"});
+            copy(&mut spec["authorization"], &authorization, &["superUsers"]);
+            if !authorization.get("type").accept("simple") {
+                authorization.block("changed to ACLs, which deny all requests until KafkaUsers allow them");
+                config.remove(ALLOW_EVERYONE);
+            }
+        }
+        let listeners = kafka.get("listeners").items();
+        set(
+            &mut spec,
+            "listeners",
+            Vec::from_iter(listeners.iter().filter_map(|it| self.listener(it, &nodes, &mut config))),
+        );
+        if let Some(problem) = problem(source, &name, &nodes, &spec) {
+            source.at("spec").report_unused();
+            return source.leave_out(true, problem);
+        }
+        source.at("metadata.name").report(false, &format!("the KafkaCluster is called {name}"));
+        set(&mut spec, "config", config);
+        // The console would be a second way to read records.
+        spec["console"] = json!({"enabled": false});
+        if !self.arguments.mirror {
+            spec["bootstrapAliases"] = json!([format!("{}-kafka-bootstrap", source.name())]);
+        }
+        copy(&mut spec, &source.at("spec"), &["maintenanceTimeWindows"]);
+        for (field, operator) in [
+            ("allowedNamespaces", "topicOperator"),
+            ("allowedAdoptionNamespaces", "topicOperator"),
+            ("allowedUserNamespaces", "userOperator"),
+        ] {
+            let watched = source.at("spec.entityOperator").get(operator).get("watchedNamespace").text();
+            set(&mut spec, field, watched.filter(|it| Some(*it) != source.namespace()).as_slice());
+        }
+        self.add_ca(source, &mut spec);
+        report_plugins(&kafka);
+        if self.arguments.mirror {
+            mirror::adjust_cluster(&kafka, &mut spec);
+        }
+        self.push_resource("KafkaCluster", &name, source, spec);
+        if self.arguments.mirror {
+            self.mirror(source);
+        }
+    }
+
+    /// Makes the cluster sign with a copy of Strimzi's cluster CA, which the clients trust.
+    fn add_ca(&mut self, source: &'a Document, spec: &mut Value) {
+        let listeners = source.at("spec.kafka.listeners").items();
+        let has_client_certificates = listeners.iter().any(|it| it.at("authentication.type").is("tls"));
+        let is_own =
+            |ca: &str| source.at("spec").get(ca).get("generateCertificateAuthority").flag() == Some(false);
+        if is_own("clientsCa") {
+            source
+                .at("spec.clientsCa")
+                .discard(has_client_certificates, "dropped: the cluster CA signs the users' certificates");
+        }
+        source
+            .at("spec.kafka.template.clusterCaCert")
+            .note("dropped: a copy of the Secret keeps its metadata");
+        let (is_own, ca) = (is_own("clusterCa"), source.at("spec.clusterCa"));
+        if !listeners
+            .iter()
+            .any(|it| it.get("tls").value == true && !it.at("configuration.brokerCertChainAndKey").exists())
+        {
+            return;
+        }
+        if is_own {
+            let message = "your CA is not used, because brokers would accept all its certificates from clients; if it signs only \
+                           for this cluster, remove generateCertificateAuthority";
+            return ca.report(true, message);
+        }
+        let [public, private] = ["cluster-ca-cert", "cluster-ca"].map(|it| format!("{}-{it}", source.name()));
+        let Some((certificate, key)) =
+            self.secret(&public, "ca.crt", source).zip(self.secret(&private, "ca.key", source))
+        else {
+            return self.report_missing_secret(
+                &ca,
+                &format!("the CA is new, because the input lacks the Secret {private} or {public}"),
+            );
+        };
+        let name = format!("{}-strimzi-ca", self.cluster_name(source.name()));
+        ca.report(
+            false,
+            &format!(
+                "copied to the Secret {name}; Milena does not renew it, so replace it before it expires"
+            ),
+        );
+        let data = certificate.at("data").value;
+        self.push_secret(
+            &name,
+            source,
+            json!({"ca.crt": data["ca.crt"], "ca.key": key.at("data").value["ca.key"]}),
+        );
+        spec["clusterCa"] = json!({"secretName": name});
+        if !self.arguments.mirror {
+            let secret = self.push_secret(&public, source, data.clone());
+            for field in ["labels", "annotations"] {
+                set(&mut secret["metadata"], field, untracked(&certificate.at("metadata").get(field)));
+            }
+        }
+    }
+}
+
+/// Describes why the KafkaCluster must not be applied.
+fn problem(source: &Document, name: &str, nodes: &Nodes<'_>, spec: &Value) -> Option<&'static str> {
+    let is_taken = |role| {
+        nodes.pools.iter().any(|it| format!("{}-{}", source.name(), it.name) == format!("{name}-{role}"))
+    };
+    if spec["listeners"].is_null() {
+        Some("no listener remains, and the default one would have no authentication")
+    } else if name.len() > NAME_BYTES_MAX {
+        Some("the name of a KafkaCluster has at most 40 characters; use a shorter --suffix")
+    } else if ["broker", "controller"].into_iter().any(is_taken) || name == format!("{}-kafka", source.name())
+    {
+        Some("it would use the names of Strimzi's pods, PVCs or Services; use another --suffix")
+    } else {
+        None
+    }
+}
+
+fn report_plugins(kafka: &Field<'_>) {
+    kafka.at("rack.type").accept("topology-label");
+    if !kafka.at("rack.topologyKey").accept("topology.kubernetes.io/zone") {
+        kafka.get("rack").block("dropped: the rack of a broker is its topology.kubernetes.io/zone");
+    }
+    kafka.get("tieredStorage").block("dropped: set spec.objectStorage, with a new bucket or prefix");
+    kafka.get("quotas").block("dropped: set default quotas with kafka-configs");
+    for (name, template) in kafka.get("template").entries() {
+        if name.starts_with("perPod") || name.starts_with("externalBootstrap") {
+            template.note("dropped: no listener uses it");
+        }
+    }
+}
