@@ -162,7 +162,7 @@ test-object-storage: kafka binaries ## tiered storage with real clients; tiering
 .PHONY: test-upgrade
 test-upgrade: kafka binaries ## a cluster of a released commit upgrades and goes back under load; builds that commit from git
 	@tests/clients/install.sh
-	released=$$(hack/released.sh 086d483); MILENA_RELEASED_BROKER=$$released $(NEXTEST) --test cluster -E '$(UPGRADE)'
+	released=$$(hack/released.sh 086d483); MILENA_RELEASED_BROKER=$$released/milena-broker $(NEXTEST) --test cluster -E '$(UPGRADE)'
 
 .PHONY: test-disks
 test-disks: kafka binaries ## every way to lose a disk, as a table: TRIES=20 FLAVORS=kafka,milena CASES="older copy"
@@ -277,7 +277,8 @@ test-operator: kafka binaries ## the operator against a real API server
 .PHONY: test-operator-long
 test-operator-long: binaries ## every change while the operator is killed, rejected or restored; every CRD field at its extremes
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
-	$(TEST) --test operator -- --test-threads=3 --nocapture slow::
+	released=$$(hack/released.sh 086d483); MILENA_RELEASED_OPERATOR=$$released/milena-operator \
+		$(TEST) --test operator -- --test-threads=3 --nocapture slow::
 
 .PHONY: e2e
 e2e: setup compile kafka kubernetes quick-images ## broker and operator as pods of the real Kubernetes

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the broker of a released commit from git, unless the cache has it, and prints the path of the program.
+# Builds the broker and the operator of a released commit from git, unless the cache has them, and prints their directory.
 #
 # The build has its own temporary target directory, because it would replace the programs that other tests are running.
 # Usage: released.sh COMMIT
@@ -11,7 +11,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/milena
 current=${CARGO_TARGET_DIR:-$cache/target}/debug
 prefix=$cache/released/$commit
 
-if [[ ! -x $prefix/milena-broker ]]; then
+if [[ ! -x $prefix/milena-operator ]]; then
   if ! git cat-file -e "$commit^{commit}" 2> /dev/null; then
     echo "this checkout lacks the commit $commit: use a full clone, or run 'git fetch --unshallow' in a shallow one" >&2
     exit 1
@@ -28,8 +28,8 @@ if [[ ! -x $prefix/milena-broker ]]; then
       "$current/" target/debug || (($? == 24))
   fi
   # Cargo reuses a dependency only with the features and the profile of `make binaries`.
-  CARGO_INCREMENTAL=0 cargo build --locked --target-dir target --workspace --bin milena-broker --example configuration \
+  CARGO_INCREMENTAL=0 cargo build --locked --target-dir target --workspace --bin=milena-{broker,operator} --example configuration \
     --config profile.dev.debug=false --config profile.dev.package.tikv-jemalloc-sys.opt-level=1
-  mv target/debug/milena-broker "$prefix/"
+  mv target/debug/milena-{broker,operator} "$prefix/"
 fi
-echo "$prefix/milena-broker"
+echo "$prefix"

@@ -15,6 +15,7 @@ mod object_storage;
 mod operator;
 mod replicated;
 mod security;
+mod strimzi;
 
 use std::collections::BTreeSet;
 use std::thread;

@@ -28,8 +28,9 @@ use crate::api;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The controllers that the tests need. They delete namespaces and owned objects, create the pods and PVCs of StatefulSets (which
-/// stay unscheduled and unbound), and update disruption budgets.
-const CONTROLLERS: [&str; 5] = [
+/// stay unscheduled and unbound), and update disruption budgets and aggregated roles.
+const CONTROLLERS: [&str; 6] = [
+    "clusterrole-aggregation-controller",
     "namespace-controller",
     "garbage-collector-controller",
     "statefulset-controller",

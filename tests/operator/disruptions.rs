@@ -108,7 +108,7 @@ impl Run {
             self.run_until(|_| true).await?;
             self.restore().await?;
         }
-        self.run_until(is_settled).await
+        self.run_until(if stops(change) { is_stopped } else { is_settled }).await
     }
 
     fn restart_operator(&mut self) -> Result<()> {
@@ -272,6 +272,15 @@ fn options(keys: &[(&str, &str)]) -> Result<Options> {
     Ok(Options { security: Security::read(&key)?, ..Options::default() })
 }
 
+fn stops(change: &Change) -> bool {
+    change.values().any(|spec| spec["stopped"] == true)
+}
+
+/// Topics and users have no `brokers`, and can have any state while their cluster is stopped.
+fn is_stopped(status: &Value) -> bool {
+    status["brokers"].is_null() || status["conditions"][0]["reason"] == "Stopped"
+}
+
 fn is_settled(status: &Value) -> bool {
     let is_rotating =
         status["certificates"].as_array().into_iter().flatten().any(|it| it["waitsFor"].is_string());
@@ -337,6 +346,9 @@ async fn check(disruption: Disruption) -> Result<()> {
     for patches in changes {
         let (started_at, change) = (Instant::now(), json!(patches));
         run.apply(&patches).await.with_context(|| change.to_string())?;
+        if stops(&patches) {
+            continue;
+        }
         run.check_kafka().await?;
         let secret = first_secret.get_or_insert(run.fixture.await_object("Secret", "alice").await);
         let admin = Arc::new(run.admin(&text(secret, "sasl.jaas.config")?)?);

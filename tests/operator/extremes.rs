@@ -8,7 +8,7 @@ use milena_tests::{TestBroker, paths};
 use serde_json::{Value, json};
 
 use crate::api::until;
-use crate::cluster::small;
+use crate::cluster::with;
 use crate::fixture::Fixture;
 
 /// Returns a valid value with only the required fields.
@@ -80,7 +80,8 @@ async fn check(kind: &str, bases: &[(&str, Value)]) -> Result<()> {
     let limits = json!({"spec": {"limits": [{"type": "PersistentVolumeClaim", "max": {"storage": "1"}}]}});
     fixture.apply("LimitRange", "none", limits).await?;
     let operator = fixture.operator(Some(&broker))?;
-    fixture.apply("KafkaCluster", "demo", small()).await?;
+    // With volumes that are kept, each deletion below would be delayed.
+    fixture.apply("KafkaCluster", "demo", with("deleteClaims", json!(true))).await?;
     let file = paths::repository().join(format!("crds/{}s.yaml", kind.to_lowercase()));
     let definition: Value = serde_saphyr::from_str(&std::fs::read_to_string(file)?)?;
     let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];

@@ -297,6 +297,11 @@ impl Fixture {
         self.api(&self.namespace, kind).patch(name, &PatchParams::default(), &Patch::Merge(change)).await
     }
 
+    /// Changes the spec of the cluster `demo` with a merge patch.
+    pub(crate) async fn change(&self, spec: Value) -> Result<DynamicObject, kube::Error> {
+        self.merge("KafkaCluster", "demo", json!({"spec": spec})).await
+    }
+
     pub(crate) async fn get(&self, kind: &str, name: &str) -> Option<DynamicObject> {
         self.api(&self.namespace, kind).get_opt(name).await.expect("the API server responds")
     }

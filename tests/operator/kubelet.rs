@@ -113,6 +113,11 @@ impl Kubelet {
         Ok(fs::write(node.dir.path().join("hosts"), String::from_iter(nodes.map(line)))?)
     }
 
+    /// Binds the next PVC of a deleted pod to the pod's previous volume.
+    pub(crate) async fn retain_volume(&self, pod: &str) -> Result<()> {
+        Ok(fs::remove_file(self.node.lock().await.dir.path().join(pod).join("pvc"))?)
+    }
+
     /// Kills all brokers, and starts no new ones.
     pub(crate) async fn kill(self) {
         let mut node = self.node.lock().await;

@@ -64,3 +64,53 @@ async fn a_cluster_of_version_0_1_0_is_taken_over_as_it_is() -> Result<()> {
     }
     Ok(())
 }
+
+mod slow {
+    use std::process::Command;
+
+    use milena_tests::Process;
+
+    use super::*;
+    use crate::kubelet::{Kubelet, Network};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn upgrade_from_086d483_restarts_no_broker_and_keeps_the_network_policies() -> Result<()> {
+        let (fixture, bucket) = (Fixture::new("upgrade").await?, tempfile::TempDir::new()?);
+        let current = fixture.operator_command("operator-0", None)?;
+        let mut command = Command::new(
+            std::env::var_os("MILENA_RELEASED_OPERATOR").expect("run `make test-operator-long`"),
+        );
+        command
+            .args(current.get_args())
+            .envs(current.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let mut released = Process::start(command)?;
+        let spec = json!({
+            "brokers": 2, "storage": {"size": "1Gi"}, "controllers": {"replicas": 1, "storage": {"size": "1Gi"}},
+            "listeners": [{"name": "outer", "port": 9094, "type": "NodePort", "tls": true, "authentication": {"type": "tls"}}],
+            "authorization": {"type": "simple"}, "objectStorage": {"url": format!("file://{}", bucket.path().display())},
+        });
+        fixture.apply("KafkaCluster", "demo", json!({"spec": spec})).await?;
+        let _kubelet = Kubelet::start(&fixture, Network::new())?;
+        fixture.await_ready("KafkaCluster", "demo").await;
+        let versions = async || {
+            let all = [
+                fixture.list("Pod").await?,
+                fixture.list("StatefulSet").await?,
+                fixture.list("NetworkPolicy").await?,
+            ];
+            anyhow::Ok(Vec::from_iter(
+                all.concat().into_iter().map(|it| (it.metadata.uid, it.metadata.generation)),
+            ))
+        };
+        let before = versions().await?;
+        released.kill();
+
+        let _operator = fixture.operator(None)?;
+        fixture
+            .await_field("KafkaCluster", "demo", "/status/versions/0", json!(env!("CARGO_PKG_VERSION")))
+            .await;
+        fixture.await_ready("KafkaCluster", "demo").await;
+        assert_eq!(versions().await?, before);
+        Ok(())
+    }
+}

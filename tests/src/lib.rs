@@ -26,6 +26,7 @@ pub mod process;
 pub mod random;
 pub mod request;
 pub mod setting;
+pub mod strimzi;
 pub mod transactional;
 pub mod wait;
 

@@ -20,6 +20,7 @@ mod security_page;
 mod sides;
 mod state;
 mod streams_members;
+mod strimzi;
 mod system_properties;
 
 use calls::Call;

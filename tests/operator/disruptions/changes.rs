@@ -9,8 +9,8 @@ use serde_json::Value;
 /// Merge patches of specs, by `KIND/NAME`. Null deletes the resource.
 pub(super) type Change = BTreeMap<String, Value>;
 
-/// These fields are copied into the pods as a whole.
-const COPIED_FIELDS: [&str; 2] = ["podTemplate", "resources"];
+/// These fields are copied into the pods or the NetworkPolicy as a whole.
+const COPIED_FIELDS: [&str; 4] = ["podTemplate", "resources", "networkPolicyPeers", "metricsPeers"];
 
 pub(super) fn read(replacements: &[(&str, &str)]) -> Result<Vec<Change>> {
     let text = replacements

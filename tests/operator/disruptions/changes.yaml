@@ -4,6 +4,7 @@
 - KafkaCluster/demo:
     brokers: 3
     nodeTls: false
+    metadataVersion: "4.3"
     storage: {size: 1Gi, storageClassName: first, volumes: 1, ephemeral: false}
     console: {enabled: false}
     listeners:
@@ -51,7 +52,8 @@
     listeners: [*login, {name: other, port: 9095}]
     networkPolicy: {enabled: false}
 
-- KafkaCluster/demo: {storage: {size: 2Gi, annotations: {backup: daily}}}
+- KafkaCluster/demo: {stopped: true, networkPolicy: {create: false}}
+- KafkaCluster/demo: {stopped: false, metadataVersion: "4.4", storage: {size: 2Gi, annotations: {backup: daily}}}
 - KafkaCluster/demo: {brokers: 4, rebalance: true, moveRate: 10Mi, deleteClaims: true}
 - KafkaCluster/demo: {brokers: 3}
 - KafkaCluster/demo: {storage: {storageClassName: second}}
@@ -65,18 +67,21 @@
 
 - KafkaCluster/demo:
     nodeTls: true
+    bootstrapAliases: [earlier]
     authorization: {type: simple, superUsers: [root]}
     listeners: [*login, {name: other, port: 9095, tls: true, alternativeNames: [kafka.example.org]}]
-  KafkaUser/carol: {clusterRef: {name: demo}, authentication: {type: tls, validityDays: 100, renewalDays: 10}}
+  KafkaUser/carol: {clusterRef: {name: demo}, secretName: carol, authentication: {type: tls, validityDays: 100, renewalDays: 10}}
 - KafkaCluster/demo:
     approval: Manual
     maintenanceTimeWindows: ["* * 0-1 ? * SUN 2020"]
-    networkPolicy: {enabled: true, ports: [9404]}
+    networkPolicy: {create: true, enabled: true, ports: [9404], metricsPeers: &peers [{podSelector: {}}]}
     listeners:
       - *login
       - name: other
         port: 9095
         type: LoadBalancer
+        networkPolicyPeers: *peers
+        advertised: {host: "b{id}.example.org", port: 443, brokers: [{broker: 0, host: example.org, port: 8443}]}
         tls: true
         certificate: {secretName: provided}
         authentication:
@@ -88,7 +93,8 @@
           tlsTrustedCertificates: [{secretName: provided, certificate: ca.crt}]
         service:
           annotations: {team: a}
-          bootstrap: {annotations: {team: b}}
+          bootstrap: {annotations: {team: b}, loadBalancerIP: 192.0.2.1}
+          brokers: [{broker: 0, annotations: {team: c}, loadBalancerIP: 192.0.2.2}]
           externalTrafficPolicy: Local
           loadBalancerClass: example.com/none
           sourceRanges: [192.0.2.0/24]
@@ -110,12 +116,14 @@
     console:
       enabled: true
       listener: login
+      networkPolicyPeers: *peers
       anonymousWrites: false
       hosts: [console.example.org]
       schemaRegistry: http://localhost:1
       route: {host: console.example.org, gateway: {name: edge, namespace: edge, sectionName: https}}
 - KafkaCluster/demo:
     approval: Automatic
+    bootstrapAliases: null
     listeners: [*login]
     console: {route: null, schemaRegistry: null, schemaRegistryFrom: {name: provided, key: url}}
 
@@ -131,6 +139,7 @@
       url: s3://backups/demo
       endpoint: $BUCKET_URL
       region: local
+      copiedFrom: s3://backups/earlier
       credentials: environment
       credentialsSecret: bucket
       serviceAccountAnnotations: {role: a}

@@ -1,0 +1,83 @@
+//! Tests which sources the NetworkPolicy admits, and which addresses the brokers advertise.
+
+use anyhow::Result;
+use milena_client::{Admin, Options};
+use serde_json::{Value, json};
+
+use crate::cluster::with;
+use crate::fixture::Fixture;
+use crate::kubelet::{Kubelet, Network};
+
+#[tokio::test]
+async fn peers_close_the_ports_to_other_sources_and_the_policy_can_be_omitted() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("peers", None).await?;
+    let [shop, prometheus] =
+        ["shop", "prometheus"].map(|app| json!({"podSelector": {"matchLabels": {"app": app}}}));
+    let mut cluster =
+        with("listeners", json!([{"name": "plain", "port": 9092, "networkPolicyPeers": [shop]}]));
+    cluster["spec"]["networkPolicy"] = json!({"metricsPeers": [prometheus]});
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
+    let policy = fixture.await_object("NetworkPolicy", "demo-broker").await;
+    let rules = policy.data["spec"]["ingress"].as_array().expect("rules");
+    assert!(rules.iter().all(|it| it["from"][0].is_object() && it["ports"][0].is_object()), "{rules:#?}");
+    let first_peer =
+        |port: i32| rules.iter().find(|it| it["ports"][0]["port"] == port).map(|it| &it["from"][0]);
+    assert_eq!([9092, 9645, 9644].map(first_peer), [&shop, &shop, &prometheus].map(Some));
+
+    fixture.change(json!({"networkPolicy": {"create": false}})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "InvalidNetworkPolicy")).await;
+    assert!(fixture.is_kept("NetworkPolicy", &policy).await);
+    fixture.apply("KafkaCluster", "demo", with("networkPolicy", json!({"create": false}))).await?;
+    fixture.await_gone("NetworkPolicy", "demo-broker").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn peers_stay_until_the_brokers_have_the_authentication_that_replaces_them() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("widen", None).await?;
+    let listeners = json!([{"name": "a", "port": 9092, "networkPolicyPeers": [{"podSelector": {}}]}]);
+    fixture.apply("KafkaCluster", "demo", with("listeners", listeners)).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let before = fixture.await_object("NetworkPolicy", "demo-broker").await.data;
+    let mut listener =
+        json!({"name": "a", "port": 9092, "tls": true, "authentication": {"type": "scram-sha-512"}});
+    let complete = json!({"listeners": [listener]});
+    listener["certificate"] = json!({"secretName": "missing"});
+    fixture.change(json!({"listeners": [listener]})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+    assert_eq!(fixture.await_object("NetworkPolicy", "demo-broker").await.data, before);
+    for port in [9094, 9092] {
+        listener["port"] = json!(port);
+        fixture.change(json!({"listeners": [listener]})).await?;
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+    }
+    let open = fixture.await_object("NetworkPolicy", "demo-broker").await.data["spec"]["ingress"][0].take();
+    assert_eq!(open, before["spec"]["ingress"][0]);
+    fixture.change(complete).await?;
+    fixture.await_field("NetworkPolicy", "demo-broker", "/spec/ingress/0/ports/0/port", json!(9092)).await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_advertises_the_address_of_a_proxy() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("proxy", None).await?;
+    let listeners = |advertised: Value| json!([{"name": "plain", "port": 9092, "advertised": advertised}]);
+    let mut cluster = with(
+        "listeners",
+        listeners(json!({"host": "b{id}.localhost", "brokers": [{"broker": 0, "port": 443}]})),
+    );
+    cluster["spec"]["console"] = json!({"enabled": false});
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
+    let kubelet = Kubelet::start(&fixture, Network::new())?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let broker =
+        Admin::new([kubelet.broker(0, 9092)], Options::default()).describe_cluster().await?.brokers.remove(0);
+    assert_eq!((&*broker.host, broker.port), ("b0.localhost", 443));
+
+    for host in ["localhost", "b{id}\n0.PLAIN=localhost"] {
+        fixture.change(json!({"brokers": 2, "listeners": listeners(json!({"host": host}))})).await?;
+        fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "InvalidListener")).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! Tests the output of `milena migrate strimzi`, and the switch of the names that Strimzi owns.
+
+use anyhow::Result;
+use milena_tests::TestBroker;
+use milena_tests::ca::TestCa;
+use milena_tests::strimzi::{MANIFESTS, ca_secrets, convert, manifest};
+use serde_json::{Value, json};
+
+use crate::cluster::small;
+use crate::fixture::Fixture;
+use crate::kubelet::text;
+
+async fn apply(fixture: &Fixture, resource: &Value) -> Result<()> {
+    let [kind, name] =
+        [&resource["kind"], &resource["metadata"]["name"]].map(|it| it.as_str().expect("text"));
+    fixture.apply(kind, name, resource.clone()).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn converted_resources_are_accepted_beside_strimzi_and_after_it() -> Result<()> {
+    let ca = TestCa::new("old")?;
+    for name in MANIFESTS {
+        let (fixture, _operator) = Fixture::with_operator(name, None).await?;
+        for options in [&["--mirror"][..], &[]] {
+            assert!(fixture.get("Service", "shop-kafka-bootstrap").await.is_none());
+            let resources = convert(manifest(name)? + &ca_secrets(&ca), options)?.resources;
+            for resource in resources.iter().filter(|it| it["apiVersion"] != "kafka.strimzi.io/v1beta2") {
+                apply(&fixture, resource).await?;
+            }
+            fixture.await_condition("KafkaCluster", "shop-milena", ("Degraded", "False", "AsExpected")).await;
+        }
+        fixture.await_object("Service", "shop-kafka-bootstrap").await;
+        let trusted = text(&fixture.await_object("Secret", "shop-milena-ca-cert").await, "ca.crt")?;
+        assert_eq!(trusted.trim() == ca.certificate.trim(), name != "zookeeper");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn password_returns_in_the_same_secret_after_strimzi_has_deleted_it() -> Result<()> {
+    let broker = TestBroker::start()?;
+    let (fixture, _operator) = Fixture::with_operator("switch", Some(&broker)).await?;
+    fixture.apply("KafkaCluster", "shop-milena", small()).await?;
+    let owner =
+        json!({"apiVersion": "kafka.strimzi.io/v1beta2", "kind": "KafkaUser", "name": "alice", "uid": "1"});
+    fixture.apply("Secret", "kafka-alice", json!({"metadata": {"ownerReferences": [owner]}})).await?;
+    let resources = convert(manifest("secured")?, &[])?.resources;
+    for resource in resources.iter().filter(|it| it["kind"] != "KafkaCluster") {
+        apply(&fixture, resource).await?;
+    }
+    fixture.await_condition("KafkaUser", "alice", ("Ready", "False", "SecretExists")).await;
+    fixture.delete("Secret", "kafka-alice").await?;
+    fixture.await_field("Secret", "kafka-alice", "/data/password", json!("aHVzaA==")).await;
+    let renamed = fixture.merge("KafkaUser", "alice", json!({"spec": {"secretName": null}})).await;
+    assert!(renamed.is_err_and(|error| error.to_string().contains("immutable")));
+    Ok(())
+}
