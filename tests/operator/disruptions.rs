@@ -104,11 +104,13 @@ impl Run {
                 self.merge(resource, json!({"spec": spec})).await?;
             }
         }
+        // Topics and users wait while their cluster is stopped.
+        let prefix = if stops(change) { "KafkaCluster/" } else { "" };
         if self.disruption == Disruption::Restore {
-            self.run_until(|_| true).await?;
+            self.run_until(prefix, |_| true).await?;
             self.restore().await?;
         }
-        self.run_until(if stops(change) { is_stopped } else { is_settled }).await
+        self.run_until(prefix, if stops(change) { is_stopped } else { is_settled }).await
     }
 
     fn restart_operator(&mut self) -> Result<()> {
@@ -170,8 +172,8 @@ impl Run {
         Ok(())
     }
 
-    /// Executes the operator's writes until the status of each resource is current and satisfies `is_done`.
-    async fn run_until(&mut self, is_done: fn(&Value) -> bool) -> Result<()> {
+    /// Executes the operator's writes until the status of each resource with `prefix` is current and satisfies `is_done`.
+    async fn run_until(&mut self, prefix: &str, is_done: fn(&Value) -> bool) -> Result<()> {
         let started_at = Instant::now();
         loop {
             let poll_at = tokio::time::Instant::now() + POLL_INTERVAL;
@@ -184,7 +186,8 @@ impl Run {
             if let Err(error) = providers::provide(&self.fixture).await {
                 eprintln!("provider: {error}");
             }
-            let pending = self.pending(is_done).await?;
+            let mut pending = self.pending(is_done).await?;
+            pending.retain(|resource, _| resource.starts_with(prefix));
             if pending.is_empty() {
                 return Ok(());
             }
@@ -276,9 +279,8 @@ fn stops(change: &Change) -> bool {
     change.values().any(|spec| spec["stopped"] == true)
 }
 
-/// Topics and users have no `brokers`, and can have any state while their cluster is stopped.
 fn is_stopped(status: &Value) -> bool {
-    status["brokers"].is_null() || status["conditions"][0]["reason"] == "Stopped"
+    status["conditions"][0]["reason"] == "Stopped"
 }
 
 fn is_settled(status: &Value) -> bool {
