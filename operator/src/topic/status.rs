@@ -32,7 +32,10 @@ impl TopicOutcome {
         match &self.health {
             Health::Failing { .. } => true,
             Health::Progressing { reason, .. } => *reason != MOVING,
-            Health::Ready { .. } | Health::ReadyWithWarning { .. } | Health::Rejected { .. } | Health::Stopped => false,
+            Health::Ready { .. }
+            | Health::ReadyWithWarning { .. }
+            | Health::Rejected { .. }
+            | Health::Stopped => false,
         }
     }
 
