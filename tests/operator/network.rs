@@ -4,6 +4,7 @@ use anyhow::Result;
 use milena_client::{Admin, Options};
 use serde_json::{Value, json};
 
+use crate::api::until;
 use crate::cluster::with;
 use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network};
@@ -56,6 +57,68 @@ async fn peers_stay_until_the_brokers_have_the_authentication_that_replaces_them
     assert_eq!(open, before["spec"]["ingress"][0]);
     fixture.change(complete).await?;
     fixture.await_field("NetworkPolicy", "demo-broker", "/spec/ingress/0/ports/0/port", json!(9092)).await;
+    Ok(())
+}
+
+/// Waits for a rule for `port`, and returns its number of peers. `None` means all sources.
+async fn peers_of(fixture: &Fixture, port: i32) -> Option<usize> {
+    const NODES_AND_OPERATOR: usize = 3;
+    until(&format!("the policy has port {port}"), || async {
+        let policy = fixture.get("NetworkPolicy", "demo-broker").await?;
+        let has_port =
+            |rule: &&Value| rule["ports"].as_array().into_iter().flatten().any(|it| it["port"] == port);
+        let rule = policy.data["spec"]["ingress"].as_array()?.iter().find(has_port)?;
+        Some(rule["from"].as_array().map(|all| all.len() - NODES_AND_OPERATOR))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn new_port_waits_for_acls_and_an_unchanged_peer_stays() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("stages", None).await?;
+    let old =
+        json!({"name": "a", "port": 9092, "networkPolicyPeers": [{"podSelector": {"matchLabels": {}}}]});
+    let mut cluster = with("listeners", json!([old]));
+    (cluster["spec"]["brokers"], cluster["spec"]["nodeTls"]) = (json!(3), json!(false));
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
+    fixture.await_object("Pod", "demo-broker-2").await;
+    let listeners = json!([old, {"name": "b", "port": 9094}]);
+    fixture
+        .change(json!({"listeners": listeners, "nodeTls": true, "authorization": {"type": "simple"}}))
+        .await?;
+    assert_eq!([peers_of(&fixture, 9094).await, peers_of(&fixture, 9092).await], [Some(0), Some(1)]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn first_policy_closes_only_the_ports_that_wait_for_authentication() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("first-policy", None).await?;
+    let mut listeners = json!([{"name": "a", "port": 9092}, {"name": "b", "port": 9094}]);
+    let mut cluster = with("listeners", listeners.clone());
+    cluster["spec"]["networkPolicy"] = json!({"create": false});
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    listeners[0] = json!({
+        "name": "a", "port": 9092, "tls": true, "authentication": {"type": "scram-sha-512"},
+        "certificate": {"secretName": "missing"},
+    });
+    fixture.change(json!({"listeners": listeners, "networkPolicy": {"create": true}})).await?;
+    assert_eq!([peers_of(&fixture, 9092).await, peers_of(&fixture, 9094).await], [Some(0), None]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn console_stays_read_only_while_its_peers_are_rejected() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("bad-peer", None).await?;
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(1))).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let before = fixture.await_object("StatefulSet", "demo-broker").await;
+    let peers = json!([{"ipBlock": {"cidr": "10.0.0.5"}}]);
+    fixture.change(json!({"console": {"anonymousWrites": true, "networkPolicyPeers": peers}})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
+    assert_eq!(fixture.await_object("StatefulSet", "demo-broker").await.data["spec"], before.data["spec"]);
     Ok(())
 }
 

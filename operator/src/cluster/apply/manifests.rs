@@ -3,8 +3,8 @@
 //! | object | waits for |
 //! |---|---|
 //! | a route | its Service |
-//! | the ConfigMaps | the certificates and credentials; and the existing Services and NetworkPolicies, if the listeners change |
-//! | the StatefulSets | the ConfigMaps, the ServiceAccount, and the creation of the NetworkPolicies |
+//! | the ConfigMaps | the certificates, credentials and NetworkPolicies; and the existing Services, if the listeners change |
+//! | the StatefulSets | the ConfigMaps and the ServiceAccount |
 
 use serde_json::{Value, json};
 
@@ -59,7 +59,7 @@ pub(crate) async fn apply_all(
         let Err(error) = apply(manifest).await else { continue };
         is_blocked |= match manifest.kind {
             Kind::ServiceAccount => cached(manifest).is_none(),
-            Kind::NetworkPolicy => change.changes_listeners || cached(manifest).is_none(),
+            Kind::NetworkPolicy => true,
             Kind::Service => change.changes_listeners && cached(manifest).is_some(),
             _ => false,
         };

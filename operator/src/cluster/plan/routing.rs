@@ -125,6 +125,8 @@ fn closed() -> (String, String) {
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     declared: Served,
+    /// The configuration that restarted pods get now.
+    next: Served,
     console: Option<Console>,
     served: ServedRecord,
     brokers: BTreeMap<i32, Broker>,
@@ -156,6 +158,7 @@ impl Routing {
             changes_listeners: served.is_changed_by(cluster),
             // During a migration to TLS between the nodes, only the last configuration enforces ACLs.
             declared: Served { authorizes: cluster.super_users.is_some(), ..Served::parse(&properties) },
+            next: Served::parse(&properties),
             policy: observed
                 .objects
                 .get(&(Kind::NetworkPolicy, cluster.key.brokers()))
@@ -226,9 +229,7 @@ impl Routing {
     /// Returns the targets of the external Service `name`.
     pub(crate) fn external(&self, backend: Backend, listener: &Listener, name: &str) -> Targets {
         let listeners = std::slice::from_ref(listener);
-        let tokens = |served: &Served, port| {
-            served.listeners.values().find(|it| it.port == port).map(|it| it.tokens.clone())
-        };
+        let tokens = |served: &Served, port| served.endpoint_at(port).map(|it| it.tokens.clone());
         let is_protected = |served: &Served| {
             let ports = self.previous_port(served, &listener.name).into_iter().chain([listener.port]);
             let mut rules = ports.filter_map(|port| tokens(served, port));
@@ -271,22 +272,31 @@ impl Routing {
         (old.security == new.security && self.declared.security_at(old.port).is_none()).then_some(old.port)
     }
 
-    /// Returns the only sources that a port may admit until all brokers have the declared security, if it has such a limit now.
+    /// Returns the only sources that a port may admit until all brokers have its declared security, unless it is open to all now.
     pub(crate) fn previous_peers(&self, port: i32) -> Option<&[Value]> {
-        let is_settled = self.brokers.iter().all(|(id, it)| {
-            self.certainly(it, |served| *served == self.declared) && self.console_selector(*id).is_none()
-        });
-        let rules = self.policy["spec"]["ingress"].as_array().filter(|_| !is_settled)?;
+        let is_console = port == CONSOLE_PORT;
+        let is_protected = |served: &Served| match served.endpoint_at(port) {
+            _ if is_console => *served == self.declared,
+            None => true,
+            endpoint => {
+                endpoint == self.declared.endpoint_at(port) && served.enforces_acls_of(&self.declared)
+            }
+        };
+        let may_differ = |(id, it): (&i32, &Broker)| {
+            !self.certainly(it, is_protected) || is_console && self.console_selector(*id).is_some()
+        };
+        if is_protected(&self.next) && !self.brokers.iter().any(may_differ) {
+            return None;
+        }
         let covers = |rule: &&Value| {
             rule["ports"].as_array().is_none_or(|ports| ports.iter().any(|it| it["port"] == port))
         };
         let is_served = |it: &Broker| {
-            port == CONSOLE_PORT && it.console_listener.is_some()
-                || self
-                    .served_by(it)
-                    .any(|served| served != &self.declared && served.security_at(port).is_some())
+            is_console && it.console_listener.is_some()
+                || !self.served_by(it).chain([&self.next]).all(is_protected)
         };
-        match rules.iter().find(covers) {
+        // Without this policy, those of the user may have closed the port.
+        match self.policy["spec"]["ingress"].as_array().into_iter().flatten().find(covers) {
             Some(rule) => rule["from"].as_array().map(Vec::as_slice),
             None => self.brokers.values().any(is_served).then_some(&[]),
         }

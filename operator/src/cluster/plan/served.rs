@@ -76,8 +76,12 @@ impl Served {
         !declared.authorizes || self.authorizes && self.exceptions.is_subset(&declared.exceptions)
     }
 
+    pub(super) fn endpoint_at(&self, port: i32) -> Option<&Endpoint> {
+        self.listeners.values().find(|it| it.port == port)
+    }
+
     pub(super) fn security_at(&self, port: i32) -> Option<&str> {
-        self.listeners.values().find(|it| it.port == port).map(|it| it.security.as_str())
+        self.endpoint_at(port).map(|it| it.security.as_str())
     }
 
     pub(super) fn security_of(&self, listener: Option<&str>) -> Option<&str> {

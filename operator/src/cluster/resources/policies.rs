@@ -41,7 +41,7 @@ fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) ->
     for (number, peers) in restricted {
         // The console is a client of its listener. The operator probes the Services, and reads pages from the metrics port.
         let own = nodes.iter().chain([&operator]).cloned();
-        let mut from = Vec::from_iter(peers.iter().map(|it| json!(it)));
+        let mut from = Vec::from_iter(peers.iter().map(|it| as_stored(json!(it))));
         if let Some(previous) = previous(number) {
             let is_kept =
                 |it: &&Value| from.contains(it) || peers.is_empty() && own.clone().all(|own| own != **it);
@@ -51,6 +51,19 @@ fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) ->
         ingress.push(json!({"from": from, "ports": [port(number)]}));
     }
     ingress
+}
+
+/// Removes the empty lists and label maps of a peer, as the API server does.
+fn as_stored(value: Value) -> Value {
+    let is_stored =
+        |(key, it): &(String, Value)| *it != json!([]) && (key != "matchLabels" || *it != json!({}));
+    match value {
+        Value::Array(items) => items.into_iter().map(as_stored).collect(),
+        Value::Object(fields) => {
+            fields.into_iter().filter(is_stored).map(|(key, it)| (key, as_stored(it))).collect()
+        }
+        other => other,
+    }
 }
 
 fn peers_by_port<'a>(
