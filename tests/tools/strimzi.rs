@@ -113,6 +113,49 @@ fn settings_without_an_effect_in_strimzi_get_none() {
 }
 
 #[test]
+fn exported_topic_is_converted_only_if_strimzi_has_applied_all_of_it() {
+    let plain = manifest("pools").unwrap();
+    let export = |status: &str| plain.replace("orders,", "orders, generation: 2,") + status;
+    let ready = "status: {observedGeneration: 2, conditions: [{type: Ready, status: 'True'}]}";
+    assert_findings(&convert(export(ready), &[]).unwrap(), 0, &[]);
+    let filter =
+        "template: {topicOperatorContainer: {env: [{name: STRIMZI_ALTERABLE_TOPIC_CONFIG}]}}, topicOperator:";
+    for input in [
+        export(&ready.replace("}]", "}, {type: Warning, status: 'True'}]")),
+        export(&ready.replace("Ready", "ReconciliationPaused")),
+        export(&ready.replace('2', "1")),
+        export(""),
+        export("---\n") + &plain,
+        plain.replace("topicOperator:", filter),
+    ] {
+        let converted = convert(input, &[]).unwrap();
+        assert_findings(&converted, 1, &["KafkaTopic orders: left out"]);
+        assert!(converted.spec("KafkaTopic").is_null());
+    }
+}
+
+#[test]
+fn only_managed_topics_can_collide() {
+    let first = manifest("pools").unwrap();
+    for (managed, code, finding) in [("false", 0, "does not manage"), ("False", 1, "also be called orders")] {
+        let metadata = format!("Orders, annotations: {{strimzi.io/managed: '{managed}'}},");
+        let second = first.rsplit("---").next().unwrap().replace("orders,", &metadata);
+        assert_findings(&convert(format!("{first}---{second}"), &[]).unwrap(), code, &[finding]);
+    }
+}
+
+#[test]
+fn user_that_could_gain_access_is_left_out() {
+    for converted in [
+        edited("secured", "{type: scram-sha-512}\n      authorization", "{}\n      authorization"),
+        edited("secured", "operation: Read", "operation: Read, host: 10.0.0.0/8"),
+    ] {
+        assert_findings(&converted, 1, &["KafkaUser alice: left out"]);
+        assert!(converted.spec("KafkaUser").is_null());
+    }
+}
+
+#[test]
 fn pods_keep_inherited_labels_and_selectors_of_other_pods() {
     assert_eq!(
         edited("secured", "", "").spec("KafkaCluster")["podTemplate"]["labels"],

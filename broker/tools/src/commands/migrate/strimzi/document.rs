@@ -88,6 +88,11 @@ impl Document {
         self.at("metadata.labels").get("strimzi.io/cluster").text()
     }
 
+    /// Returns true if the resource was read from Kubernetes.
+    pub(super) fn is_export(&self) -> bool {
+        self.at("metadata.generation").exists() || self.at("status.conditions").exists()
+    }
+
     fn root(&self) -> Field<'_> {
         Field { document: self, value: &self.value, path: String::new() }
     }

@@ -8,6 +8,8 @@ use super::document::{Document, Field};
 use super::{Converter, config, copy, mirror, set};
 
 const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+/// The variables with which Strimzi's entity operator ignores some resources or keys.
+const FILTER_VARIABLES: [&str; 2] = ["STRIMZI_ALTERABLE_TOPIC_CONFIG", "STRIMZI_IGNORED_USERS_PATTERN"];
 
 impl<'a> Converter<'a> {
     /// Returns a spec with the reference to the cluster, and the Kafka resource if the input has it. `operator` is the part of the
@@ -18,7 +20,7 @@ impl<'a> Converter<'a> {
             return None;
         };
         if !is_in_effect(source) {
-            source.leave_out(true, "in Strimzi, it is paused, not applied or being deleted");
+            source.leave_out(true, "in Strimzi, it is paused, not fully applied or being deleted");
             return None;
         }
         let clusters = Vec::from_iter(self.of_kind("Kafka").filter(|it| it.name() == name));
@@ -35,6 +37,17 @@ impl<'a> Converter<'a> {
             );
             return None;
         }
+        let path = format!("spec.entityOperator.template.{operator}Container.env");
+        let variables = kafka.map(|it| it.at(&path).items()).unwrap_or_default();
+        if let Some(filter) =
+            FILTER_VARIABLES.iter().find(|name| variables.iter().any(|it| it.get("name").is(name)))
+        {
+            source.leave_out(
+                true,
+                &format!("remove from the input what Strimzi ignores by {filter}, and then that variable"),
+            );
+            return None;
+        }
         let mut reference = json!({"name": self.cluster_name(name)});
         set(
             &mut reference,
@@ -45,18 +58,28 @@ impl<'a> Converter<'a> {
     }
 
     pub(super) fn topics(&mut self) {
-        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        let (mut topics, mut by_name) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for source in self.of_kind("KafkaTopic") {
-            let name = source.at("spec.topicName").text().unwrap_or(source.name());
-            topics.entry((source.cluster(), name)).or_default().push(source);
+            if annotation(source, "strimzi.io/managed") == "false" {
+                source.leave_out(false, "Strimzi does not manage it");
+                continue;
+            }
+            let topic = source.at("spec.topicName").text().unwrap_or(source.name());
+            let names = [format!("{}/{topic}", source.cluster().unwrap_or_default()), resource_name(source)];
+            names.iter().for_each(|name| by_name.entry(name.clone()).or_default().push(source));
+            topics.push((source, names));
         }
-        for sources in topics.values() {
-            for source in sources {
-                // Both operators apply the oldest resource, but the new ones all have the same age.
-                match sources.iter().filter(|it| it.may_be_in(source.namespace())).nth(1) {
-                    Some(_) => source.leave_out(true, "another KafkaTopic names the same topic"),
-                    None => self.topic(source),
-                }
+        for (source, [topic, resource]) in topics {
+            let is_shared = |name: &str| {
+                by_name[name].iter().filter(|it| it.may_be_in(source.namespace())).nth(1).is_some()
+            };
+            // Both operators apply the oldest resource, but the new ones all have the same age.
+            if is_shared(&topic) {
+                source.leave_out(true, "another KafkaTopic names the same topic");
+            } else if is_shared(&resource) {
+                source.leave_out(true, &format!("another KafkaTopic would also be called {resource}"));
+            } else {
+                self.topic(source);
             }
         }
     }
@@ -65,9 +88,6 @@ impl<'a> Converter<'a> {
         let old = source.at("spec");
         if old.get("topicName").text().is_some_and(|name| INTERNAL_TOPICS.contains(&name)) {
             return source.leave_out(false, "the brokers manage this topic");
-        }
-        if has_annotation(source, "strimzi.io/managed", "false") {
-            return source.leave_out(false, "Strimzi does not manage it");
         }
         let Some((mut spec, kafka)) = self.find_cluster(source, "topicOperator") else { return };
         let default = |key| config::text(kafka?.at("spec.kafka.config").get(key).value).parse::<i64>().ok();
@@ -81,7 +101,7 @@ impl<'a> Converter<'a> {
         let replicas =
             old.get("replicas").number().or(default(config::DEFAULT_REPLICAS).filter(|it| *it > 3));
         set(&mut spec, "replicationFactor", replicas);
-        let name = source.name().to_lowercase().replace('_', "--");
+        let name = resource_name(source);
         let renamed = Some(source.name()).filter(|it| *it != name);
         if renamed.is_some() {
             source.at("metadata.name").report(false, &format!("changed to {name}, which Kubernetes accepts"));
@@ -106,6 +126,9 @@ impl<'a> Converter<'a> {
         copy(&mut authentication, &login, &["type", "validityDays", "renewalDays"]);
         let mut reference = json!({});
         copy(&mut reference, &login.at("password.valueFrom.secretKeyRef"), &["name", "key"]);
+        if !["scram-sha-512", "tls", "tls-external"].iter().any(|it| login.get("type").is(it)) {
+            login.block("has no valid type");
+        }
         old.report_unused();
         if source.blockers() > 0 {
             return source.leave_out(false, "it has a blocker");
@@ -140,7 +163,7 @@ impl<'a> Converter<'a> {
                 }
             }
             Some("tls-external") => login.report(false, "needs a new certificate from the cluster CA"),
-            _ => login.block("has no valid type"),
+            _ => {}
         }
         set(&mut spec, "secretName", Some(secret).filter(|it| it != source.name()));
         set(&mut spec, "authentication", authentication);
@@ -160,23 +183,27 @@ impl<'a> Converter<'a> {
     }
 }
 
-fn has_annotation(source: &Document, name: &str, value: &str) -> bool {
-    config::text(source.at("metadata.annotations").get(name).value).eq_ignore_ascii_case(value)
+fn annotation(source: &Document, name: &str) -> String {
+    config::text(source.at("metadata.annotations").get(name).value)
+}
+
+/// Returns a name for the KafkaTopic that Kubernetes accepts.
+fn resource_name(topic: &Document) -> String {
+    topic.name().to_lowercase().replace('_', "--")
 }
 
 /// Returns false if Kafka may have another state than the spec describes.
 fn is_in_effect(source: &Document) -> bool {
-    let is_rejected = |it: &Field<'_>| {
-        [("Ready", "False"), ("NotReady", "True")]
-            .iter()
-            .any(|(kind, status)| it.get("type").is(kind) && it.get("status").is(status))
-    };
-    let generations =
-        source.at("metadata.generation").number().zip(source.at("status.observedGeneration").number());
-    generations.is_none_or(|(newest, observed)| newest == observed)
-        && !source.at("status.conditions").items().iter().any(is_rejected)
+    let conditions = source.at("status.conditions").items();
+    let has = |kind| conditions.iter().any(|it| it.get("type").is(kind) && it.get("status").is("True"));
+    let observed = source.at("status.observedGeneration").number();
+    // The warning of a topic names keys that Strimzi ignores. That of a user names deprecated fields.
+    let is_applied = has("Ready")
+        && source.at("metadata.generation").number().is_none_or(|it| Some(it) == observed)
+        && !(source.kind() == "KafkaTopic" && has("Warning"));
+    (is_applied || !source.is_export())
         && !source.at("metadata.deletionTimestamp").exists()
-        && !has_annotation(source, "strimzi.io/pause-reconciliation", "true")
+        && !annotation(source, "strimzi.io/pause-reconciliation").eq_ignore_ascii_case("true")
 }
 
 fn acl(source: &Field<'_>) -> Value {
@@ -195,6 +222,11 @@ fn acl(source: &Field<'_>) -> Value {
     }
     if operations.is_empty() {
         source.block("has no operations");
+    }
+    if config::text(source.get("host").value).contains('/') && !source.get("type").is("deny") {
+        source
+            .get("host")
+            .block("Kafka before 4.4 ignores a range; if it must apply, move this rule to the output");
     }
     let mut acl = json!({"resource": resource, "operations": operations});
     copy(&mut acl, source, &["type", "host"]);

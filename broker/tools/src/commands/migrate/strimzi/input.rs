@@ -39,6 +39,9 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<Document>, Failure> {
                 .is_some_and(|it| it.at("spec").value != document.at("spec").value || it.blockers() > 0)
             {
                 document.at("spec").report(true, "the input has different definitions; the last one is used");
+            } else if documents.get(&key).is_some_and(Document::is_export) && !document.is_export() {
+                // Only the export shows whether Strimzi has applied this spec.
+                continue;
             }
             documents.insert(key, document);
         }
