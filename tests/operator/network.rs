@@ -109,7 +109,7 @@ async fn first_policy_closes_only_the_ports_that_wait_for_authentication() -> Re
 }
 
 #[tokio::test]
-async fn console_stays_read_only_while_its_peers_are_rejected() -> Result<()> {
+async fn access_stays_unchanged_while_peers_are_rejected() -> Result<()> {
     let (fixture, _operator) = Fixture::with_operator("bad-peer", None).await?;
     fixture.apply("KafkaCluster", "demo", with("brokers", json!(1))).await?;
     fixture.pretend_ready("demo-broker-0").await?;
@@ -119,6 +119,36 @@ async fn console_stays_read_only_while_its_peers_are_rejected() -> Result<()> {
     fixture.change(json!({"console": {"anonymousWrites": true, "networkPolicyPeers": peers}})).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
     assert_eq!(fixture.await_object("StatefulSet", "demo-broker").await.data["spec"], before.data["spec"]);
+    let listener =
+        json!({"name": "plain", "port": 9092, "type": "LoadBalancer", "networkPolicyPeers": peers});
+    fixture.change(json!({"listeners": [listener]})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
+    assert!(fixture.get("Service", "demo-broker-0-plain").await.is_none());
+    let listener = json!({"name": "plain", "port": 9092, "type": "LoadBalancer"});
+    fixture.change(json!({"console": null, "listeners": [listener]})).await?;
+    fixture.await_object("Service", "demo-broker-0-plain").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn peers_stay_while_a_new_pod_would_lack_the_authentication() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("stored", None).await?;
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
+    // The operator cannot reach these pods, so it does not restart them.
+    for id in 0..3 {
+        fixture.pretend_ready(&format!("demo-broker-{id}")).await?;
+    }
+    fixture.await_field("KafkaCluster", "demo", "/status/readyBrokers", json!(3)).await;
+    let mut listener = json!({"name": "b", "port": 9094, "networkPolicyPeers": [{"podSelector": {}}]});
+    fixture.change(json!({"listeners": [listener]})).await?;
+    fixture.await_field("KafkaCluster", "demo", "/status/observedGeneration", json!(2)).await;
+    listener = json!({
+        "name": "b", "port": 9094, "tls": true, "authentication": {"type": "scram-sha-512"},
+        "certificate": {"secretName": "missing"},
+    });
+    fixture.change(json!({"listeners": [listener]})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+    assert_eq!(peers_of(&fixture, 9094).await, Some(1));
     Ok(())
 }
 

@@ -2,7 +2,8 @@
 //!
 //! | object | waits for |
 //! |---|---|
-//! | a route | its Service |
+//! | a route | its Service and the NetworkPolicies |
+//! | an external Service that admits other clients than before | the NetworkPolicies |
 //! | the ConfigMaps | the certificates, credentials and NetworkPolicies; and the existing Services, if the listeners change |
 //! | the StatefulSets | the ConfigMaps and the ServiceAccount |
 
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{ApplyError, Objects, apply, prune};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::routing::CLOSED_LABEL;
+use crate::cluster::plan::routing::{ACCESS_ANNOTATION, CLOSED_LABEL};
 use crate::cluster::plan::target::SPEC_ANNOTATION;
 use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::validate::ValidatedCluster;
@@ -47,12 +48,15 @@ pub(crate) async fn apply_all(
         |manifest| apply(&operator.client, &cluster.key, manifest, cached(manifest), &operator.apply_tracker);
     let objects = Objects { client: &operator.client, namespace: &cluster.key.namespace };
     let mut result = AppliedObjects::default();
-    let mut is_blocked = false;
+    let (mut is_blocked, mut lacks_policy) = (false, false);
     let mut failed_services = Vec::new();
-    for manifest in manifests {
+    let mut ordered = Vec::from_iter(manifests);
+    ordered.sort_by_key(|it| it.kind != Kind::NetworkPolicy);
+    for manifest in ordered {
         let is_route = matches!(manifest.kind, Kind::TLSRoute | Kind::HTTPRoute);
         if matches!(manifest.kind, Kind::ConfigMap | Kind::StatefulSet)
             || is_route && failed_services.contains(&&manifest.name)
+            || lacks_policy && (is_route || changes_access(&manifest.body, cached(manifest)))
         {
             continue;
         }
@@ -63,6 +67,7 @@ pub(crate) async fn apply_all(
             Kind::Service => change.changes_listeners && cached(manifest).is_some(),
             _ => false,
         };
+        lacks_policy |= manifest.kind == Kind::NetworkPolicy;
         failed_services.extend((manifest.kind == Kind::Service).then_some(&manifest.name));
         let is_final = error.is_namespace_terminating();
         let is_own = matches!(error, ApplyError::ApplyFailed { .. });
@@ -122,6 +127,13 @@ async fn record_spec(
         }
     }
     Ok(())
+}
+
+/// Returns true if `manifest` is an external Service that may admit clients which the existing one does not.
+fn changes_access(manifest: &Value, existing: Option<&Value>) -> bool {
+    let access =
+        |it: &Value| it["metadata"]["annotations"].get(ACCESS_ANNOTATION).filter(|_| !is_closed(it)).cloned();
+    access(manifest).is_some_and(|new| existing.and_then(access) != Some(new))
 }
 
 fn is_closed(service: &Value) -> bool {

@@ -125,8 +125,8 @@ fn closed() -> (String, String) {
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     declared: Served,
-    /// The configuration that restarted pods get now.
-    next: Served,
+    /// The configurations that a new pod can get: the one in the ConfigMap, and the one that replaces it.
+    upcoming: Vec<Served>,
     console: Option<Console>,
     served: ServedRecord,
     brokers: BTreeMap<i32, Broker>,
@@ -158,7 +158,7 @@ impl Routing {
             changes_listeners: served.is_changed_by(cluster),
             // During a migration to TLS between the nodes, only the last configuration enforces ACLs.
             declared: Served { authorizes: cluster.super_users.is_some(), ..Served::parse(&properties) },
-            next: Served::parse(&properties),
+            upcoming: served.stored.iter().cloned().chain([Served::parse(&properties)]).collect(),
             policy: observed
                 .objects
                 .get(&(Kind::NetworkPolicy, cluster.key.brokers()))
@@ -237,7 +237,9 @@ impl Routing {
                 && rules.all(|it| Some(it) == tokens(&self.declared, listener.port))
         };
         if self.open_services.get(name).is_some_and(|service| has_access_of(service, listener))
-            || self.brokers(backend).all(|it| self.certainly(it, is_protected))
+            || self
+                .brokers(backend)
+                .all(|it| self.certainly(it, is_protected) && self.upcoming.iter().all(is_protected))
         {
             return self.internal(backend, listeners);
         }
@@ -285,7 +287,7 @@ impl Routing {
         let may_differ = |(id, it): (&i32, &Broker)| {
             !self.certainly(it, is_protected) || is_console && self.console_selector(*id).is_some()
         };
-        if is_protected(&self.next) && !self.brokers.iter().any(may_differ) {
+        if self.upcoming.iter().all(is_protected) && !self.brokers.iter().any(may_differ) {
             return None;
         }
         let covers = |rule: &&Value| {
@@ -293,7 +295,7 @@ impl Routing {
         };
         let is_served = |it: &Broker| {
             is_console && it.console_listener.is_some()
-                || !self.served_by(it).chain([&self.next]).all(is_protected)
+                || !self.served_by(it).chain(&self.upcoming).all(is_protected)
         };
         // Without this policy, those of the user may have closed the port.
         match self.policy["spec"]["ingress"].as_array().into_iter().flatten().find(covers) {

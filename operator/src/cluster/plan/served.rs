@@ -103,7 +103,7 @@ pub(crate) struct ServedRecord {
     other_configs: BTreeMap<String, BTreeSet<String>>,
     /// The listeners in the existing ConfigMap.
     #[serde(skip)]
-    stored: Option<Served>,
+    pub(super) stored: Option<Served>,
 }
 
 impl ServedRecord {
