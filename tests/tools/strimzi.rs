@@ -118,6 +118,8 @@ fn exported_topic_is_converted_only_if_strimzi_has_applied_all_of_it() {
     let export = |status: &str| plain.replace("orders,", "orders, generation: 2,") + status;
     let ready = "status: {observedGeneration: 2, conditions: [{type: Ready, status: 'True'}]}";
     assert_findings(&convert(export(ready), &[]).unwrap(), 0, &[]);
+    let throttled = "}, {type: Warning, status: 'True', message: may conflict with throttled rebalances}]";
+    assert_findings(&convert(export(&ready.replace("}]", throttled)), &[]).unwrap(), 0, &[]);
     let filter =
         "template: {topicOperatorContainer: {env: [{name: STRIMZI_ALTERABLE_TOPIC_CONFIG}]}}, topicOperator:";
     for input in [
@@ -131,6 +133,17 @@ fn exported_topic_is_converted_only_if_strimzi_has_applied_all_of_it() {
         let converted = convert(input, &[]).unwrap();
         assert_findings(&converted, 1, &["KafkaTopic orders: left out"]);
         assert!(converted.spec("KafkaTopic").is_null());
+    }
+}
+
+#[test]
+fn export_replaces_its_manifest_without_a_namespace() {
+    let plain = manifest("pools").unwrap();
+    let metadata = "orders, namespace: k, generation: 1, annotations: {strimzi.io/managed: 'false'},";
+    for (replicas, code) in [("replicas: 3}", 0), ("replicas: 2}", 1)] {
+        let export = plain.replace("orders,", metadata).replace("replicas: 3}", replicas);
+        let converted = convert(format!("{export}---\n{plain}"), &[]).unwrap();
+        assert!(converted.code == Some(code) && converted.spec("KafkaTopic").is_null(), "{converted:?}");
     }
 }
 

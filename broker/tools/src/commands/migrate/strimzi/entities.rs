@@ -20,7 +20,10 @@ impl<'a> Converter<'a> {
             return None;
         };
         if !is_in_effect(source) {
-            source.leave_out(true, "in Strimzi, it is paused, not fully applied or being deleted");
+            source.leave_out(
+                true,
+                "in Strimzi, it is paused, not fully applied or being deleted; see its status",
+            );
             return None;
         }
         let clusters = Vec::from_iter(self.of_kind("Kafka").filter(|it| it.name() == name));
@@ -38,7 +41,8 @@ impl<'a> Converter<'a> {
             return None;
         }
         let path = format!("spec.entityOperator.template.{operator}Container.env");
-        let variables = kafka.map(|it| it.at(&path).items()).unwrap_or_default();
+        let mut variables = kafka.map(|it| it.at(&path).items()).unwrap_or_default();
+        variables.retain(|it| !(operator == "topicOperator" && it.get("value").is("ALL")));
         if let Some(filter) =
             FILTER_VARIABLES.iter().find(|name| variables.iter().any(|it| it.get("name").is(name)))
         {
@@ -194,10 +198,11 @@ fn resource_name(topic: &Document) -> String {
 
 /// Returns false if Kafka may have another state than the spec describes.
 fn is_in_effect(source: &Document) -> bool {
-    let conditions = source.at("status.conditions").items();
+    let mut conditions = source.at("status.conditions").items();
+    conditions.retain(|it| !config::text(it.get("message").value).contains("may conflict with throttled"));
     let has = |kind| conditions.iter().any(|it| it.get("type").is(kind) && it.get("status").is("True"));
     let observed = source.at("status.observedGeneration").number();
-    // The warning of a topic names keys that Strimzi ignores. That of a user names deprecated fields.
+    // The other warnings of a topic name keys that Strimzi ignores. Those of a user name deprecated fields.
     let is_applied = has("Ready")
         && source.at("metadata.generation").number().is_none_or(|it| Some(it) == observed)
         && !(source.kind() == "KafkaTopic" && has("Warning"));

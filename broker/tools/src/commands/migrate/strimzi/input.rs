@@ -34,10 +34,7 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<Document>, Failure> {
             }
             let key = [document.kind(), document.namespace().unwrap_or_default(), document.name()]
                 .map(str::to_owned);
-            if documents
-                .get(&key)
-                .is_some_and(|it| it.at("spec").value != document.at("spec").value || it.blockers() > 0)
-            {
+            if documents.get(&key).is_some_and(|it| conflicts(it, &document)) {
                 document.at("spec").report(true, "the input has different definitions; the last one is used");
             } else if documents.get(&key).is_some_and(Document::is_export) && !document.is_export() {
                 // Only the export shows whether Strimzi has applied this spec.
@@ -46,10 +43,24 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<Document>, Failure> {
             documents.insert(key, document);
         }
     }
+    // A manifest without a namespace can be the origin of an export.
+    let exports = documents.iter().filter(|([_, namespace, _], it)| it.is_export() && !namespace.is_empty());
+    for key in Vec::from_iter(exports.map(|(key, _)| key.clone())) {
+        let [kind, _, name] = key.clone();
+        if documents.remove(&[kind, String::new(), name]).is_some_and(|it| conflicts(&it, &documents[&key])) {
+            documents[&key]
+                .at("spec")
+                .report(true, "the input has different definitions; the export is used");
+        }
+    }
     if documents.values().all(|it| it.kind() == "Secret") {
         return Err(Failure::Failed("The input has no resource of kafka.strimzi.io.".to_owned()));
     }
     Ok(documents.into_values().collect())
+}
+
+fn conflicts(dropped: &Document, used: &Document) -> bool {
+    dropped.at("spec").value != used.at("spec").value || dropped.blockers() > 0
 }
 
 fn parse(path: &Path) -> io::Result<Vec<Value>> {
