@@ -144,11 +144,30 @@ async fn peers_stay_while_a_new_pod_would_lack_the_authentication() -> Result<()
     fixture.await_field("KafkaCluster", "demo", "/status/observedGeneration", json!(2)).await;
     listener = json!({
         "name": "b", "port": 9094, "tls": true, "authentication": {"type": "scram-sha-512"},
-        "certificate": {"secretName": "missing"},
+        "certificate": {"secretName": "missing"}, "type": "LoadBalancer",
     });
     fixture.change(json!({"listeners": [listener]})).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
     assert_eq!(peers_of(&fixture, 9094).await, Some(1));
+    let service = fixture.await_object("Service", "demo-broker-0-b").await;
+    assert_eq!(service.data["spec"]["selector"]["kafka.milena.dev/waiting-for-restart"], "true");
+    Ok(())
+}
+
+#[tokio::test]
+async fn peers_stay_until_the_load_balancer_has_its_source_ranges() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("peer-ranges", None).await?;
+    let listeners =
+        |field: &str, value| json!([{"name": "a", "port": 9092, "type": "LoadBalancer", field: value}]);
+    let peers = listeners("networkPolicyPeers", json!([{"ipBlock": {"cidr": "10.0.0.0/8"}}]));
+    fixture.apply("KafkaCluster", "demo", with("listeners", peers)).await?;
+    fixture.await_field("KafkaCluster", "demo", "/status/observedGeneration", json!(1)).await;
+    let ranges = |range| json!({"listeners": listeners("service", json!({"sourceRanges": [range]}))});
+    fixture.change(ranges("10.0.0.5")).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
+    assert_eq!(peers_of(&fixture, 9092).await, Some(1));
+    fixture.change(ranges("10.0.0.5/32")).await?;
+    until("the port is open", || async { peers_of(&fixture, 9092).await.is_none().then_some(()) }).await;
     Ok(())
 }
 

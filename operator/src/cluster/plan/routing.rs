@@ -132,6 +132,8 @@ pub(crate) struct Routing {
     brokers: BTreeMap<i32, Broker>,
     /// The existing Services that select pods.
     open_services: BTreeMap<String, Value>,
+    /// The [`access_hash`] of each declared listener.
+    access: BTreeSet<String>,
     /// The existing NetworkPolicy of the brokers.
     policy: Value,
     /// True if the listeners differ from those in the existing ConfigMap.
@@ -164,6 +166,7 @@ impl Routing {
                 .get(&(Kind::NetworkPolicy, cluster.key.brokers()))
                 .cloned()
                 .unwrap_or_default(),
+            access: cluster.listeners.iter().map(access_hash).collect(),
             console: cluster.console.clone(),
             served,
             brokers,
@@ -236,10 +239,12 @@ impl Routing {
             served.enforces_acls_of(&self.declared)
                 && rules.all(|it| Some(it) == tokens(&self.declared, listener.port))
         };
+        let stays_protected = self.upcoming.iter().all(|served| {
+            let declared = self.declared.security_at(listener.port);
+            is_protected(served) && served.security_at(listener.port).is_none_or(|it| Some(it) == declared)
+        });
         if self.open_services.get(name).is_some_and(|service| has_access_of(service, listener))
-            || self
-                .brokers(backend)
-                .all(|it| self.certainly(it, is_protected) && self.upcoming.iter().all(is_protected))
+            || self.brokers(backend).all(|it| self.certainly(it, is_protected) && stays_protected)
         {
             return self.internal(backend, listeners);
         }
@@ -274,7 +279,8 @@ impl Routing {
         (old.security == new.security && self.declared.security_at(old.port).is_none()).then_some(old.port)
     }
 
-    /// Returns the only sources that a port may admit until all brokers have its declared security, unless it is open to all now.
+    /// Returns the only sources that a port may admit until its brokers and external Services have the declared security.
+    /// A port that is open to all stays open.
     pub(crate) fn previous_peers(&self, port: i32) -> Option<&[Value]> {
         let is_console = port == CONSOLE_PORT;
         let is_protected = |served: &Served| match served.endpoint_at(port) {
@@ -287,7 +293,15 @@ impl Routing {
         let may_differ = |(id, it): (&i32, &Broker)| {
             !self.certainly(it, is_protected) || is_console && self.console_selector(*id).is_some()
         };
-        if self.upcoming.iter().all(is_protected) && !self.brokers.iter().any(may_differ) {
+        let has_outdated_service = self.open_services.values().any(|service| {
+            let access = service["metadata"]["annotations"][ACCESS_ANNOTATION].as_str();
+            service["spec"]["ports"][0]["targetPort"] == port
+                && access.is_some_and(|it| !self.access.contains(it))
+        });
+        if !has_outdated_service
+            && self.upcoming.iter().all(is_protected)
+            && !self.brokers.iter().any(may_differ)
+        {
             return None;
         }
         let covers = |rule: &&Value| {
@@ -300,7 +314,7 @@ impl Routing {
         // Without this policy, those of the user may have closed the port.
         match self.policy["spec"]["ingress"].as_array().into_iter().flatten().find(covers) {
             Some(rule) => rule["from"].as_array().map(Vec::as_slice),
-            None => self.brokers.values().any(is_served).then_some(&[]),
+            None => (has_outdated_service || self.brokers.values().any(is_served)).then_some(&[]),
         }
     }
 
