@@ -145,6 +145,9 @@ fn export_replaces_its_manifest_without_a_namespace() {
         let converted = convert(format!("{export}---\n{plain}"), &[]).unwrap();
         assert!(converted.code == Some(code) && converted.spec("KafkaTopic").is_null(), "{converted:?}");
     }
+    let other = plain.rsplit("---").next().unwrap().replace("shop", "other");
+    let converted = convert(format!("{}---{other}", plain.replace("orders,", metadata)), &[]).unwrap();
+    assert_findings(&converted, 1, &["different definitions"]);
 }
 
 #[test]

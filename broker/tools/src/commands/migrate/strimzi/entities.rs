@@ -42,7 +42,9 @@ impl<'a> Converter<'a> {
         }
         let path = format!("spec.entityOperator.template.{operator}Container.env");
         let mut variables = kafka.map(|it| it.at(&path).items()).unwrap_or_default();
-        variables.retain(|it| !(operator == "topicOperator" && it.get("value").is("ALL")));
+        variables.retain(|it| {
+            !(operator == "topicOperator" && config::text(it.get("value").value).eq_ignore_ascii_case("all"))
+        });
         if let Some(filter) =
             FILTER_VARIABLES.iter().find(|name| variables.iter().any(|it| it.get("name").is(name)))
         {

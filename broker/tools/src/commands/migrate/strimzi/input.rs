@@ -44,14 +44,17 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<Document>, Failure> {
         }
     }
     // A manifest without a namespace can be the origin of an export.
-    let exports = documents.iter().filter(|([_, namespace, _], it)| it.is_export() && !namespace.is_empty());
-    for key in Vec::from_iter(exports.map(|(key, _)| key.clone())) {
-        let [kind, _, name] = key.clone();
-        if documents.remove(&[kind, String::new(), name]).is_some_and(|it| conflicts(&it, &documents[&key])) {
-            documents[&key]
-                .at("spec")
-                .report(true, "the input has different definitions; the export is used");
+    let mut origins = Vec::new();
+    for ([kind, namespace, name], export) in documents.iter().filter(|(_, it)| it.is_export()) {
+        let key = [kind.clone(), String::new(), name.clone()];
+        let Some(origin) = documents.get(&key).filter(|_| !namespace.is_empty()) else { continue };
+        if conflicts(origin, export) {
+            export.at("spec").report(true, "the input has different definitions; the export is used");
         }
+        origins.push(key);
+    }
+    for key in origins {
+        documents.remove(&key);
     }
     if documents.values().all(|it| it.kind() == "Secret") {
         return Err(Failure::Failed("The input has no resource of kafka.strimzi.io.".to_owned()));
@@ -60,7 +63,9 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<Document>, Failure> {
 }
 
 fn conflicts(dropped: &Document, used: &Document) -> bool {
-    dropped.at("spec").value != used.at("spec").value || dropped.blockers() > 0
+    dropped.at("spec").value != used.at("spec").value
+        || dropped.cluster() != used.cluster()
+        || dropped.blockers() > 0
 }
 
 fn parse(path: &Path) -> io::Result<Vec<Value>> {
