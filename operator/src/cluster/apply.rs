@@ -6,7 +6,6 @@ pub(crate) mod evict;
 mod managed_fields;
 pub(crate) mod manifests;
 mod objects;
-mod prune;
 pub(crate) mod pvcs;
 pub(crate) mod volumes;
 pub(crate) mod zone;

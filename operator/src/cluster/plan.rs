@@ -5,6 +5,7 @@ pub(crate) mod bucket;
 pub(crate) mod external_access;
 pub(crate) mod features;
 pub(crate) mod nodes;
+pub(crate) mod prune;
 pub(crate) mod pvcs;
 pub(crate) mod quorum;
 pub(crate) mod roll;

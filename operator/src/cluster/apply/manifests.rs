@@ -9,8 +9,9 @@
 
 use serde_json::{Value, json};
 
-use super::{ApplyError, Objects, apply, prune};
+use super::{ApplyError, Objects, apply};
 use crate::cluster::observe::ObservedCluster;
+use crate::cluster::plan::prune;
 use crate::cluster::plan::routing::{ACCESS_ANNOTATION, CLOSED_LABEL};
 use crate::cluster::plan::target::SPEC_ANNOTATION;
 use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};

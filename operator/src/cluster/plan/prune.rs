@@ -13,7 +13,7 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 
 /// Returns the objects that the cluster owns and that are not in `manifests`.
-pub(super) fn unused(
+pub(crate) fn unused(
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     manifests: &[Manifest],
