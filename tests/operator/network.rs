@@ -162,6 +162,12 @@ async fn peers_stay_until_the_load_balancer_has_its_source_ranges() -> Result<()
     let peers = listeners("networkPolicyPeers", json!([{"ipBlock": {"cidr": "10.0.0.0/8"}}]));
     fixture.apply("KafkaCluster", "demo", with("listeners", peers)).await?;
     fixture.await_field("KafkaCluster", "demo", "/status/observedGeneration", json!(1)).await;
+    // The operator never updates a user's copy of a Service, so it must not wait for one.
+    let metadata = fixture.await_object("Service", "demo-broker-0-a").await.metadata;
+    let metadata = json!({"labels": metadata.labels, "annotations": metadata.annotations});
+    fixture
+        .apply("Service", "copy", json!({"metadata": metadata, "spec": {"ports": [{"port": 9092}]}}))
+        .await?;
     let ranges = |range| json!({"listeners": listeners("service", json!({"sourceRanges": [range]}))});
     fixture.change(ranges("10.0.0.5")).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;

@@ -33,7 +33,7 @@ pub(crate) fn unused(
 }
 
 /// Returns true if the cluster owns the object, or if the operator created it and a restore has removed its owner reference.
-fn is_own(cluster: &ValidatedCluster, observed: &ObservedCluster, object: &ObjectMeta) -> bool {
+pub(super) fn is_own(cluster: &ValidatedCluster, observed: &ObservedCluster, object: &ObjectMeta) -> bool {
     match object.owner_references.as_deref().unwrap_or_default() {
         [] => {
             let is_applied =

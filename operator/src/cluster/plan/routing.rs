@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
+use super::prune::is_own;
 use super::roll::is_ready;
 use super::served::{Served, ServedRecord};
 use crate::cluster::observe::{ObservedCluster, variable};
@@ -132,8 +133,8 @@ pub(crate) struct Routing {
     brokers: BTreeMap<i32, Broker>,
     /// The existing Services that select pods.
     open_services: BTreeMap<String, Value>,
-    /// The [`access_hash`] of each declared listener.
-    access: BTreeSet<String>,
+    /// The target ports of the cluster's open Services whose [`access_hash`] no declared listener has.
+    outdated_ports: BTreeSet<i64>,
     /// The existing NetworkPolicy of the brokers.
     policy: Value,
     /// True if the listeners differ from those in the existing ConfigMap.
@@ -156,6 +157,13 @@ impl Routing {
         let open_services = observed.objects.iter().filter(|((kind, _), service)| {
             *kind == Kind::Service && service["spec"]["selector"][CLOSED_LABEL].is_null()
         });
+        let access = BTreeSet::from_iter(cluster.listeners.iter().map(access_hash));
+        let outdated_port = |service: &Value| {
+            let metadata: ObjectMeta = serde_json::from_value(service["metadata"].clone()).ok()?;
+            let is_outdated = !access.contains(metadata.annotations.as_ref()?.get(ACCESS_ANNOTATION)?)
+                && is_own(cluster, observed, &metadata);
+            service["spec"]["ports"][0]["targetPort"].as_i64().filter(|_| is_outdated)
+        };
         Self {
             changes_listeners: served.is_changed_by(cluster),
             // During a migration to TLS between the nodes, only the last configuration enforces ACLs.
@@ -166,7 +174,7 @@ impl Routing {
                 .get(&(Kind::NetworkPolicy, cluster.key.brokers()))
                 .cloned()
                 .unwrap_or_default(),
-            access: cluster.listeners.iter().map(access_hash).collect(),
+            outdated_ports: open_services.clone().filter_map(|(_, it)| outdated_port(it)).collect(),
             console: cluster.console.clone(),
             served,
             brokers,
@@ -241,7 +249,9 @@ impl Routing {
         };
         let stays_protected = self.upcoming.iter().all(|served| {
             let declared = self.declared.security_at(listener.port);
-            is_protected(served) && served.security_at(listener.port).is_none_or(|it| Some(it) == declared)
+            let ports = self.previous_ports(&listener.name).into_iter().chain([listener.port]);
+            is_protected(served)
+                && ports.filter_map(|port| served.security_at(port)).all(|it| Some(it) == declared)
         });
         if self.open_services.get(name).is_some_and(|service| has_access_of(service, listener))
             || self.brokers(backend).all(|it| self.certainly(it, is_protected) && stays_protected)
@@ -293,11 +303,7 @@ impl Routing {
         let may_differ = |(id, it): (&i32, &Broker)| {
             !self.certainly(it, is_protected) || is_console && self.console_selector(*id).is_some()
         };
-        let has_outdated_service = self.open_services.values().any(|service| {
-            let access = service["metadata"]["annotations"][ACCESS_ANNOTATION].as_str();
-            service["spec"]["ports"][0]["targetPort"] == port
-                && access.is_some_and(|it| !self.access.contains(it))
-        });
+        let has_outdated_service = self.outdated_ports.contains(&port.into());
         if !has_outdated_service
             && self.upcoming.iter().all(is_protected)
             && !self.brokers.iter().any(may_differ)
