@@ -137,6 +137,36 @@ fn exported_topic_is_converted_only_if_strimzi_has_applied_all_of_it() {
 }
 
 #[test]
+fn cluster_that_strimzi_has_not_applied_is_a_blocker() {
+    let with =
+        |conditions: &str| edited("secured", "status: {", &format!("status: {{conditions: [{conditions}], "));
+    let ready = "{type: Ready, status: 'True'}, {type: Warning, status: 'True', reason: DeprecatedFields}";
+    assert_findings(&with(ready), 0, &[]);
+    assert_findings(&with("{type: NotReady, status: 'True'}"), 1, &["Kafka shop: spec: in Strimzi"]);
+    assert_findings(&with(&ready.replace("DeprecatedFields", "KafkaStorage")), 1, &["of the storage"]);
+}
+
+#[test]
+fn users_that_match_the_ignored_pattern_are_converted() {
+    let template = "template: {userOperatorContainer: {env: [{name: STRIMZI_IGNORED_USERS_PATTERN}]}}";
+    let converted = edited("secured", "topicOperator:", &format!("{template}, topicOperator:"));
+    assert!(converted.code == Some(0) && converted.spec("KafkaUser").is_object(), "{converted:?}");
+}
+
+#[test]
+fn mirror_changes_no_access_that_depends_on_missing_acls() {
+    for (super_user, code) in [("admin", 1), ("shop-milena-mirror", 0)] {
+        let new = format!("[{super_user}]}}\n        config: {{allow.everyone.if.no.acl.found: true}}");
+        let input = manifest("secured").unwrap().replace("[admin]}", &new);
+        let converted = convert(input + &ca_secrets(&TestCa::new("old").unwrap()), &["--mirror"]).unwrap();
+        assert_findings(&converted, code, &["allow.everyone.if.no.acl.found: false"]);
+        assert_eq!(converted.spec("KafkaCluster")["config"]["allow.everyone.if.no.acl.found"], false);
+        let user = converted.resources.iter().find(|it| it["metadata"]["name"] == "shop-milena-mirror");
+        assert_eq!(user.unwrap()["spec"], json!({"authentication": {"type": "scram-sha-512"}}));
+    }
+}
+
+#[test]
 fn export_replaces_its_manifest_without_a_namespace() {
     let plain = manifest("pools").unwrap();
     let metadata = "orders, namespace: k, generation: 1, annotations: {strimzi.io/managed: 'false'},";

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::config::{self, ALLOW_EVERYONE};
 use super::document::{Document, Field};
+use super::entities::{NOT_IN_EFFECT, is_in_effect};
 use super::nodes::Nodes;
 use super::{Converter, copy, mirror, set, untracked};
 
@@ -17,6 +18,16 @@ impl<'a> Converter<'a> {
         let brokers = nodes.brokers().len();
         if brokers == 0 {
             return source.leave_out(true, "it has no brokers; add its KafkaNodePools to the input");
+        }
+        if !is_in_effect(source) {
+            source.at("spec").report(true, NOT_IN_EFFECT);
+        }
+        for owner in self.of_kind("KafkaNodePool").filter(is_own).chain([source]) {
+            if owner.at("status.conditions").items().iter().any(|it| it.get("reason").is("KafkaStorage")) {
+                owner
+                    .at("spec")
+                    .report(true, "Strimzi has rejected a change of the storage; restore the values in use");
+            }
         }
         let mut spec = nodes.spec(&name);
         let mut config = config::for_brokers(&kafka.get("config"), brokers);

@@ -8,8 +8,10 @@ use super::document::{Document, Field};
 use super::{Converter, config, copy, mirror, set};
 
 const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
-/// The variables with which Strimzi's entity operator ignores some resources or keys.
-const FILTER_VARIABLES: [&str; 2] = ["STRIMZI_ALTERABLE_TOPIC_CONFIG", "STRIMZI_IGNORED_USERS_PATTERN"];
+/// The variable with which Strimzi's topic operator ignores some keys.
+const KEY_FILTER: &str = "STRIMZI_ALTERABLE_TOPIC_CONFIG";
+pub(super) const NOT_IN_EFFECT: &str =
+    "in Strimzi, it is paused, not fully applied or being deleted; see its status";
 
 impl<'a> Converter<'a> {
     /// Returns a spec with the reference to the cluster, and the Kafka resource if the input has it. `operator` is the part of the
@@ -20,10 +22,7 @@ impl<'a> Converter<'a> {
             return None;
         };
         if !is_in_effect(source) {
-            source.leave_out(
-                true,
-                "in Strimzi, it is paused, not fully applied or being deleted; see its status",
-            );
+            source.leave_out(true, NOT_IN_EFFECT);
             return None;
         }
         let clusters = Vec::from_iter(self.of_kind("Kafka").filter(|it| it.name() == name));
@@ -41,16 +40,15 @@ impl<'a> Converter<'a> {
             return None;
         }
         let path = format!("spec.entityOperator.template.{operator}Container.env");
-        let mut variables = kafka.map(|it| it.at(&path).items()).unwrap_or_default();
-        variables.retain(|it| {
-            !(operator == "topicOperator" && config::text(it.get("value").value).eq_ignore_ascii_case("all"))
-        });
-        if let Some(filter) =
-            FILTER_VARIABLES.iter().find(|name| variables.iter().any(|it| it.get("name").is(name)))
-        {
+        let is_filter = |it: &Field<'_>| {
+            it.get("name").is(KEY_FILTER) && !config::text(it.get("value").value).eq_ignore_ascii_case("all")
+        };
+        if kafka.is_some_and(|it| it.at(&path).items().iter().any(is_filter)) {
             source.leave_out(
                 true,
-                &format!("remove from the input what Strimzi ignores by {filter}, and then that variable"),
+                &format!(
+                    "remove from the input what Strimzi ignores by {KEY_FILTER}, and then that variable"
+                ),
             );
             return None;
         }
@@ -199,7 +197,7 @@ fn resource_name(topic: &Document) -> String {
 }
 
 /// Returns false if Kafka may have another state than the spec describes.
-fn is_in_effect(source: &Document) -> bool {
+pub(super) fn is_in_effect(source: &Document) -> bool {
     let mut conditions = source.at("status.conditions").items();
     conditions.retain(|it| !config::text(it.get("message").value).contains("may conflict with throttled"));
     let has = |kind| conditions.iter().any(|it| it.get("type").is(kind) && it.get("status").is("True"));

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::config::{self, DEFAULT_REPLICAS};
+use super::config::{self, ALLOW_EVERYONE, DEFAULT_REPLICAS};
 use super::document::{Document, Field};
 use super::{Converter, object};
 
@@ -19,6 +19,11 @@ pub(super) fn adjust_cluster(kafka: &Field<'_>, spec: &mut Value) {
         spec["config"][DEFAULT_REPLICAS] = json!(least);
         default.report(false, &format!("raised to {least} while the mirror creates topics"));
     }
+    if allows_everyone(kafka) {
+        spec["config"][ALLOW_EVERYONE] = json!(false);
+        let message = "false while the copies lack their ACLs; set it again only when all ACLs exist";
+        kafka.get("config").get(ALLOW_EVERYONE).report(false, message);
+    }
     kafka.report(false, "a topic keeps its own min.insync.replicas, and more replicas than the default, only with a KafkaTopic");
     if spec.get_mut("podTemplate").and_then(|it| it.as_object_mut()?.remove("labels")).is_some() {
         kafka.report(
@@ -26,6 +31,12 @@ pub(super) fn adjust_cluster(kafka: &Field<'_>, spec: &mut Value) {
             "the pods get your labels after the switch, because your Services may select them",
         );
     }
+}
+
+/// Returns true if a resource without any ACL is open to all users.
+fn allows_everyone(kafka: &Field<'_>) -> bool {
+    kafka.get("authorization").exists()
+        && config::text(kafka.get("config").get(ALLOW_EVERYONE).value).eq_ignore_ascii_case("true")
 }
 
 impl Converter<'_> {
@@ -106,7 +117,16 @@ fn user(kafka: &Document, name: &str, authentication: &str) -> Value {
     let mut user = object(kafka.at("apiVersion").text().unwrap_or_default(), "KafkaUser", name, kafka);
     user["metadata"]["labels"] = json!({"strimzi.io/cluster": kafka.name()});
     user["spec"] = json!({"authentication": {"type": authentication}});
-    if kafka.at("spec.kafka.authorization").exists() {
+    let authorization = kafka.at("spec.kafka.authorization");
+    if allows_everyone(&kafka.at("spec.kafka")) {
+        let principal = if authentication == "tls" { format!("CN={name}") } else { name.to_owned() };
+        if !authorization.get("superUsers").items().iter().any(|it| it.is(&principal)) {
+            let reason = format!("the mirror's ACLs would deny the clients that rely on {ALLOW_EVERYONE}");
+            authorization
+                .get("superUsers")
+                .report(true, &format!("add {principal} in Strimzi, because {reason}"));
+        }
+    } else if authorization.exists() {
         user["spec"]["authorization"] = json!({"type": "simple", "acls": [
             {"resource": {"type": "topic", "name": "*"}, "operations": ["Read", "Describe", "DescribeConfigs"]},
             {"resource": {"type": "group", "name": "*"}, "operations": ["Describe"]},
