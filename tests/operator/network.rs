@@ -8,6 +8,7 @@ use crate::api::until;
 use crate::cluster::with;
 use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network};
+use crate::security::define;
 
 #[tokio::test]
 async fn peers_close_the_ports_to_other_sources_and_the_policy_can_be_omitted() -> Result<()> {
@@ -173,6 +174,88 @@ async fn peers_stay_until_the_load_balancer_has_its_source_ranges() -> Result<()
     fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
     assert_eq!(peers_of(&fixture, 9092).await, Some(1));
     fixture.change(ranges("10.0.0.5/32")).await?;
+    until("the port is open", || async { peers_of(&fixture, 9092).await.is_none().then_some(()) }).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn pods_keep_their_security_while_the_previous_route_remains() -> Result<()> {
+    let fixture = Fixture::new("bad-route").await?;
+    define(&fixture, "HTTPRoute").await?;
+    let _operator = fixture.operator(None)?;
+    let route = json!({"host": "kafka.example.org", "gateway": {"name": "public"}});
+    fixture.apply("KafkaCluster", "demo", with("console", json!({"route": route}))).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let before = fixture.await_object("StatefulSet", "demo-broker").await;
+    let private = |section| {
+        let route = json!({"gateway": {"name": "private", "sectionName": section}});
+        json!({"console": {"anonymousWrites": true, "route": route}})
+    };
+    fixture.change(private("HTTPS")).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
+    assert_eq!(fixture.await_object("StatefulSet", "demo-broker").await.data["spec"], before.data["spec"]);
+    fixture.change(private("https")).await?;
+    until("the pods change", || async {
+        (fixture.get("StatefulSet", "demo-broker").await?.data["spec"] != before.data["spec"]).then_some(())
+    })
+    .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn saved_copy_of_the_policy_is_kept() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("own-policy", None).await?;
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(1))).await?;
+    let saved = fixture.await_object("NetworkPolicy", "demo-broker").await;
+    fixture.change(json!({"networkPolicy": {"create": false}})).await?;
+    fixture.await_gone("NetworkPolicy", "demo-broker").await;
+    let metadata = json!({"labels": saved.metadata.labels, "annotations": saved.metadata.annotations});
+    let copy = json!({"metadata": metadata, "spec": saved.data["spec"]});
+    let copy = fixture.apply("NetworkPolicy", "demo-broker", copy).await?;
+    for generation in [3, 4] {
+        fixture.change(json!({"config": {"log.retention.hours": generation}})).await?;
+        fixture.await_field("KafkaCluster", "demo", "/status/observedGeneration", json!(generation)).await;
+    }
+    assert!(fixture.is_kept("NetworkPolicy", &copy).await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn peer_that_equals_the_operator_is_not_repeated_while_its_port_waits() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("same-peer", None).await?;
+    let mut listener = json!({"name": "a", "port": 9092});
+    fixture.apply("KafkaCluster", "demo", with("listeners", json!([listener]))).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let policy = fixture.await_object("NetworkPolicy", "demo-broker").await;
+    listener["networkPolicyPeers"] = policy.data["spec"]["ingress"][2]["from"].clone();
+    fixture.change(json!({"listeners": [listener]})).await?;
+    until("the port has a peer", || async { peers_of(&fixture, 9092).await }).await;
+    (listener["tls"], listener["certificate"]) = (json!(true), json!({"secretName": "missing"}));
+    fixture.change(json!({"listeners": [listener]})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;
+    assert_eq!(peers_of(&fixture, 9092).await, Some(0));
+    Ok(())
+}
+
+#[tokio::test]
+async fn port_stays_closed_while_a_pod_of_a_deleted_cluster_remains() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("old-pod", None).await?;
+    let old = json!([{"name": "a", "port": 9092, "networkPolicyPeers": [{"podSelector": {}}]}]);
+    fixture.apply("KafkaCluster", "demo", with("listeners", old)).await?;
+    fixture.pretend_ready("demo-broker-0").await?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let finalizers = |it: Value| json!({"metadata": {"finalizers": it}});
+    fixture.merge("Pod", "demo-broker-0", finalizers(json!(["example.org/slow"]))).await?;
+    fixture.remove("KafkaCluster", "demo").await?;
+    for kind in ["NetworkPolicy", "ConfigMap", "StatefulSet"] {
+        fixture.await_gone(kind, "demo-broker").await;
+    }
+    let new = json!([{"name": "a", "port": 9092, "authentication": {"type": "scram-sha-512"}}]);
+    fixture.apply("KafkaCluster", "demo", with("listeners", new)).await?;
+    assert_eq!(peers_of(&fixture, 9092).await, Some(0));
+    fixture.merge("Pod", "demo-broker-0", finalizers(Value::Null)).await?;
     until("the port is open", || async { peers_of(&fixture, 9092).await.is_none().then_some(()) }).await;
     Ok(())
 }

@@ -310,7 +310,10 @@ async fn secrets_belong_to_the_cluster_and_those_of_others_stay() -> Result<()> 
 /// Installs a minimal CRD for a third-party kind.
 pub(crate) async fn define(fixture: &Fixture, kind: &str) -> Result<()> {
     let resource = resource(kind);
-    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let object =
+        |it| json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": it});
+    let parent = object(json!({"sectionName": {"type": "string", "pattern": "^[a-z0-9.-]+$"}}));
+    let schema = object(json!({"spec": object(json!({"parentRefs": {"type": "array", "items": parent}}))}));
     let version =
         json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
     let names = json!({"kind": kind, "plural": resource.plural, "singular": kind.to_lowercase()});

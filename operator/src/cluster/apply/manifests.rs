@@ -4,7 +4,7 @@
 //! |---|---|
 //! | a route | its Service and the NetworkPolicies |
 //! | an external Service that admits other clients than before | the NetworkPolicies |
-//! | the ConfigMaps | the certificates, credentials and NetworkPolicies; and the existing Services, if the listeners change |
+//! | the ConfigMaps | the certificates, credentials, NetworkPolicies and existing routes; and the existing Services, if the listeners change |
 //! | the StatefulSets | the ConfigMaps and the ServiceAccount |
 
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ pub(crate) async fn apply_all(
     let mut ordered = Vec::from_iter(manifests);
     ordered.sort_by_key(|it| it.kind != Kind::NetworkPolicy);
     for manifest in ordered {
-        let is_route = matches!(manifest.kind, Kind::TLSRoute | Kind::HTTPRoute);
+        let is_route = is_route(manifest.kind);
         if matches!(manifest.kind, Kind::ConfigMap | Kind::StatefulSet)
             || is_route && failed_services.contains(&&manifest.name)
             || lacks_policy && (is_route || changes_access(&manifest.body, cached(manifest)))
@@ -66,7 +66,8 @@ pub(crate) async fn apply_all(
             Kind::ServiceAccount => cached(manifest).is_none(),
             Kind::NetworkPolicy => true,
             Kind::Service => change.changes_listeners && cached(manifest).is_some(),
-            _ => false,
+            // The previous route would lead its clients to pods with the new security.
+            _ => is_route && cached(manifest).is_some(),
         };
         lacks_policy |= manifest.kind == Kind::NetworkPolicy;
         failed_services.extend((manifest.kind == Kind::Service).then_some(&manifest.name));
@@ -81,7 +82,9 @@ pub(crate) async fn apply_all(
         }
     }
     for (kind, metadata) in prune::unused(cluster, observed, manifests) {
-        result.failures.extend(objects.delete(kind, &metadata).await.err());
+        let failure = objects.delete(kind, &metadata).await.err();
+        is_blocked |= failure.is_some() && is_route(kind);
+        result.failures.extend(failure);
         // A load balancer can keep forwarding until its Service is gone.
         let name = metadata.name.unwrap_or_default();
         let ports = observed.objects[&(kind, name.clone())]["spec"]["ports"].as_array();
@@ -135,6 +138,10 @@ fn changes_access(manifest: &Value, existing: Option<&Value>) -> bool {
     let access =
         |it: &Value| it["metadata"]["annotations"].get(ACCESS_ANNOTATION).filter(|_| !is_closed(it)).cloned();
     access(manifest).is_some_and(|new| existing.and_then(access) != Some(new))
+}
+
+fn is_route(kind: Kind) -> bool {
+    matches!(kind, Kind::TLSRoute | Kind::HTTPRoute)
 }
 
 fn is_closed(service: &Value) -> bool {

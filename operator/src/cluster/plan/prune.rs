@@ -29,7 +29,15 @@ pub(crate) fn unused(
     let unused = unused.filter_map(|((kind, _), object)| {
         Some((*kind, serde_json::from_value(object["metadata"].clone()).ok()?))
     });
-    unused.filter(|(_, metadata)| is_own(cluster, observed, metadata)).collect()
+    // A user can replace the policy with a saved copy, which looks like a restored one.
+    let may_be_copy = |kind, metadata: &ObjectMeta| {
+        kind == Kind::NetworkPolicy
+            && !cluster.network_policy.is_created()
+            && metadata.owner_references.is_none()
+    };
+    unused
+        .filter(|(kind, metadata)| is_own(cluster, observed, metadata) && !may_be_copy(*kind, metadata))
+        .collect()
 }
 
 /// Returns true if the cluster owns the object, or if the operator created it and a restore has removed its owner reference.

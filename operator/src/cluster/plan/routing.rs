@@ -315,7 +315,8 @@ impl Routing {
         };
         let is_served = |it: &Broker| {
             is_console && it.console_listener.is_some()
-                || !self.served_by(it).chain(&self.upcoming).all(is_protected)
+                || !self.certainly(it, is_protected)
+                || !self.upcoming.iter().all(is_protected)
         };
         // Without this policy, those of the user may have closed the port.
         match self.policy["spec"]["ingress"].as_array().into_iter().flatten().find(covers) {

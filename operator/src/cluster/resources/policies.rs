@@ -44,7 +44,7 @@ fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) ->
         let mut from = Vec::from_iter(peers.iter().map(|it| as_stored(json!(it))));
         if let Some(previous) = previous(number) {
             let is_kept =
-                |it: &&Value| from.contains(it) || peers.is_empty() && own.clone().all(|own| own != **it);
+                |it: &&Value| (peers.is_empty() || from.contains(it)) && own.clone().all(|own| own != **it);
             from = previous.iter().filter(is_kept).cloned().collect();
         }
         from.extend(own);
