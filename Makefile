@@ -461,20 +461,30 @@ ci: setup ## lint, test, e2e and demo; quick checks first
 	$(call lanes,$(PREPARED)) '$(FIRST_LANE)' '$(filter-out $(FIRST_LANE),$(TESTS))'
 	$(MAKE) kubernetes-check
 
-# One lane runs debug binaries and often waits. The simulation and the model compute with optimised builds, which have their own
-# Cargo locks, and bind no port. The model has the lowest priority. The checker starts two clusters and many clients, so it runs
-# alone. `ci` is last, because every push has passed it. It reuses the optimised simulation, which has the same checks.
-WAITING_LANE := e2e kubernetes-down test-object-storage test-upgrade test-streams test-ecosystem test-kafka \
-	test-operator-long test-slow
-.PHONY: s3-server
+.PHONY: s3-server released-programs
 s3-server:
 	@hack/weed.sh
-.PHONY: ci-full
-ci-full: s3-server setup ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
-	$(call lanes,setup) 'binaries test-programs' 'test-tools kafka-3.9 kafka-4.1'
-	E2E_FILTER=slow:: SEEDS=500 CASES=100000 $(call lanes,setup kafka binaries) '$(WAITING_LANE)' 'sim test-sim-searches' model
+# Compiled first, because a build beside the tests makes them miss their deadlines.
+released-programs:
+	@hack/released.sh 086d483
+
+# The first lane mostly waits, and the second runs JVMs. The operator's long tests and the checker start several clusters each, so
+# they run alone. `ci` is last, because every push has passed it. It reuses the optimised simulation, which has the same checks.
+WAITING_LANE := e2e kubernetes-down test-slow
+JVM_LANE := test-kafka test-upgrade test-streams test-ecosystem test-object-storage
+.PHONY: ci-processes
+ci-processes:
+	E2E_FILTER=slow:: $(call lanes,setup kafka binaries) '$(WAITING_LANE)' '$(JVM_LANE)'
+	$(call lanes,setup kafka binaries) test-operator-long
 	$(NEXTEST) --test checker -E 'test(/^mirror::/)'
 	SIM_PROFILE=release $(MAKE) ci
+
+# The simulation and the model use the processor time that the other tests leave. Their optimised builds have their own Cargo
+# locks, and they bind no port. All cases of `make model` would add an hour of processor time, so the workflows run it separately.
+.PHONY: ci-full
+ci-full: s3-server setup ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
+	$(call lanes,setup) 'binaries test-programs released-programs' 'test-tools kafka-3.9 kafka-4.1'
+	SEEDS=500 CASES=10000 $(call lanes,setup kafka binaries) +ci-processes 'sim test-sim-searches' model
 
 .PHONY: advisories
 advisories: ## known vulnerabilities of the dependencies; downloads the RustSec database from GitHub

@@ -5,7 +5,7 @@ Usage: lanes.py MAKE EXCLUSIVE LANE..., where MAKE is the command with its optio
 The EXCLUSIVE targets cannot run at the same time, so they must all be in one lane.
 
 The output of a target is printed when the target ends. After a failure no further target starts, and the output of the failed
-target is printed once more at the end.
+target is printed once more at the end. A target with the prefix + prints its output at once, because it runs lanes itself.
 
 Processor time counts the processes that make waits for, so it leaves out the pods.
 """
@@ -37,7 +37,8 @@ def run_target(make: list[str], target: str) -> Result:
     started = time.monotonic()
     # A pipe would stay open in the daemons that a target leaves running.
     with tempfile.TemporaryFile("w+", errors="replace") as output:
-        process = subprocess.Popen([*make, target], stdout=output, stderr=subprocess.STDOUT)
+        stdout = None if target.startswith("+") else output
+        process = subprocess.Popen([*make, target.removeprefix("+")], stdout=stdout, stderr=subprocess.STDOUT)
         _, status, usage = os.wait4(process.pid, 0)
         output.seek(0)
         return Result(target, status != 0, time.monotonic() - started, usage.ru_utime + usage.ru_stime, output.read())

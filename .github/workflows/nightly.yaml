@@ -21,7 +21,7 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/make
         with:
-          targets: ci-full
+          targets: ci-full model
       - uses: ./.github/actions/make
         if: ${{ !cancelled() }}
         with:

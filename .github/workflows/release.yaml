@@ -20,7 +20,7 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/make
         with:
-          targets: check-tag TAG=${{ github.ref_name }} advisories ci-full package images
+          targets: check-tag TAG=${{ github.ref_name }} advisories ci-full model package images
       - uses: actions/upload-artifact@v4
         with:
           name: milena-${{ github.ref_name }}
