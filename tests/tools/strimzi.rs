@@ -161,6 +161,9 @@ fn mirror_changes_no_access_that_depends_on_missing_acls() {
         let converted = convert(input + &ca_secrets(&TestCa::new("old").unwrap()), &["--mirror"]).unwrap();
         assert_findings(&converted, code, &["allow.everyone.if.no.acl.found: false"]);
         assert_eq!(converted.spec("KafkaCluster")["config"]["allow.everyone.if.no.acl.found"], false);
+        let switched = edited("secured", "[admin]}", &new);
+        assert_findings(&switched, 0, &["keep it false until all ACLs exist"]);
+        assert!(!switched.yaml.contains("shop-milena-mirror"), "{switched:?}");
         let user = converted.resources.iter().find(|it| it["metadata"]["name"] == "shop-milena-mirror");
         assert_eq!(user.unwrap()["spec"], json!({"authentication": {"type": "scram-sha-512"}}));
     }

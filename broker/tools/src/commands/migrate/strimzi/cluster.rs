@@ -35,6 +35,7 @@ impl<'a> Converter<'a> {
         if authorization.exists() {
             spec["authorization"] = json!({"type": "simple"});
             copy(&mut spec["authorization"], &authorization, &["superUsers"]);
+            mirror::adjust_authorization(&kafka, &name, &mut spec["authorization"]);
             if !authorization.get("type").accept("simple") {
                 authorization.block("changed to ACLs, which deny all requests until KafkaUsers allow them");
                 config.remove(ALLOW_EVERYONE);

@@ -21,8 +21,7 @@ pub(super) fn adjust_cluster(kafka: &Field<'_>, spec: &mut Value) {
     }
     if allows_everyone(kafka) {
         spec["config"][ALLOW_EVERYONE] = json!(false);
-        let message = "false while the copies lack their ACLs; set it again only when all ACLs exist";
-        kafka.get("config").get(ALLOW_EVERYONE).report(false, message);
+        kafka.get("config").get(ALLOW_EVERYONE).report(false, "false while the mirror creates topics");
     }
     kafka.report(false, "a topic keeps its own min.insync.replicas, and more replicas than the default, only with a KafkaTopic");
     if spec.get_mut("podTemplate").and_then(|it| it.as_object_mut()?.remove("labels")).is_some() {
@@ -30,6 +29,21 @@ pub(super) fn adjust_cluster(kafka: &Field<'_>, spec: &mut Value) {
             false,
             "the pods get your labels after the switch, because your Services may select them",
         );
+    }
+}
+
+/// Removes the mirror's user from the super users, and warns if copied topics would be open.
+pub(super) fn adjust_authorization(kafka: &Field<'_>, cluster: &str, authorization: &mut Value) {
+    let name = user_name(cluster);
+    let is_mirror = |it: &Value| it.as_str().is_some_and(|it| it.trim_start_matches("CN=") == name);
+    if let Some(users) = authorization.get_mut("superUsers").and_then(Value::as_array_mut)
+        && users.extract_if(.., |it| is_mirror(it)).count() > 0
+    {
+        kafka.at("authorization.superUsers").report(false, &format!("{name} is dropped"));
+    }
+    if allows_everyone(kafka) {
+        let message = "if the cluster has records, keep it false until all ACLs exist";
+        kafka.get("config").get(ALLOW_EVERYONE).report(false, message);
     }
 }
 
