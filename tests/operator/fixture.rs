@@ -109,7 +109,7 @@ impl Fixture {
     }
 
     /// Grants the permissions that the chart gives to an operator that watches all namespaces.
-    async fn grant(&self) -> Result<()> {
+    pub(crate) async fn grant(&self) -> Result<()> {
         let user = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": self.user()}]);
         let reference = |kind: &str, name: &str| json!({"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name});
         let name = self.user();

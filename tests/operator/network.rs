@@ -1,10 +1,13 @@
 //! Tests which sources the NetworkPolicy admits, and which addresses the brokers advertise.
 
 use anyhow::Result;
+use kube::Api;
+use kube::api::DynamicObject;
 use milena_client::{Admin, Options};
+use milena_tests::Process;
 use serde_json::{Value, json};
 
-use crate::api::until;
+use crate::api::{resource, until};
 use crate::cluster::with;
 use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network};
@@ -178,28 +181,82 @@ async fn peers_stay_until_the_load_balancer_has_its_source_ranges() -> Result<()
     Ok(())
 }
 
-#[tokio::test]
-async fn pods_keep_their_security_while_the_previous_route_remains() -> Result<()> {
-    let fixture = Fixture::new("bad-route").await?;
+/// Starts a cluster whose console has one peer, and a route from the Gateway `public`.
+async fn with_public_console(name: &str) -> Result<(Fixture, Process)> {
+    let fixture = Fixture::new(name).await?;
     define(&fixture, "HTTPRoute").await?;
-    let _operator = fixture.operator(None)?;
+    let operator = fixture.operator(None)?;
     let route = json!({"host": "kafka.example.org", "gateway": {"name": "public"}});
-    fixture.apply("KafkaCluster", "demo", with("console", json!({"route": route}))).await?;
+    let console = json!({"route": route, "networkPolicyPeers": [{"podSelector": {}}]});
+    fixture.apply("KafkaCluster", "demo", with("console", console)).await?;
     fixture.pretend_ready("demo-broker-0").await?;
     fixture.await_ready("KafkaCluster", "demo").await;
-    let before = fixture.await_object("StatefulSet", "demo-broker").await;
-    let private = |section| {
-        let route = json!({"gateway": {"name": "private", "sectionName": section}});
-        json!({"console": {"anonymousWrites": true, "route": route}})
+    Ok((fixture, operator))
+}
+
+/// Changes the console's route, and checks that anonymous writes wait until `remedy` has run.
+async fn check_writes_wait(
+    fixture: &Fixture,
+    route: Value,
+    reason: &str,
+    remedy: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let pods = || async { fixture.await_object("StatefulSet", "demo-broker").await.data["spec"].take() };
+    let before = pods().await;
+    fixture.change(json!({"console": {"anonymousWrites": true, "route": route}})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", reason)).await;
+    fixture.change(json!({"config": {"log.retention.hours": 1}})).await?;
+    fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", reason)).await;
+    assert_eq!(pods().await, before);
+    remedy.await?;
+    until("the pods change", || async { (pods().await != before).then_some(()) }).await;
+    Ok(())
+}
+
+fn private_route(section: &str) -> Value {
+    json!({"gateway": {"name": "private", "sectionName": section}})
+}
+
+#[tokio::test]
+async fn pods_keep_their_security_while_a_change_of_the_route_is_rejected() -> Result<()> {
+    let (fixture, _operator) = with_public_console("bad-route").await?;
+    let correct =
+        async { Ok(fixture.change(json!({"console": {"route": private_route("https")}})).await.map(drop)?) };
+    check_writes_wait(&fixture, private_route("HTTPS"), "ApplyFailed", correct).await
+}
+
+#[tokio::test]
+async fn pods_keep_their_security_while_a_deleted_route_remains() -> Result<()> {
+    let (fixture, _operator) = with_public_console("slow-route").await?;
+    let set_finalizers = async |it: Value| {
+        fixture.merge("HTTPRoute", "demo-console", json!({"metadata": {"finalizers": it}})).await?;
+        Ok(())
     };
-    fixture.change(private("HTTPS")).await?;
+    set_finalizers(json!(["example.org/slow"])).await?;
+    check_writes_wait(&fixture, Value::Null, "DeleteFailed", set_finalizers(Value::Null)).await
+}
+
+#[tokio::test]
+async fn pods_keep_their_security_while_the_route_is_forbidden() -> Result<()> {
+    let (fixture, _operator) = with_public_console("hidden-route").await?;
+    fixture.revoke(&["httproutes"]).await?;
+    let routes = Api::<DynamicObject>::namespaced_with(
+        fixture.operator_client().await?,
+        &fixture.namespace,
+        &resource("HTTPRoute"),
+    );
+    until("routes are forbidden", || async { routes.list(&Default::default()).await.err() }).await;
+    check_writes_wait(&fixture, private_route("https"), "ApplyFailed", fixture.grant()).await
+}
+
+#[tokio::test]
+async fn peers_stay_while_the_previous_route_remains() -> Result<()> {
+    let (fixture, _operator) = with_public_console("route-peers").await?;
+    fixture.change(json!({"console": {"networkPolicyPeers": null, "route": private_route("HTTPS")}})).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Degraded", "True", "ApplyFailed")).await;
-    assert_eq!(fixture.await_object("StatefulSet", "demo-broker").await.data["spec"], before.data["spec"]);
-    fixture.change(private("https")).await?;
-    until("the pods change", || async {
-        (fixture.get("StatefulSet", "demo-broker").await?.data["spec"] != before.data["spec"]).then_some(())
-    })
-    .await;
+    assert_eq!(peers_of(&fixture, 9645).await, Some(1));
+    fixture.change(json!({"console": {"route": private_route("https")}})).await?;
+    until("the port is open", || async { peers_of(&fixture, 9645).await.is_none().then_some(()) }).await;
     Ok(())
 }
 

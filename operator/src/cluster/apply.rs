@@ -28,9 +28,10 @@ use crate::names::{ClusterKey, MANAGER};
 use crate::operator::{is_alive, is_namespace_terminating};
 use crate::report::error_message;
 
+const FORBIDDEN: u16 = 403;
 const CONFLICT: u16 = 409;
 
-/// Why an object could not be applied. The variant's name is the reason in conditions, Events and metrics.
+/// Why an object could not be applied. Its [`reason`](Self::reason) appears in conditions, Events and metrics.
 #[derive(Debug, Error)]
 pub(crate) enum ApplyError {
     #[error("{kind:?} {name} already exists and is not owned by this cluster: it belongs to {owner}")]
@@ -45,6 +46,8 @@ pub(crate) enum ApplyError {
     ApplyFailed { kind: Kind, name: String, source: Box<kube::Error> },
     #[error("cannot delete {kind:?} {name}: {}", error_message(source))]
     DeleteFailed { kind: Kind, name: String, source: Box<kube::Error> },
+    #[error("{kind:?} {name} remains until its finalizers are removed")]
+    DeletePending { kind: Kind, name: String },
 }
 
 impl ApplyError {
@@ -57,6 +60,10 @@ impl ApplyError {
         matches!(self, Self::ApplyFailed { source, .. } if is_namespace_terminating(source))
     }
 
+    fn is_forbidden(&self) -> bool {
+        matches!(self, Self::ApplyFailed { source, .. } if matches!(&**source, kube::Error::Api(it) if it.code == FORBIDDEN))
+    }
+
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::ObjectConflict { .. } => "ObjectConflict",
@@ -64,7 +71,7 @@ impl ApplyError {
             Self::AuthorityUnusable { .. } => "AuthorityUnusable",
             Self::CredentialsUnusable(_) => "CredentialsUnusable",
             Self::ApplyFailed { .. } => "ApplyFailed",
-            Self::DeleteFailed { .. } => "DeleteFailed",
+            Self::DeleteFailed { .. } | Self::DeletePending { .. } => "DeleteFailed",
         }
     }
 }

@@ -347,6 +347,7 @@ impl<'a> Reconciler<'a> {
         // state.
         let (roll, requeue) =
             evict::continue_roll(operator, &cluster.key, observed, roll, !may_replace_pods).await?;
+        let requeue = if objects.has_changed_route { requeue.within(REQUEUE_DELAY) } else { requeue };
         let roll = objects.waits_for.map_or(roll, |message| Roll::Waiting { reason: "Applying", message });
         let step = scaling
             .as_ref()
@@ -470,7 +471,7 @@ impl<'a> Reconciler<'a> {
             for budget in manifests.iter().filter(|manifest| manifest.kind == Kind::PodDisruptionBudget) {
                 failures.extend(apply_one(operator, &self.cluster.key, observed, budget).await.err());
             }
-            return AppliedObjects { are_pods_pending: true, failures, waits_for: None };
+            return AppliedObjects { are_pods_pending: true, failures, ..Default::default() };
         }
         let change = PodChange { can_start, changes_listeners: routing.changes_listeners };
         manifests::apply_all(operator, &changes.running, observed, &manifests, change).await

@@ -31,6 +31,8 @@ pub(crate) struct PodChange {
 pub(crate) struct AppliedObjects {
     /// True if a StatefulSet has just changed, or could not be updated. The planned restarts and scaling steps must then wait.
     pub(crate) are_pods_pending: bool,
+    /// Routes have no watch, so the reconcile that follows a change must be requested.
+    pub(crate) has_changed_route: bool,
     pub(crate) failures: Vec<ApplyError>,
     /// Describes a Service that must be gone before the pods change.
     pub(crate) waits_for: Option<String>,
@@ -61,13 +63,17 @@ pub(crate) async fn apply_all(
         {
             continue;
         }
-        let Err(error) = apply(manifest).await else { continue };
+        let applied = apply(manifest).await;
+        result.has_changed_route |= is_route && cached(manifest).is_some() && matches!(applied, Ok(true));
+        let Err(error) = applied else { continue };
         is_blocked |= match manifest.kind {
             Kind::ServiceAccount => cached(manifest).is_none(),
             Kind::NetworkPolicy => true,
             Kind::Service => change.changes_listeners && cached(manifest).is_some(),
-            // The previous route would lead its clients to pods with the new security.
-            _ => is_route && cached(manifest).is_some(),
+            // The previous route would lead its clients to pods with the new security. Without permission, it is not observed.
+            _ => {
+                is_route && (cached(manifest).is_some() || error.is_forbidden() && !observed.pods.is_empty())
+            }
         };
         lacks_policy |= manifest.kind == Kind::NetworkPolicy;
         failed_services.extend((manifest.kind == Kind::Service).then_some(&manifest.name));
@@ -82,11 +88,15 @@ pub(crate) async fn apply_all(
         }
     }
     for (kind, metadata) in prune::unused(cluster, observed, manifests) {
-        let failure = objects.delete(kind, &metadata).await.err();
-        is_blocked |= failure.is_some() && is_route(kind);
+        let (mut failure, name) =
+            (objects.delete(kind, &metadata).await.err(), metadata.name.unwrap_or_default());
+        if is_route(kind) {
+            let remains = || ApplyError::DeletePending { kind, name: name.clone() };
+            failure = failure.or_else(|| metadata.finalizers.is_some().then(remains));
+            is_blocked |= failure.is_some();
+        }
         result.failures.extend(failure);
         // A load balancer can keep forwarding until its Service is gone.
-        let name = metadata.name.unwrap_or_default();
         let ports = observed.objects[&(kind, name.clone())]["spec"]["ports"].as_array();
         let is_declared = |port: &Value| cluster.listeners.iter().any(|it| port["targetPort"] == it.port);
         if change.changes_listeners && ports.is_some_and(|ports| ports.iter().any(is_declared)) {

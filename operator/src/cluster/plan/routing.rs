@@ -27,7 +27,7 @@ use crate::names::{CONSOLE_PORT, ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Rol
 
 /// A label that no pod has. A Service that selects it keeps its address, but has no endpoints.
 pub(crate) const CLOSED_LABEL: &str = "kafka.milena.dev/waiting-for-restart";
-/// Annotation of an external Service with the [`access_hash`] of its listener.
+/// Annotation of an external Service or a route with the [`access_hash`] of its listener.
 pub(crate) const ACCESS_ANNOTATION: &str = "kafka.milena.dev/access";
 
 /// The brokers that a Service is for.
@@ -106,6 +106,34 @@ pub(crate) fn access_hash(listener: &Listener) -> String {
     hash_of(&json!([listener.port, listener.kind, listener.service, listener.gateway]).to_string())
 }
 
+/// Returns the [`access_hash`] of the console.
+pub(crate) fn console_access_hash(console: &Console) -> String {
+    hash_of(&json!(console.route).to_string())
+}
+
+/// Returns the ports that the cluster's open Services and its routes lead to, although the spec no longer has their [`access_hash`].
+fn outdated_ports(cluster: &ValidatedCluster, observed: &ObservedCluster) -> BTreeSet<i64> {
+    let access =
+        cluster.listeners.iter().map(access_hash).chain(cluster.console.iter().map(console_access_hash));
+    let access = BTreeSet::from_iter(access);
+    let outdated_port = |((kind, _), object): (&(Kind, String), &Value)| {
+        let port = match kind {
+            Kind::Service if is_open(object) => object["spec"]["ports"][0]["targetPort"].as_i64()?,
+            Kind::TLSRoute => object["spec"]["rules"][0]["backendRefs"][0]["port"].as_i64()?,
+            Kind::HTTPRoute => CONSOLE_PORT.into(),
+            _ => return None,
+        };
+        let metadata: ObjectMeta = serde_json::from_value(object["metadata"].clone()).ok()?;
+        let is_declared = access.contains(metadata.annotations.as_ref()?.get(ACCESS_ANNOTATION)?);
+        (!is_declared && is_own(cluster, observed, &metadata)).then_some(port)
+    };
+    observed.objects.iter().filter_map(outdated_port).collect()
+}
+
+fn is_open(service: &Value) -> bool {
+    service["spec"]["selector"][CLOSED_LABEL].is_null()
+}
+
 /// Returns true if the clients that may reach `listener` already reach the existing Service.
 fn has_access_of(service: &Value, listener: &Listener) -> bool {
     if let Some(hash) = service["metadata"]["annotations"][ACCESS_ANNOTATION].as_str() {
@@ -133,7 +161,6 @@ pub(crate) struct Routing {
     brokers: BTreeMap<i32, Broker>,
     /// The existing Services that select pods.
     open_services: BTreeMap<String, Value>,
-    /// The target ports of the cluster's open Services whose [`access_hash`] no declared listener has.
     outdated_ports: BTreeSet<i64>,
     /// The existing NetworkPolicy of the brokers.
     policy: Value,
@@ -154,16 +181,8 @@ impl Routing {
         let brokers: BTreeMap<_, _> = ids.filter_map(broker).collect();
         let properties = server_properties(cluster, Role::Broker);
         served.update(&properties, &brokers.values().flat_map(|broker| &broker.configs).collect(), observed);
-        let open_services = observed.objects.iter().filter(|((kind, _), service)| {
-            *kind == Kind::Service && service["spec"]["selector"][CLOSED_LABEL].is_null()
-        });
-        let access = BTreeSet::from_iter(cluster.listeners.iter().map(access_hash));
-        let outdated_port = |service: &Value| {
-            let metadata: ObjectMeta = serde_json::from_value(service["metadata"].clone()).ok()?;
-            let is_outdated = !access.contains(metadata.annotations.as_ref()?.get(ACCESS_ANNOTATION)?)
-                && is_own(cluster, observed, &metadata);
-            service["spec"]["ports"][0]["targetPort"].as_i64().filter(|_| is_outdated)
-        };
+        let open_services =
+            observed.objects.iter().filter(|((kind, _), it)| *kind == Kind::Service && is_open(it));
         Self {
             changes_listeners: served.is_changed_by(cluster),
             // During a migration to TLS between the nodes, only the last configuration enforces ACLs.
@@ -174,7 +193,7 @@ impl Routing {
                 .get(&(Kind::NetworkPolicy, cluster.key.brokers()))
                 .cloned()
                 .unwrap_or_default(),
-            outdated_ports: open_services.clone().filter_map(|(_, it)| outdated_port(it)).collect(),
+            outdated_ports: outdated_ports(cluster, observed),
             console: cluster.console.clone(),
             served,
             brokers,
@@ -289,7 +308,7 @@ impl Routing {
         (old.security == new.security && self.declared.security_at(old.port).is_none()).then_some(old.port)
     }
 
-    /// Returns the only sources that a port may admit until its brokers and external Services have the declared security.
+    /// Returns the only sources that a port may admit until its brokers, external Services and routes have the declared security.
     /// A port that is open to all stays open.
     pub(crate) fn previous_peers(&self, port: i32) -> Option<&[Value]> {
         let is_console = port == CONSOLE_PORT;
@@ -303,8 +322,8 @@ impl Routing {
         let may_differ = |(id, it): (&i32, &Broker)| {
             !self.certainly(it, is_protected) || is_console && self.console_selector(*id).is_some()
         };
-        let has_outdated_service = self.outdated_ports.contains(&port.into());
-        if !has_outdated_service
+        let has_outdated_access = self.outdated_ports.contains(&port.into());
+        if !has_outdated_access
             && self.upcoming.iter().all(is_protected)
             && !self.brokers.iter().any(may_differ)
         {
@@ -315,13 +334,13 @@ impl Routing {
         };
         let is_served = |it: &Broker| {
             is_console && it.console_listener.is_some()
-                || !self.certainly(it, is_protected)
-                || !self.upcoming.iter().all(is_protected)
+                || !self.served_by(it).chain(&self.upcoming).all(is_protected)
+                || self.served_by(it).next().is_none() && self.declared.endpoint_at(port).is_some()
         };
         // Without this policy, those of the user may have closed the port.
         match self.policy["spec"]["ingress"].as_array().into_iter().flatten().find(covers) {
             Some(rule) => rule["from"].as_array().map(Vec::as_slice),
-            None => (has_outdated_service || self.brokers.values().any(is_served)).then_some(&[]),
+            None => (has_outdated_access || self.brokers.values().any(is_served)).then_some(&[]),
         }
     }
 

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::services::pod_selector;
 use super::{BuildContext, Kind};
+use crate::cluster::plan::routing::{ACCESS_ANNOTATION, console_access_hash};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{CONSOLE_PORT, Role};
 
@@ -43,10 +44,9 @@ pub(super) fn objects(cluster: &ValidatedCluster, context: BuildContext<'_>) -> 
     }});
     let route = console.route.as_ref().map(|route| {
         let rules = json!([{"backendRefs": [{"name": cluster.key.console(), "port": SERVICE_PORT}]}]);
-        (
-            Kind::HTTPRoute,
-            json!({"spec": {"parentRefs": [route.gateway], "hostnames": [route.host], "rules": rules}}),
-        )
+        let spec = json!({"parentRefs": [route.gateway], "hostnames": [route.host], "rules": rules});
+        let annotations = json!({ACCESS_ANNOTATION: console_access_hash(console)});
+        (Kind::HTTPRoute, json!({"metadata": {"annotations": annotations}, "spec": spec}))
     });
     [(Kind::Service, service)].into_iter().chain(route).collect()
 }

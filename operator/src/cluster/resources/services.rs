@@ -123,7 +123,7 @@ fn route(service: &str, backend: Backend, listener: &Listener, gateway: &Gateway
     let mut parent = json!({"name": gateway.name});
     set(&mut parent, "namespace", json!(gateway.namespace));
     set(&mut parent, "sectionName", json!(gateway.section_name));
-    json!({"spec": {
+    json!({"metadata": {"annotations": {ACCESS_ANNOTATION: access_hash(listener)}}, "spec": {
         "parentRefs": [parent],
         "hostnames": [backend.host(listener)],
         "rules": [{"backendRefs": [{"name": service, "port": listener.port}]}],
