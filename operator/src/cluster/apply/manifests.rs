@@ -7,6 +7,7 @@
 //! | the ConfigMaps | the certificates, credentials, NetworkPolicies and existing routes; and the existing Services, if the listeners change |
 //! | the StatefulSets | the ConfigMaps and the ServiceAccount |
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::{ApplyError, Objects, apply};
@@ -66,15 +67,7 @@ pub(crate) async fn apply_all(
         let applied = apply(manifest).await;
         result.has_changed_route |= is_route && cached(manifest).is_some() && matches!(applied, Ok(true));
         let Err(error) = applied else { continue };
-        is_blocked |= match manifest.kind {
-            Kind::ServiceAccount => cached(manifest).is_none(),
-            Kind::NetworkPolicy => true,
-            Kind::Service => change.changes_listeners && cached(manifest).is_some(),
-            // The previous route would lead its clients to pods with the new security. Without permission, it is not observed.
-            _ => {
-                is_route && (cached(manifest).is_some() || error.is_forbidden() && !observed.pods.is_empty())
-            }
-        };
+        is_blocked |= holds_back_pods(manifest, &error, observed, change);
         lacks_policy |= manifest.kind == Kind::NetworkPolicy;
         failed_services.extend((manifest.kind == Kind::Service).then_some(&manifest.name));
         let is_final = error.is_namespace_terminating();
@@ -88,15 +81,11 @@ pub(crate) async fn apply_all(
         }
     }
     for (kind, metadata) in prune::unused(cluster, observed, manifests) {
-        let (mut failure, name) =
-            (objects.delete(kind, &metadata).await.err(), metadata.name.unwrap_or_default());
-        if is_route(kind) {
-            let remains = || ApplyError::DeletePending { kind, name: name.clone() };
-            failure = failure.or_else(|| metadata.finalizers.is_some().then(remains));
-            is_blocked |= failure.is_some();
-        }
+        let failure = delete(objects, kind, &metadata).await.err();
+        is_blocked |= failure.is_some() && is_route(kind);
         result.failures.extend(failure);
         // A load balancer can keep forwarding until its Service is gone.
+        let name = metadata.name.unwrap_or_default();
         let ports = observed.objects[&(kind, name.clone())]["spec"]["ports"].as_array();
         let is_declared = |port: &Value| cluster.listeners.iter().any(|it| port["targetPort"] == it.port);
         if change.changes_listeners && ports.is_some_and(|ports| ports.iter().any(is_declared)) {
@@ -122,6 +111,32 @@ pub(crate) async fn apply_all(
     }
     result.are_pods_pending |= is_blocked;
     result
+}
+
+/// Returns true if the pods must not change while `manifest` is rejected.
+fn holds_back_pods(
+    manifest: &Manifest,
+    error: &ApplyError,
+    observed: &ObservedCluster,
+    change: PodChange,
+) -> bool {
+    let exists = observed.objects.contains_key(&(manifest.kind, manifest.name.clone()));
+    match manifest.kind {
+        Kind::ServiceAccount => !exists,
+        Kind::NetworkPolicy => true,
+        Kind::Service => change.changes_listeners && exists,
+        // The previous route would lead its clients to pods with the new security. Without permission, it is not observed.
+        kind => is_route(kind) && (exists || error.is_forbidden() && !observed.pods.is_empty()),
+    }
+}
+
+/// Deletes an object. Routes have no watch, so one that remains is an error, which causes a retry.
+async fn delete(objects: Objects<'_>, kind: Kind, metadata: &ObjectMeta) -> Result<(), ApplyError> {
+    objects.delete(kind, metadata).await?;
+    if is_route(kind) && metadata.finalizers.is_some() {
+        return Err(ApplyError::DeletePending { kind, name: metadata.name.clone().unwrap_or_default() });
+    }
+    Ok(())
 }
 
 /// Records the applied spec while the rest of the ConfigMap must wait. The Services already follow that spec, and must not return
