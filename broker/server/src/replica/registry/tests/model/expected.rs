@@ -31,6 +31,8 @@ pub(super) struct Record {
     pub(super) value: Option<u32>,
     /// True if a cleaning was allowed to remove the record.
     pub(super) may_be_gone: bool,
+    /// True if damage has truncated a record that may have replaced this one. The replica reports that loss, and fetches it again.
+    pub(super) has_lost_replacement: bool,
 }
 
 /// The outcome of the transaction of a batch. A batch outside of transactions is committed.
@@ -127,7 +129,7 @@ impl Expected {
                 let bytes = value.map(u32::to_be_bytes);
                 let (key_bytes, value_bytes) = (Some(&[key][..]), bytes.as_ref().map(|it| &it[..]));
                 builder.push(NewRecord { timestamp, key: key_bytes, value: value_bytes, headers: &[] });
-                records.push(Record { key, value, may_be_gone: false });
+                records.push(Record { key, value, may_be_gone: false, has_lost_replacement: false });
             }
         }
         let batch = Batch { kind: new.kind, base, epoch, bytes: builder.build(), records };
@@ -149,8 +151,12 @@ impl Expected {
         assert!(allowed.contains(&end), "the log ends at {end}, not in {allowed:?}");
         // A cleaning may have removed a producer's earlier batches, because its last batch was still there.
         self.has_rebuilt_producers |= end < self.end() && self.cleaned_end > 0;
-        let mut lost = self.batches.iter().filter(|batch| (end..self.cleaned_end).contains(&batch.base));
-        self.has_lost_cleaned_marker |= lost.any(|batch| matches!(batch.kind, Kind::Marker { .. }));
+        let lost = self.batches.iter().filter(|batch| (end..self.cleaned_end).contains(&batch.base));
+        self.has_lost_cleaned_marker |= lost.clone().any(|batch| matches!(batch.kind, Kind::Marker { .. }));
+        let lost_keys = Vec::from_iter(lost.flat_map(|batch| &batch.records).map(|record| record.key));
+        for record in self.batches.iter_mut().flat_map(|batch| &mut batch.records) {
+            record.has_lost_replacement |= record.may_be_gone && lost_keys.contains(&record.key);
+        }
         self.batches.retain(|batch| batch.end() <= end);
         assert_eq!(self.end(), end, "the log ends after a batch");
         for offset in [&mut self.start_min, &mut self.start_max, &mut self.durable_end, &mut self.cleaned_end]

@@ -113,7 +113,9 @@ impl Consumed {
                 assert_eq!(found, None, "read_committed returns offset {offset}, which is {outcome:?}");
                 continue;
             }
-            expected_table.insert(record.key, record.value);
+            if found.is_some() || !record.has_lost_replacement {
+                expected_table.insert(record.key, record.value);
+            }
             match found {
                 Some(found) => {
                     assert_eq!(found, (record.key, record.value), "{isolation:?} at offset {offset}");

@@ -428,6 +428,23 @@ fn moved_log_that_starts_after_a_gap_is_truncated_to_its_start() {
     run(&case(Topic { has_retention_ms: false, removes_files_at_once: false, ..topic }, operations));
 }
 
+#[test]
+fn damage_truncates_the_record_that_replaced_a_compacted_one() {
+    let damage = |file, kind, position, stop| {
+        Operation::Damage(Damage { file, kind, position, stop, has_all_records: false })
+    };
+    let operations = [
+        produce(&[Kind::Plain]),
+        fetch(&[Kind::Plain; 2], 0),
+        damage(7, FileDamage::Deleted, 0, None),
+        KILL,
+        Read,
+        damage(5, FileDamage::Flipped, 803, Some(Stop::Clean)),
+    ];
+    let topic = Topic { compact: true, delete: false, has_retention_ms: false, ..DELETED };
+    run(&case(Topic { removes_files_at_once: false, ..topic }, operations));
+}
+
 mod slow {
     use super::*;
 
