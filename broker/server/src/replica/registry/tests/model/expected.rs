@@ -31,7 +31,7 @@ pub(super) struct Record {
     pub(super) value: Option<u32>,
     /// True if a cleaning was allowed to remove the record.
     pub(super) may_be_gone: bool,
-    /// True if damage has truncated a record that may have replaced this one. The replica reports that loss, and fetches it again.
+    /// True if a cleaning has removed the record, and damage has then truncated a later record with its key.
     pub(super) has_lost_replacement: bool,
 }
 
@@ -151,17 +151,28 @@ impl Expected {
         assert!(allowed.contains(&end), "the log ends at {end}, not in {allowed:?}");
         // A cleaning may have removed a producer's earlier batches, because its last batch was still there.
         self.has_rebuilt_producers |= end < self.end() && self.cleaned_end > 0;
-        let lost = self.batches.iter().filter(|batch| (end..self.cleaned_end).contains(&batch.base));
-        self.has_lost_cleaned_marker |= lost.clone().any(|batch| matches!(batch.kind, Kind::Marker { .. }));
-        let lost_keys = Vec::from_iter(lost.flat_map(|batch| &batch.records).map(|record| record.key));
-        for record in self.batches.iter_mut().flat_map(|batch| &mut batch.records) {
-            record.has_lost_replacement |= record.may_be_gone && lost_keys.contains(&record.key);
-        }
+        let mut lost = self.batches.iter().filter(|batch| (end..self.cleaned_end).contains(&batch.base));
+        self.has_lost_cleaned_marker |= lost.any(|batch| matches!(batch.kind, Kind::Marker { .. }));
         self.batches.retain(|batch| batch.end() <= end);
         assert_eq!(self.end(), end, "the log ends after a batch");
         for offset in [&mut self.start_min, &mut self.start_max, &mut self.durable_end, &mut self.cleaned_end]
         {
             *offset = end.min(*offset);
+        }
+    }
+
+    /// Returns the keys from `offset` on whose records a cleaning may have taken as replacements.
+    pub(super) fn cleaned_keys_from(&self, offset: i64) -> Vec<u8> {
+        let batches = self.batches.iter().filter(|batch| (offset..self.cleaned_end).contains(&batch.base));
+        batches.flat_map(|batch| &batch.records).map(|record| record.key).collect()
+    }
+
+    /// Marks the records with these keys that the log no longer has.
+    pub(super) fn lose_replacements(&mut self, keys: &[u8], is_in_log: impl Fn(i64) -> bool) {
+        for batch in &mut self.batches {
+            for (offset, record) in (batch.base..).zip(&mut batch.records) {
+                record.has_lost_replacement |= keys.contains(&record.key) && !is_in_log(offset);
+            }
         }
     }
 

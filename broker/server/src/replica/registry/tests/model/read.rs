@@ -104,6 +104,10 @@ pub(super) fn consume_restored(batches: &[RecordBatch], offsets: Range<i64>) -> 
 }
 
 impl Consumed {
+    pub(super) fn contains(&self, offset: i64) -> bool {
+        self.records.contains_key(&offset)
+    }
+
     pub(super) fn compare(&self, expected: &Expected, high_watermark: i64) {
         let (mut unexplained, isolation) = (self.records.clone(), self.isolation);
         let (mut table, mut expected_table) = (BTreeMap::new(), BTreeMap::new());

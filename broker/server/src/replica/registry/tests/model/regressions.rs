@@ -442,7 +442,10 @@ fn damage_truncates_the_record_that_replaced_a_compacted_one() {
         damage(5, FileDamage::Flipped, 803, Some(Stop::Clean)),
     ];
     let topic = Topic { compact: true, delete: false, has_retention_ms: false, ..DELETED };
-    run(&case(Topic { removes_files_at_once: false, ..topic }, operations));
+    let case = case(Topic { removes_files_at_once: false, ..topic }, operations);
+    let run = Run::new(case.topic);
+    run.all(&case.steps);
+    assert!(run.has_lost_replacement(), "the damage no longer hits the intended files");
 }
 
 mod slow {

@@ -123,6 +123,10 @@ impl Run {
         assert!(partitions.dirs().iter().all(|dir| !dir.has_stale_copy.load(Ordering::Relaxed)));
     }
 
+    pub(super) fn has_lost_replacement(&self) -> bool {
+        self.expected.borrow().batches.iter().flat_map(|it| &it.records).any(|it| it.has_lost_replacement)
+    }
+
     fn partition(&self) -> Arc<Partition> {
         self.node.borrow().partition().expect("the replica is open")
     }
@@ -378,6 +382,8 @@ impl Run {
         if start == end {
             expected.fill_gap_before(start);
         }
+        // The cleaner syncs the log first, so only damage can truncate a replacement. A power loss cannot.
+        let lost_keys = if self.may_report_loss.get() { expected.cleaned_keys_from(end) } else { Vec::new() };
         expected.end_at(end, self.end_min.take().unwrap_or(expected_end)..=expected_end);
         self.has_failed.set(false);
         let (tier, is_tiered) = (TierState::of(&partition), self.topic.local_retention_bytes.is_some());
@@ -410,8 +416,9 @@ impl Run {
         let stable_ends = [0, tracked_from].map(|from| expected.stable_end(from, high_watermark).max(start));
         let stable_ends = stable_ends[0]..=stable_ends[1].max(expected.cleaned_end.min(high_watermark));
         assert!(stable_ends.contains(&stable_end), "last stable offset {stable_end}, not in {stable_ends:?}");
-        consume(&partition, Isolation::Committed).unwrap().compare(&expected, high_watermark);
         let consumed = consume(&partition, Isolation::LogEnd).unwrap();
+        expected.lose_replacements(&lost_keys, |offset| consumed.contains(offset));
+        consume(&partition, Isolation::Committed).unwrap().compare(&expected, high_watermark);
         consumed.compare(&expected, high_watermark);
         consumed.compare_search_by_time(&partition);
         let epochs_from = if tier.is_confirmed { start } else { local_start };
