@@ -150,7 +150,7 @@ def main(count: int) -> None:
         kind = {"apiVersion": "kafka.milena.dev/v1alpha1", "kind": "KafkaTopic", "metadata": {"name": family}}
         kubectl("apply", "--filename=-", text=json.dumps(kind | {"spec": topic}))
         kubectl("wait", "--for=condition=Ready", f"kafkatopic/{family}", "--timeout=60s")
-    programs, classes = ROOT / "bench/failover", f"{CACHE}/kafka/libs/*"
+    programs, classes = ROOT / "bench/clients", f"{CACHE}/kafka/libs/*"
     clients = [
         Client("java", ["java", "-Xmx512m", "-Dlog4j2.level=ERROR", "-cp", classes, str(programs / "Produce.java")]),
         Client("librdkafka", [str(CACHE / "clients/venv/bin/python"), str(programs / "produce.py")]),

@@ -21,10 +21,11 @@ use anyhow::{Context, bail, ensure};
 use milena_tests::Network;
 
 use self::case::{CASES, Fault, Victim};
-use self::clients::{Client, FAMILIES, PARTITIONS};
+use self::clients::{Client, PARTITIONS};
 use self::history::Impact;
 use self::table::Table;
 use crate::cluster::{Cluster, NODES, Setup, wait_for};
+use crate::load::client::FAMILIES;
 use crate::server::Peer;
 
 /// How long a paused or disconnected process stays unreachable.

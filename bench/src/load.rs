@@ -1,5 +1,6 @@
 //! The load generator: pre-encoded requests over many connections, closed loop for rates, open loop for latency.
 
+pub(crate) mod client;
 mod duplex;
 pub(crate) mod fetch;
 pub(crate) mod open_loop;

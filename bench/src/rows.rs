@@ -2,6 +2,7 @@
 
 mod bucket;
 mod calls;
+mod clients;
 mod cluster;
 mod cold;
 mod console;
@@ -59,6 +60,9 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("perf-consume-100k", consume::perf_hundred_kilobytes),
     ("end-to-end", latency::end_to_end),
     ("latency", latency::open_loop),
+    ("clients-produce", clients::produce),
+    ("clients-consume", clients::consume),
+    ("clients-latency", clients::latency),
     ("transactions", transactions::producers),
     ("commit-latency", transactions::commit_latency),
     ("copies", transactions::copies),
@@ -67,11 +71,13 @@ pub(crate) const ROWS: &[(&str, Row)] = &[
     ("sharing", groups::sharing),
     ("members", members::members),
     ("tls", security::tls),
+    ("clients-tls", clients::tls),
     ("logins", security::authentication),
     ("rules", security::acls),
     ("console", console::console),
     ("loaded", process::loaded_memory),
     ("three-brokers", cluster::three_brokers),
+    ("clients-three-brokers", clients::three_brokers),
 ];
 
 /// Rows that run only when they are named, after [`ROWS`]. They start their own brokers. Those with loop devices require root.

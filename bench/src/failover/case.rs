@@ -41,7 +41,7 @@ pub(super) struct Case {
     pub(super) name: &'static str,
     pub(super) fault: Fault,
     pub(super) victim: Victim,
-    /// The longest gap of each client, in ms, in the order of [`super::clients::FAMILIES`].
+    /// The longest gap of each client, in ms, in the order of [`crate::load::client::FAMILIES`].
     pub(super) goals: [Goal; 2],
 }
 

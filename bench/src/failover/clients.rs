@@ -2,20 +2,16 @@
 //! record.
 
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use anyhow::{Context, ensure};
-use milena_tests::paths;
 
 use super::history::History;
 use crate::cluster::{Cluster, wait_for};
-use crate::server::kafka_classes;
+use crate::load::client::command;
 
-/// The client families. Each writes to the topic with its name.
-pub(super) const FAMILIES: [&str; 2] = ["java", "librdkafka"];
 /// Partitions of each topic.
 pub(super) const PARTITIONS: usize = 12;
 /// Records per second for each client.
@@ -35,15 +31,7 @@ pub(super) struct Client {
 impl Client {
     /// Starts a program that writes into the topic of its family.
     pub(super) fn start(family: &'static str, cluster: &Cluster) -> anyhow::Result<Self> {
-        let programs = paths::repository().join("bench/failover");
-        let mut command = match family {
-            "java" => java(programs.join("Produce.java")),
-            _ => {
-                let mut python = Command::new(paths::cache().join("clients/venv/bin/python"));
-                python.arg(programs.join("produce.py"));
-                python
-            }
-        };
+        let mut command = command(family, ["clients/Produce.java", "clients/produce.py"]);
         command.args([&cluster.bootstrap(), family, &PARTITIONS.to_string(), &RATE.to_string()]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = child.stdout.take().context("the output is piped")?;
@@ -82,13 +70,6 @@ impl Drop for Client {
         self.child.kill().ok();
         self.child.wait().ok();
     }
-}
-
-/// Returns a command that compiles and runs a single-file Java program.
-fn java(program: PathBuf) -> Command {
-    let mut command = Command::new("java");
-    command.arg("-Xmx512m").args(kafka_classes()).arg(program);
-    command
 }
 
 fn collect(output: ChildStdout, history: &Mutex<History>) {

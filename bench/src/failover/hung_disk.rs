@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use milena_tests::within;
 
-use super::clients::{Client, FAMILIES, PARTITIONS};
+use super::clients::{Client, PARTITIONS};
 use super::{REST, now_us, readback};
 use crate::cluster::{Cluster, NODES, Setup};
+use crate::load::client::FAMILIES;
 use crate::report::{ABSENT, Goal, Measure};
 use crate::server::Peer;
 use crate::volume::Volume;

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 
 use super::CaseRun;
 use super::case::CASES;
-use super::clients::FAMILIES;
 use super::history::Impact;
+use crate::load::client::FAMILIES;
 use crate::report::{Goal, Line, Round};
 use crate::server::Peer;
 use crate::stats::Spread;

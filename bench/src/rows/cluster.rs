@@ -93,7 +93,7 @@ fn measure(cluster: &Cluster, data: &Path) -> anyhow::Result<[f64; 12]> {
 }
 
 /// Creates a topic with evenly spread leaders and returns the broker addresses. Broker `n % NODES` leads partition `n`.
-fn replicated<'a>(cluster: &'a Cluster, topic: &str) -> anyhow::Result<Vec<&'a str>> {
+pub(super) fn replicated<'a>(cluster: &'a Cluster, topic: &str) -> anyhow::Result<Vec<&'a str>> {
     cluster.create_topic(topic, PARTITIONS)?;
     cluster.lead(topic, |partition| partition % NODES + 1)?;
     Ok(cluster.addresses())

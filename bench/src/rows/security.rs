@@ -134,8 +134,8 @@ impl Keys {
         Ok(target)
     }
 
-    /// Runs `work` against a new broker of each peer in turn.
-    fn each<T>(
+    /// Runs `work` against a new broker of each peer in turn. The broker has the topic `secured`.
+    pub(super) fn each<T>(
         &self,
         bench: &Bench,
         protocol: &str,
