@@ -6,7 +6,7 @@
 
 use std::process::Command;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use milena_tests::{Process, paths};
 
 use crate::cluster::wait_for;
@@ -64,9 +64,7 @@ impl WarmClient {
     fn await_line(&mut self, word: &str) -> anyhow::Result<String> {
         let find = |process: &Process| process.lines().into_iter().find(|line| line.starts_with(word));
         wait_for("a client program", || (self.0.ended().is_some() || find(&self.0).is_some()).then_some(()))?;
-        let line = find(&self.0);
-        ensure!(line.is_some(), "the client program exited:\n{}", self.0.lines().join("\n"));
-        Ok(line.unwrap_or_default())
+        find(&self.0).with_context(|| format!("the client program exited:\n{}", self.0.lines().join("\n")))
     }
 }
 
