@@ -1,7 +1,8 @@
 //! One client connection: reads request frames and writes the responses in request order.
 //!
 //! A single task owns the socket. It starts a request when the earlier responses have been sent, unless the API declares an
-//! [`Overlap`]. Pipelined Produce requests are appended in order, and wait for replication concurrently.
+//! [`Overlap`]. Pipelined Produce requests are appended in order, and wait for replication concurrently. Their responses
+//! share a write if they are ready together.
 //!
 //! Nothing is read while a response is being written. A client that never reads therefore holds at most [`RESPONSE_BYTES_MAX`]
 //! plus one response and one buffer. Its connection is closed after `connections.max.idle.ms`, or sooner if other requests wait
@@ -333,28 +334,36 @@ impl Connection<'_> {
     async fn respond(&mut self, completed: Completed) -> Result<(), Close> {
         let Completed { result, timing } = completed;
         self.account = self.origin.session.account(&self.broker.memory, self.origin.peer.ip());
-        let bytes = match result? {
-            Some(outgoing) => {
-                self.broker.metrics.requests.record_errors(&timing, outgoing.response.errors());
-                Some(self.write(outgoing).await.map_err(Close::new)?)
+        if let Some(mut outgoing) = result? {
+            let (requests, bytes) = (&self.broker.metrics.requests, outgoing.response.len());
+            requests.record_errors(&timing, outgoing.response.errors());
+            let mut joined = Vec::new();
+            while let Some((next, timing)) = in_flight::take_joinable(&mut self.in_flight, &outgoing).await {
+                requests.record_errors(&timing, next.response.errors());
+                joined.push((timing, next.response.len()));
+                outgoing.join(next);
             }
-            None => None,
-        };
-        self.broker.metrics.requests.finished(&timing, bytes);
+            self.write(outgoing).await.map_err(Close::new)?;
+            for (timing, bytes) in std::iter::once((timing, bytes)).chain(joined) {
+                self.broker.metrics.requests.finished(&timing, Some(bytes));
+            }
+        } else {
+            self.broker.metrics.requests.finished(&timing, None);
+        }
         match self.origin.session.rejection().filter(|_| self.requires_authentication) {
             Some(reason) => Err(Close::with_reason(reason)),
             None => Ok(()),
         }
     }
 
-    async fn write(&mut self, outgoing: Outgoing) -> Result<usize, CloseReason> {
+    async fn write(&mut self, outgoing: Outgoing) -> Result<(), CloseReason> {
         let limits = IoLimits { pause_max: self.idle.unwrap_or(Duration::MAX), bytes_per_second_min: 1 };
         // The box keeps the task of an idle connection small.
-        let bytes = Box::pin(write::response(&mut self.stream, outgoing, &self.broker.disk_io, limits))
+        Box::pin(write::response(&mut self.stream, outgoing, &self.broker.disk_io, limits))
             .await
             .map_err(close_reason)?;
         self.slot.active();
-        Ok(bytes)
+        Ok(())
     }
 }
 

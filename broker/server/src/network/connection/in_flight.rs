@@ -2,13 +2,16 @@
 
 use std::collections::VecDeque;
 
-use milena_protocol::Encoder;
+use milena_protocol::{Encoder, Segment};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::memory::{Account, Charge, Purpose};
 use crate::metrics::Timing;
 use crate::request::{Close, Overlap, ResponseFuture};
 use crate::runtime::task;
+
+/// No further response joins a write of this size.
+const JOINED_BYTES_MAX: usize = 8 * 1024;
 
 /// A request whose response has not been sent yet.
 pub(super) struct InFlight {
@@ -23,12 +26,23 @@ pub(super) struct InFlight {
 /// A finished response.
 pub(super) struct Outgoing {
     pub(super) response: Encoder,
+    /// Later responses that are sent in the same write.
+    pub(super) joined: Vec<Segment>,
     pub(super) charge: Charge,
 }
 
 impl Outgoing {
     fn new(account: &Account, response: Encoder) -> Self {
-        Self { charge: account.charge(Purpose::Responses, response.bytes_in_memory()), response }
+        Self {
+            charge: account.charge(Purpose::Responses, response.bytes_in_memory()),
+            response,
+            joined: Vec::new(),
+        }
+    }
+
+    pub(super) fn join(&mut self, next: Self) {
+        self.charge.resize(self.charge.bytes() + next.charge.bytes());
+        self.joined.extend(next.response.into_segments());
     }
 }
 
@@ -80,4 +94,23 @@ pub(super) async fn front_if_any(in_flight: &mut VecDeque<InFlight>, account: &A
     timing.mark_completed();
     in_flight.pop_front();
     Some(Completed { result: response, timing })
+}
+
+/// Takes the oldest response if it is ready, and can be sent together with `previous`. Never waits.
+///
+/// Only a Produce request whose batches are queued is polled. Any other could take a shared resource, and hold it during the write.
+pub(super) async fn take_joinable(
+    in_flight: &mut VecDeque<InFlight>,
+    previous: &Outgoing,
+) -> Option<(Outgoing, Timing)> {
+    let has_room = previous.charge.bytes() < JOINED_BYTES_MAX;
+    let first = in_flight.front_mut().filter(|it| has_room && it.overlap == Some(Overlap::Ordered))?;
+    if first.done.is_none()
+        && let std::task::Poll::Ready(result) = futures::poll!(&mut first.response)
+    {
+        first.done = Some(outgoing(result, &previous.charge.account));
+    }
+    let response = first.done.as_mut()?.as_mut().ok()?.take()?;
+    first.timing.mark_completed();
+    Some((response, in_flight.pop_front()?.timing))
 }

@@ -101,39 +101,34 @@ impl<'a> WriteTimeouts<'a> {
     }
 }
 
-/// Writes all of `response` and returns the number of bytes written.
+/// Writes all of `response`, and the responses that have joined it.
 pub(super) async fn response(
     stream: &mut Stream,
-    Outgoing { response, charge }: Outgoing,
+    Outgoing { response, joined, charge }: Outgoing,
     disks: &DiskIo,
     limits: IoLimits,
-) -> io::Result<usize> {
+) -> io::Result<()> {
     let (mut transfer, file_bytes) =
-        (charge.account.charge(Purpose::Transfers, 0), response.len() - charge.bytes());
+        (charge.account.charge(Purpose::Transfers, 0), response.len() - response.bytes_in_memory());
     if file_bytes > EXEMPT_BYTES_MAX {
         transfer.grow(file_bytes.min(TRANSFER_BYTES_MAX)).await;
     }
     let mut timeouts = WriteTimeouts::new(limits, [&charge, &transfer]);
-    let (mut written, mut copied) = (0, 0);
+    let mut copied = 0;
     let mut run = VecDeque::new();
-    for segment in response.into_segments() {
+    for segment in response.into_segments().into_iter().chain(joined) {
         match segment {
-            Segment::Bytes(bytes) => {
-                written += bytes.len();
-                run.push_back(bytes);
-            }
+            Segment::Bytes(bytes) => run.push_back(bytes),
             Segment::File(slice) if slice.len <= COPIED_SLICE_BYTES_MAX => {
                 if copied + slice.len > COPIED_BYTES_MAX {
                     write_run(stream, &mut run, &mut timeouts).await?;
                     copied = 0;
                 }
-                written += usize::try_from(slice.len).unwrap_or(usize::MAX);
                 copied += slice.len;
                 run.push_back(copy_prefix(&slice, disks).await?);
             }
             Segment::File(slice) => {
                 write_run(stream, &mut run, &mut timeouts).await?;
-                written += usize::try_from(slice.len).unwrap_or(usize::MAX);
                 write_file(stream, slice, disks, &mut timeouts).await?;
             }
         }
@@ -143,7 +138,7 @@ pub(super) async fn response(
         let flushed = |context: &mut Context<'_>| Pin::new(&mut *stream).poll_flush(context).map_ok(|()| 0);
         timeouts.step(flushed).await?;
     }
-    Ok(written)
+    Ok(())
 }
 
 async fn write_run(
