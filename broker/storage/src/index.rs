@@ -11,6 +11,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use milena_sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -96,6 +97,8 @@ pub(crate) struct Index<E> {
     pub(crate) path: IndexPath,
     file: Arc<dyn DiskFile>,
     tail: RwLock<Tail<E>>,
+    /// The number of matching entries at the last lookup in the file. A sequential reader continues near it.
+    last_count: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -129,6 +132,7 @@ impl<E: Entry> Index<E> {
             path: path.into(),
             file,
             tail: RwLock::new(Tail { written, entries: Vec::new(), must_sync: false }),
+            last_count: AtomicU32::new(0),
         })
     }
 
@@ -273,10 +277,32 @@ impl<E: Entry> Index<E> {
                 return Ok(Some(*entry));
             }
         }
-        match self.prefix_len(&matches)? {
+        if let Some(entry) = self.near_last_lookup(&matches)? {
+            return Ok(Some(entry));
+        }
+        let count = self.prefix_len(&matches)?;
+        self.last_count.store(count, Ordering::Relaxed);
+        match count {
             0 => Ok(None),
             count => self.read(count - 1, 1).map(|entries| entries.first().copied()),
         }
+    }
+
+    /// Returns the last entry of the file that satisfies `matches`, if one read near the previous result finds it.
+    fn near_last_lookup(&self, matches: &impl Fn(&E) -> bool) -> Result<Option<E>, StorageError> {
+        let (written, last_count) = (self.read_tail().written, self.last_count.load(Ordering::Relaxed));
+        if !(1..=written).contains(&last_count) {
+            return Ok(None);
+        }
+        // A read begins at the entry before the one at which the previous read has ended.
+        let first = last_count.saturating_sub(2);
+        let block = self.read(first, BLOCK_ENTRIES.min(written - first))?;
+        let count = block.partition_point(matches);
+        if count == 0 || count == block.len() && first + (count as u32) < written {
+            return Ok(None);
+        }
+        self.last_count.store(first + count as u32, Ordering::Relaxed);
+        Ok(Some(block[count - 1]))
     }
 
     /// Returns the number of entries in the file that satisfy `matches`.
@@ -306,7 +332,9 @@ impl<E: Entry> Index<E> {
         let mut bytes = vec![0; count as usize * E::SIZE];
         let position = u64::from(first) * E::SIZE as u64;
         let read = self.file.read_at(&mut bytes, position).index_context("read index", &self.path)?;
-        Ok(bytes[..read].chunks_exact(E::SIZE).filter_map(E::decode).collect())
+        let mut entries = Vec::with_capacity(count as usize);
+        entries.extend(bytes[..read].chunks_exact(E::SIZE).filter_map(E::decode));
+        Ok(entries)
     }
 
     fn read_tail(&self) -> RwLockReadGuard<'_, Tail<E>> {
@@ -339,12 +367,27 @@ mod tests {
     fn search_finds_the_last_entry_at_or_before_a_key() {
         for count in [0, 1, 100, 128, 500, 5_000] {
             let index = mk_index(&MemDisk::new(), count);
-            for target in (0..count * 10 + 20).step_by(7) {
+            let targets = (0..count * 10 + 20).step_by(7);
+            let jumps = targets.clone().take(500).map(|it| it * 367 % (count * 10 + 20));
+            for target in targets.clone().chain(targets.rev().take(500)).chain(jumps) {
                 let expected = (count > 0).then(|| (target / 10).min(count - 1) * 100);
                 let found = index.last_where(|entry| entry.relative_offset <= target).unwrap();
                 assert_eq!(found.map(|entry| entry.position), expected, "{target} of {count}");
             }
         }
+    }
+
+    #[test]
+    fn lookup_near_the_previous_one_reads_one_block() {
+        let disk = MemDisk::new();
+        let index = mk_index(&disk, 5_000);
+        let find = |position| index.last_where(|entry| entry.position <= position).unwrap().unwrap().position;
+        find(100_000);
+        let before = disk.bytes_read();
+        assert_eq!([99_900, 110_000].map(find), [99_900, 110_000]);
+        assert_eq!(disk.bytes_read() - before, 2 * u64::from(BLOCK_ENTRIES) * OffsetEntry::SIZE as u64);
+        index.truncate(|entry| entry.position <= 500).unwrap();
+        assert_eq!(find(110_000), 500);
     }
 
     #[test]

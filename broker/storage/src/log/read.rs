@@ -165,6 +165,9 @@ impl Log {
                     return Ok((span.to > span.from).then_some(span));
                 }
                 Some(Ok(_)) => {}
+                // A closed index file says nothing about the cached batches. The checked read opens it.
+                Some(Err(StorageError::Io { path, source, .. }))
+                    if source.kind() == std::io::ErrorKind::WouldBlock && *path != *later[0].path => {}
                 // The checked read finds the cause.
                 Some(Err(_)) | None => later[0].forget_recent(),
             }

@@ -130,6 +130,39 @@ fn appended_records_are_read_back_across_segments() {
     assert_eq!(log.end_offset(), Offset(199));
 }
 
+fn mk_one_segment(disk: impl Disk + 'static, appends: usize, records: i64) -> Log {
+    let config = LogConfig { index_interval_bytes: 1, ..LogConfig::default() };
+    let log = Log::open(Arc::new(disk), Path::new(LOG_DIR), config, LogOpenOptions::default()).unwrap();
+    (0..appends).for_each(|_| _ = append(&log, records, 0).unwrap());
+    log
+}
+
+#[test]
+fn producer_state_of_recent_large_batches_reads_a_part_of_them() {
+    let disk = MemDisk::new();
+    let log = mk_one_segment(disk.clone(), 8, 3_000);
+    let before = disk.bytes_read();
+    log.producers_at(log.end_offset(), None, &mut ()).unwrap();
+    assert!(disk.bytes_read() - before < log.size_bytes() / 4);
+}
+
+#[test]
+fn batches_stay_recent_after_a_closed_index_but_not_after_a_cache_miss() {
+    let disk = MemDisk::new();
+    let lazy = LazyDisk::new(Arc::new(disk.clone()), 4);
+    let log = mk_one_segment(lazy.clone(), 200, 1);
+    let others = (0..10).map(|name| lazy.open(&log.dir().join(name.to_string()), Open::Create).unwrap());
+    let _others: Vec<_> = others.collect();
+    append(&log, 1, 0).unwrap();
+    let limits = ReadLimits { end_offset: log.end_offset(), bytes_max: 100, at_least_one: true };
+    crate::disk::nonblocking(|| log.read(Offset(10), limits)).unwrap_err();
+    log.read(Offset(10), limits).unwrap();
+    assert_eq!(log.active().recent_from(), Some(0));
+    disk.set_cached(false);
+    log.read(Offset(10), limits).unwrap();
+    assert_eq!(log.active().recent_from(), None);
+}
+
 #[test]
 fn log_survives_being_opened_again() {
     let disk = MemDisk::new();

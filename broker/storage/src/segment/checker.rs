@@ -13,7 +13,7 @@ use super::{Segment, SegmentEnd, batch_size};
 use crate::error::{Context as _, StorageError};
 use crate::log::{EpochStart, epoch_at};
 
-/// Each read is twice as large as the previous one, within these limits.
+/// Each read is twice as large as the previous one, within these limits. A read that skips a large batch is small again.
 const READ_BYTES_MIN: u32 = 8 << 10;
 const READ_BYTES_MAX: u32 = 128 << 10;
 /// The size of a read that bypasses the page cache, and so has no read-ahead.
@@ -165,7 +165,9 @@ impl Checker {
         let count = count.min(left);
         if position < self.buffer_start || (position - self.buffer_start + count) as usize > self.buffer.len()
         {
-            let doubled = (self.buffer.len() as u32).saturating_mul(2).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+            let skipped = position.saturating_sub(self.buffer_start + self.buffer.len() as u32);
+            let previous = if skipped < READ_BYTES_MIN { self.buffer.len() as u32 } else { 0 };
+            let doubled = previous.saturating_mul(2).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let mut size = if self.is_uncached { UNCACHED_READ_BYTES } else { doubled }.clamp(count, left);
             // An unreadable sector can be after the needed bytes.
             while let Err(error) = self.read(position, size) {
