@@ -16,8 +16,8 @@
 //! | `Inner::changes`, the registry's lock | only at shutdown | the image or the set of hosted and offline replicas changes |
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
@@ -61,6 +61,7 @@ mod reopen;
 mod seed;
 mod shutdown;
 mod stalls;
+mod topic_ids;
 mod truncation;
 mod unavailable;
 
@@ -90,6 +91,8 @@ struct Inner {
     live: LiveProperties,
     /// True once startup has opened the logs. Only then does a shutdown close the logs and store their state for the next run.
     is_recovered: AtomicBool,
+    /// The first error from a sync of a whole file system. The kernel does not report it to a later one.
+    disk_sync_error: OnceLock<String>,
     hosted: ArcSwap<HostedPartitions>,
     metrics: StorageMetrics,
     traffic: TrafficByTopic,
@@ -142,6 +145,7 @@ impl Partitions {
             properties: config.properties.clone(),
             live,
             is_recovered: AtomicBool::new(false),
+            disk_sync_error: OnceLock::new(),
             hosted: ArcSwap::default(),
             metrics,
             traffic: TrafficByTopic::default(),

@@ -173,6 +173,11 @@ impl Log {
         Ok(())
     }
 
+    /// Records that the whole disk was synced after [`Log::write_topic_id`], so that the first append need not wait for a sync.
+    pub fn mark_topic_id_durable(&self) {
+        self.lock().is_unused = false;
+    }
+
     fn check_offsets(&self, mut end: Offset, batches: &[AssignedBatch<'_>]) -> Result<(), StorageError> {
         for assigned in batches {
             let is_valid = (end..OFFSET_MAX).contains(&assigned.base_offset)

@@ -203,7 +203,7 @@ impl Inner {
             let opened = if self.is_opening(&log.key()) {
                 Err(anyhow!("cannot create the log: a deleted log still uses its name"))
             } else {
-                self.open_partition(&log)
+                self.open_partition(&log).inspect(|partition| dir.add_new_log(partition))
             };
             logs.push((log, opened));
         }

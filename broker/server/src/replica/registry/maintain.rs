@@ -36,8 +36,9 @@ impl Partitions {
         let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
         let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
         // A failed checkpoint write is retried after the next interval.
-        let dir_tasks: [(&str, Duration, DirTask); 8] = [
+        let dir_tasks: [(&str, Duration, DirTask); 9] = [
             ("log flush", SCAN_INTERVAL, |it, dir| it.flush_and_sweep_in(dir)),
+            ("topic ids", SCAN_INTERVAL, |it, dir| it.sync_topic_ids_in(dir)),
             ("offline replicas", RESUME_INTERVAL, Self::report_failures_in),
             ("log recovery", RESUME_INTERVAL, Self::reopen_logs_in),
             ("checkpoints", recovery_points, |it, dir| _ = it.checkpoint_in(dir, File::RecoveryPoints)),

@@ -69,19 +69,27 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Syncs the whole file system of each online directory, instead of several files per log. If one sync fails, marks all
+    /// Syncs the whole file system of each online directory, instead of several files per log. If any such sync has failed, marks all
     /// directories as failed and returns only the failed syncs. The reason is that directories may share a file system, and the
     /// kernel reports a failed write only once.
     fn sync_dirs(&self) -> Vec<(&Arc<LogDir>, Result<(), StorageError>)> {
-        let sync = |dir: &LogDir| {
-            let (action, path) = ("sync the disk of", dir.path.clone());
-            self.disk.sync_all(&dir.path).map_err(|source| StorageError::Io { action, path, source })
-        };
-        let mut synced: Vec<_> = self.dirs.online().map(|dir| (dir, sync(dir))).collect();
-        let mut errors = synced.iter().filter_map(|(_, result)| result.as_ref().err());
-        if let Some(error) = errors.find(|error| !error.is_out_of_files()) {
-            self.dirs.online().for_each(|dir| dir.health.fail(&error.to_string()));
+        let mut synced: Vec<_> = self.dirs.online().map(|dir| (dir, self.sync_disk_of(dir))).collect();
+        if let Some(error) = self.disk_sync_error.get() {
+            self.dirs.online().for_each(|dir| dir.health.fail(error));
             synced.retain(|(_, result)| result.is_err());
+        }
+        synced
+    }
+
+    /// Syncs the whole file system of `dir`. After an error, `dir` is failed, and the shutdown is not clean.
+    pub(super) fn sync_disk_of(&self, dir: &LogDir) -> Result<(), StorageError> {
+        let (action, path) = ("sync the disk of", dir.path.clone());
+        let _running = dir.disk_sync.lock();
+        let synced =
+            self.disk.sync_all(&dir.path).map_err(|source| StorageError::Io { action, path, source });
+        if let Some(error) = synced.as_ref().err().filter(|error| !error.is_out_of_files()) {
+            self.disk_sync_error.get_or_init(|| error.to_string());
+            dir.health.fail(&error.to_string());
         }
         synced
     }

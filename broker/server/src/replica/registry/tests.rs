@@ -30,6 +30,7 @@ mod rounds;
 mod run_markers;
 mod space;
 mod stalls;
+mod topic_ids;
 
 const TOPIC: &str = "truck_gps";
 

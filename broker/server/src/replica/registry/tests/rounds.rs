@@ -25,6 +25,10 @@ impl Partitions {
         self.dirs().iter().for_each(|dir| self.flush_and_sweep_in(dir));
     }
 
+    pub(super) fn sync_topic_ids(&self) {
+        self.dirs().iter().for_each(|dir| self.sync_topic_ids_in(dir));
+    }
+
     pub(super) fn clean(&self) {
         self.dirs().iter().for_each(|dir| self.clean_in(dir));
     }

@@ -61,6 +61,7 @@ impl Run {
             }
             Operation::Commit => _ = self.commit(),
             Operation::Maintain => {
+                partitions.sync_topic_ids();
                 partitions.flush_and_sweep();
                 self.succeeded(partitions.write_recovery_points());
                 self.succeeded(partitions.write_start_offsets());
