@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::logging::LineLimit;
 use crate::metrics::Histogram;
-use crate::runtime::task;
+use crate::runtime::{task, turn};
 
 mod backlog;
 mod calls;
@@ -187,7 +187,7 @@ impl DirIo {
         self: &Arc<Self>,
         work: F,
     ) -> impl Future<Output = Result<T, Stalled>> + Send + use<T, F> {
-        self.submit(work, |job| self.readers.submit(job)).wait()
+        self.submit(|| turn::yielding(work), |job| self.readers.submit(job)).wait()
     }
 
     /// Queues `job` for a writer thread. It runs even after a stall.

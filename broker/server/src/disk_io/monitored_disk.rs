@@ -13,6 +13,7 @@ use milena_storage::disk::{DirEntry, Disk, DiskFile, FileTimes, Open, Space, is_
 use super::descriptors::DroppedFile;
 use super::{DirIo, DiskIo};
 use crate::metrics::Histogram;
+use crate::runtime::turn;
 
 #[derive(Debug)]
 pub(super) struct MonitoredDisk {
@@ -41,6 +42,7 @@ impl MonitoredFile {
         if is_nonblocking() && self.dir.status().is_slow {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+        turn::yield_if_due();
         self.dir.calls.track(read)
     }
 }

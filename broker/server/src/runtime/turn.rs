@@ -1,24 +1,52 @@
-//! Lets other tasks and threads run during a long loop over partitions.
+//! Lets other tasks and threads run during long work.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 /// The number of steps between two yields. A step should take a few microseconds at most.
 const STEPS_MAX: usize = 256;
 
-/// The number of items between two yields of a thread.
-const ITEMS_MAX: usize = 512;
-/// A loop no longer yields after this time. On a busy machine each yield takes long, and other threads may wait for the loop.
-const YIELDING_TIME_MAX: Duration = Duration::from_millis(100);
+/// The time for which background work runs between two yields of its thread.
+const THREAD_TURN: Duration = Duration::from_micros(100);
+
+thread_local! {
+    /// The time of the next yield, inside [`yielding`].
+    static YIELDS_AT: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Yields the CPU if `due` has passed, and returns the next such time. On a busy machine a yield takes long. The next turn is then
+/// longer too, so that the work is not starved.
+fn yield_after(due: Instant) -> Instant {
+    let before = Instant::now();
+    if before < due {
+        return due;
+    }
+    std::thread::yield_now();
+    let after = Instant::now();
+    after + THREAD_TURN.max((after - before) / 2)
+}
 
 /// For a long loop on a blocking thread. The kernel can otherwise keep a network thread waiting for milliseconds.
 pub(crate) fn with_yields<T>(items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
-    let started_at = Instant::now();
-    items.enumerate().map(move |(index, item)| {
-        if (index + 1).is_multiple_of(ITEMS_MAX) && started_at.elapsed() < YIELDING_TIME_MAX {
-            std::thread::yield_now();
-        }
-        item
+    let mut due = Instant::now() + THREAD_TURN;
+    items.inspect(move |_| match YIELDS_AT.get() {
+        // With two timers, each yield would use up the turn of the other.
+        Some(_) => yield_if_due(),
+        None => due = yield_after(due),
     })
+}
+
+/// Like [`with_yields`], for work that calls [`yield_if_due`].
+pub(crate) fn yielding<T>(work: impl FnOnce() -> T) -> T {
+    YIELDS_AT.set(Some(Instant::now() + THREAD_TURN));
+    let result = work();
+    YIELDS_AT.set(None);
+    result
+}
+
+/// Does nothing outside [`yielding`].
+pub(crate) fn yield_if_due() {
+    YIELDS_AT.set(YIELDS_AT.get().map(yield_after));
 }
 
 /// Counts the steps since the task last yielded.
