@@ -70,6 +70,12 @@ pub trait Bucket: Debug + Send + Sync {
     /// object, or if a whole object exceeds [`WHOLE_OBJECT_BYTES_MAX`].
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes>;
 
+    /// Like [`Bucket::get`], for adjacent ranges of these `sizes`. Each part has its own allocation, so it can be freed separately.
+    fn get_parts(&self, key: &str, start: u64, sizes: Vec<usize>) -> Reply<Vec<Bytes>> {
+        let body = self.get(key, Some(range_of_parts(start, &sizes)));
+        Box::pin(async move { Ok(copy_parts(body.await?, &sizes)) })
+    }
+
     /// Lists up to `count_max` objects at any depth below `prefix` whose names are greater than `after`, in any order. If there
     /// are more, the result can be any subset of them.
     fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>>;
@@ -98,6 +104,16 @@ pub fn open(settings: &BucketSettings) -> anyhow::Result<Arc<dyn Bucket>> {
     {
         Err(anyhow::anyhow!("cannot open {}: this build has no object storage", settings.url))
     }
+}
+
+/// Returns the range that [`Bucket::get_parts`] reads.
+pub fn range_of_parts(start: u64, sizes: &[usize]) -> Range<u64> {
+    start..start + sizes.iter().sum::<usize>() as u64
+}
+
+/// Divides `body` as [`Bucket::get_parts`] does.
+pub fn copy_parts(mut body: Bytes, sizes: &[usize]) -> Vec<Bytes> {
+    sizes.iter().map(|size| Bytes::copy_from_slice(&body.split_to(body.len().min(*size)))).collect()
 }
 
 /// Returns the range that [`Bucket::get`] reads from an object of `size_bytes`, or the error for an invalid range.

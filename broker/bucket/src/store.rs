@@ -18,7 +18,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    Bucket, BucketError, BucketSettings, Object, Provider, Reply, WHOLE_OBJECT_BYTES_MAX, range_to_read,
+    Bucket, BucketError, BucketSettings, Object, Provider, Reply, WHOLE_OBJECT_BYTES_MAX, copy_parts,
+    range_of_parts, range_to_read,
 };
 
 mod client;
@@ -165,6 +166,25 @@ impl Store {
         })
     }
 
+    /// Sends a GET. `read` gets the response and the size of its body.
+    fn download<T: Send + 'static, F: Future<Output = Result<T, BucketError>> + Send + 'static>(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        read: impl FnOnce(GetResult, usize) -> F + Send + 'static,
+    ) -> Reply<T> {
+        let (client, path) = (self.client.clone(), self.path(key));
+        self.transfer(&self.downloads, |kib| async move {
+            let path = path?;
+            // HTTP cannot express an empty range. `range_to_read` rejects it before the body is read.
+            let options = GetOptions::new().with_range(range.clone().filter(|range| !range.is_empty()));
+            let response = client.get_opts(&path, options).await.map_err(classify_or_not_found)?;
+            let range = range_to_read(path.as_ref(), range, response.meta.size)?;
+            kib.store((range.end - range.start) >> 10, Ordering::Relaxed);
+            read(response, (range.end - range.start) as usize).await
+        })
+    }
+
     fn run_blocking<T: Send + 'static>(
         &self,
         timeout: Duration,
@@ -202,16 +222,11 @@ impl Bucket for Store {
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Reply<Bytes> {
-        let (client, path) = (self.client.clone(), self.path(key));
-        self.transfer(&self.downloads, |kib| async move {
-            let path = path?;
-            // HTTP cannot express an empty range. `range_to_read` rejects it before the body is read.
-            let options = GetOptions::new().with_range(range.clone().filter(|range| !range.is_empty()));
-            let response = client.get_opts(&path, options).await.map_err(classify_or_not_found)?;
-            let range = range_to_read(path.as_ref(), range, response.meta.size)?;
-            kib.store((range.end - range.start) >> 10, Ordering::Relaxed);
-            read_body(response, (range.end - range.start) as usize).await
-        })
+        self.download(key, range, read_body)
+    }
+
+    fn get_parts(&self, key: &str, start: u64, sizes: Vec<usize>) -> Reply<Vec<Bytes>> {
+        self.download(key, Some(range_of_parts(start, &sizes)), |response, _| read_parts(response, sizes))
     }
 
     fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>> {
@@ -294,17 +309,33 @@ async fn read_body(response: GetResult, size_bytes: usize) -> Result<Bytes, Buck
     if matches!(response.payload, GetResultPayload::File(..)) {
         return response.bytes().await.map_err(classify);
     }
-    // The size can come from the server, so limit the first allocation.
-    let mut body = Vec::<u8>::with_capacity(size_bytes.min(WHOLE_OBJECT_BYTES_MAX as usize));
-    let mut parts = response.into_stream();
-    while body.len() <= size_bytes {
-        let Some(part) = parts.try_next().await.map_err(classify)? else { break };
-        body.extend_from_slice(&part);
+    Ok(read_parts(response, vec![size_bytes]).await?.remove(0))
+}
+
+/// Like [`read_body`], into one buffer for each of `sizes`.
+async fn read_parts(response: GetResult, sizes: Vec<usize>) -> Result<Vec<Bytes>, BucketError> {
+    if matches!(response.payload, GetResultPayload::File(..)) {
+        return Ok(copy_parts(response.bytes().await.map_err(classify)?, &sizes));
     }
-    if body.len() != size_bytes {
-        return Err(other(format!("the response has {} bytes instead of {size_bytes}", body.len())));
+    let wrong_size =
+        |how| other(format!("the response has {how} than {} bytes", sizes.iter().sum::<usize>()));
+    let mut stream = response.into_stream().try_filter(|bytes| future::ready(!bytes.is_empty()));
+    let (mut parts, mut received) = (Vec::with_capacity(sizes.len()), Bytes::new());
+    for &size in &sizes {
+        // The size can come from the server, so limit the first allocation.
+        let mut part = Vec::<u8>::with_capacity(size.min(WHOLE_OBJECT_BYTES_MAX as usize));
+        while part.len() < size {
+            if received.is_empty() {
+                received = stream.try_next().await.map_err(classify)?.ok_or_else(|| wrong_size("fewer"))?;
+            }
+            part.extend_from_slice(&received.split_to(received.len().min(size - part.len())));
+        }
+        parts.push(part.into_boxed_slice().into());
     }
-    Ok(body.into_boxed_slice().into())
+    if !received.is_empty() || stream.try_next().await.map_err(classify)?.is_some() {
+        return Err(wrong_size("more"));
+    }
+    Ok(parts)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ pub(crate) async fn check_contract(bucket: &dyn Bucket) {
     bucket.put("a/1", vec![Bytes::from("new")]).await.unwrap();
     assert_eq!(bucket.get("a/1", None).await.unwrap(), "new");
     assert_eq!(bucket.get("ab/4", Some(1..5)).await.unwrap(), "1234");
+    assert_eq!(bucket.get_parts("ab/4", 1, vec![1, 3]).await.unwrap(), ["1", "234"]);
     for range in [1..6, 5..6, 0..0] {
         let result = bucket.get("ab/4", Some(range)).await;
         assert!(matches!(result, Err(BucketError::Damaged(_))), "{result:?}");

@@ -136,7 +136,12 @@ async fn s3_names_are_relative_and_bodies_have_the_requested_length() {
     assert_eq!(mock.respond(mock.store.list_prefixes("a/"), "200 OK", listing).await.unwrap(), ["b"]);
     let head = "206 Partial Content\r\ncontent-range: bytes 1-2/5";
     assert_eq!(mock.respond(mock.store.get("a/2", Some(1..3)), head, "12").await.unwrap(), "12");
+    assert_eq!(
+        mock.respond(mock.store.get_parts("a/2", 1, vec![1, 1]), head, "12").await.unwrap(),
+        ["1", "2"]
+    );
     for body in ["1", "123"] {
+        mock.respond(mock.store.get_parts("a/2", 1, vec![1, 1]), head, body).await.unwrap_err();
         mock.respond(mock.store.get("a/2", Some(1..3)), head, body).await.unwrap_err();
     }
 }

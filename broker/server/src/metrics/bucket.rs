@@ -62,6 +62,11 @@ impl Bucket for Metered {
         self.record(BucketOperation::Get, self.bucket.get(key, range), Bytes::len)
     }
 
+    fn get_parts(&self, key: &str, start: u64, sizes: Vec<usize>) -> Reply<Vec<Bytes>> {
+        let size_bytes = sizes.iter().sum();
+        self.record(BucketOperation::Get, self.bucket.get_parts(key, start, sizes), move |_| size_bytes)
+    }
+
     fn list(&self, prefix: &str, after: Option<&str>, count_max: usize) -> Reply<Vec<Object>> {
         self.record(BucketOperation::List, self.bucket.list(prefix, after, count_max), |_| 0)
     }

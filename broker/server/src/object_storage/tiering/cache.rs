@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use milena_backup::source::check_footer;
-use milena_bucket::{Bucket, BucketError};
+use milena_bucket::{Bucket, BucketError, copy_parts, range_of_parts};
 use milena_core::fetcher::Key;
 use milena_core::remote::Chunk;
 use milena_protocol::Offset;
@@ -32,7 +32,7 @@ use table::{Content, Id, Load, Table};
 /// The first GET for a footer reads this many bytes from the end of the object.
 const TAIL_BYTES: usize = 64 << 10;
 /// Maximum size of a GET of several blocks.
-const GET_BYTES_MAX: usize = 4 << 20;
+const GET_BYTES_MAX: usize = 8 << 20;
 /// The pause before another attempt, if the throttle or a limit of the cache has prevented a request.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -220,7 +220,7 @@ impl ChunkReader {
         let loading = done.clone().cancelled_owned().boxed();
         task::spawn(async move {
             let results = match footer {
-                Some(footer) => reader.load_blocks(&footer, &parts, bytes).await,
+                Some(footer) => reader.load_blocks(&footer, &parts).await,
                 None => vec![(reader.id(None), reader.load_footer(bytes).await)],
             };
             reader.finish(results);
@@ -262,18 +262,20 @@ impl ChunkReader {
         &self,
         footer: &ChunkFooter,
         parts: &[(Id, usize)],
-        bytes: usize,
     ) -> Vec<(Id, Result<Content, BucketError>)> {
         let first = parts.first().and_then(|(id, _)| id.block).unwrap_or(0);
         let start = footer.blocks.get(first).map_or(0, |block| block.position);
-        let mut body = self.get(start..start + bytes as u64).await;
-        let mut results = Vec::new();
-        for (&(id, bytes), block) in parts.iter().zip(footer.blocks.iter().skip(first)) {
-            let content = body.as_mut().map_err(|error| error.clone()).and_then(|rest| {
-                let content = rest.split_to(bytes.min(rest.len()));
+        let sizes: Vec<usize> = parts.iter().map(|(_, bytes)| *bytes).collect();
+        let contents = match self.import {
+            Some(_) => self.get(range_of_parts(start, &sizes)).await.map(|body| copy_parts(body, &sizes)),
+            None => self.bucket.get_parts(&self.object_key, start, sizes).await,
+        };
+        let (mut contents, mut results) = (contents.map(Vec::into_iter), Vec::new());
+        for (&(id, _), block) in parts.iter().zip(footer.blocks.iter().skip(first)) {
+            let content = contents.as_mut().map_err(|error| error.clone()).and_then(|rest| {
+                let content = rest.next().unwrap_or_default();
                 block.verify(&content).map_err(damaged)?;
-                // Copy the block, because a slice would keep the whole response in memory after the other blocks are evicted.
-                Ok(Content::Block(Bytes::copy_from_slice(&content)))
+                Ok(Content::Block(content))
             });
             results.push((id, content));
         }
