@@ -77,10 +77,8 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
         config.properties.set(MEMORY_LIMIT_BYTES.name, &bytes.to_string())?;
     }
     #[cfg(feature = "default")]
-    if let Some(limit) = crate::memory::Budget::from(&config.properties).limit() {
-        crate::runtime::allocator::fit_into(limit)
-            .map_err(|error| anyhow::anyhow!("configure the allocator: {error}"))?;
-    }
+    crate::runtime::allocator::fit_into(crate::memory::Budget::from(&config.properties).limit())
+        .map_err(|error| anyhow::anyhow!("configure the allocator: {error}"))?;
     config.ignores_invalid_listener_configs = arguments.ignore_invalid_listener_configs;
     config.console = arguments.console;
     if config.has_default_console {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use milena_core::remote::{CHUNK_BYTES, Chunk, CompactedCopy};
 use milena_protocol::records::batches;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
+use milena_storage::disk::page_cache;
 use milena_storage::log::ProducersAt;
 use milena_storage::pack::{ChunkFooter, ChunkInfo};
 use milena_storage::{EpochStart, Log, ReadLimits, StorageError};
@@ -222,7 +223,7 @@ fn read_if_due(
     let slice = |from, bytes_max| log.read(from, ReadLimits { end_offset, bytes_max, at_least_one: true });
     let records = slice(base, chunk_bytes)?;
     let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
-    let bytes = records.into_bytes().map_err(failed)?;
+    let bytes = page_cache::into_bytes(records).map_err(failed)?;
     let mut end = base;
     for batch in batches(bytes.clone()) {
         let header = *batch.map_err(|error| invalid(log, base, error))?.header();

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tikv_jemalloc_ctl::{Access as _, AsName as _, Error, arenas};
+use tikv_jemalloc_ctl::{Access as _, AsName as _, Error, arenas, background_thread, max_background_threads};
 
 /// Up to this limit, memory is returned at once. That costs page faults for each large buffer.
 const SMALL_LIMIT_MAX: usize = 512 << 20;
@@ -26,7 +26,13 @@ fn share_arena() -> Result<(), Error> {
     b"thread.tcache.max\0".name().write(CACHED_BYTES_MAX)
 }
 
-pub(crate) fn fit_into(limit_bytes: usize) -> Result<(), Error> {
+pub(crate) fn fit_into(limit_bytes: Option<usize>) -> Result<(), Error> {
+    if limit_bytes.is_none_or(|bytes| bytes > SMALL_LIMIT_MAX) {
+        // Without this thread, jemalloc returns every free range of 8 MiB at once, so each upload would begin with page faults.
+        // Some C libraries do not support the thread.
+        max_background_threads::write(1).and_then(|()| background_thread::write(true)).ok();
+    }
+    let Some(limit_bytes) = limit_bytes else { return Ok(()) };
     let delay_ms = if limit_bytes <= SMALL_LIMIT_MAX { 0 } else { DELAY_MS };
     b"arenas.dirty_decay_ms\0".name().write(delay_ms)?;
     for arena in 0..arenas::narenas::read()? {

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use milena_protocol::FileSlice;
+use milena_protocol::{FileSlice, Records};
 use milena_sync::Mutex;
 use nix::sys::resource::{UsageWho, getrusage};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
@@ -98,6 +98,20 @@ pub fn copy(slice: &FileSlice) -> Option<Bytes> {
     read(&slice.file, &mut bytes, slice.position).then(|| bytes.into())
 }
 
+/// Like [`Records::into_bytes`], but does not clear the buffer first. That costs a page fault for each page of a large one. Blocks.
+///
+/// # Errors
+/// Disk errors, and `UnexpectedEof` after a truncation.
+pub fn into_bytes(records: Records) -> io::Result<Bytes> {
+    let Records::File(slice) = &records else { return records.into_bytes() };
+    let mut bytes = Vec::with_capacity(records.len());
+    match rustix::io::pread(&*slice.file, rustix::buffer::spare_capacity(&mut bytes), slice.position) {
+        Ok(count) if count == records.len() => Ok(bytes.into()),
+        Ok(_) | Err(Errno::INTR) => records.into_bytes(),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Returns whether a sample of the pages of `slice` is cached, including the first and the last page.
 pub fn is_cached(slice: &FileSlice) -> bool {
     let mut offsets = (0..slice.len).step_by(PROBE_INTERVAL_BYTES).chain(slice.len.checked_sub(1));
@@ -166,8 +180,6 @@ impl ColdRange {
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::Records;
-
     use super::*;
     use crate::disk::{Disk as _, FsDisk, Open, nonblocking};
 
@@ -194,8 +206,13 @@ mod tests {
         };
         assert!(is_cached(&whole));
         assert_eq!(copy(&whole), Some(whole.read().unwrap()));
+        assert_eq!(into_bytes(Records::File(whole.prefix(1_001))).unwrap(), [7; 1_001][..]);
 
         file.set_len(299_999).unwrap();
+        assert_eq!(
+            into_bytes(Records::File(whole.clone())).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
         assert!(!is_cached(&whole));
         assert_eq!(copy(&whole), None);
         load(&whole).unwrap();

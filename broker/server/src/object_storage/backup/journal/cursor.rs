@@ -21,6 +21,7 @@ use milena_core::partition::Replica;
 use milena_core::remote::{CHUNK_BYTES, Claim, EndedTransaction, Entry, OpenTransaction};
 use milena_protocol::records::{BatchError, ControlRecordType, RecordBatch, batches, control_record_type};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
+use milena_storage::disk::page_cache;
 use milena_storage::{ReadLimits, StorageError};
 
 use crate::object_storage::RemoteStorage;
@@ -392,7 +393,7 @@ fn copy_batches(
     let bytes = partition.read_log(|log| {
         let records = log.read(offsets.start, limits)?;
         let failed = |source| StorageError::Io { action: "read", path: log.dir().into(), source };
-        partition.dir().io.track(|| records.into_bytes()).map_err(failed)
+        partition.dir().io.track(|| page_cache::into_bytes(records)).map_err(failed)
     })?;
     // Check again: a leader never truncates, so the bytes are valid if the replica has led during the whole read.
     check_upload(partition, epoch)?;
