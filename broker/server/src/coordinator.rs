@@ -217,6 +217,10 @@ impl<K: Kind> Coordinators<K> {
 
     /// Waits until the coordinator of a locally led partition is ready to serve requests.
     async fn ready(&self, partition: PartitionIndex) -> Result<mpsc::Sender<Call<K>>, ErrorCode> {
+        let loading_for = match self.running.lock().get(&partition) {
+            Some(handle) if *handle.ready.borrow() => return Ok(handle.calls.clone()),
+            handle => handle.map_or(Duration::ZERO, |handle| handle.started.elapsed()),
+        };
         let serving = async {
             let mut changes = self.changes.subscribe();
             loop {
@@ -236,13 +240,7 @@ impl<K: Kind> Coordinators<K> {
             }
         };
         // Pipelined requests wait one after the other, so a timeout for each of them would add up.
-        let loading_for = self
-            .running
-            .lock()
-            .get(&partition)
-            .filter(|handle| !*handle.ready.borrow())
-            .map(|handle| handle.started.elapsed());
-        tokio::time::timeout(LOAD_WAIT_TIMEOUT.saturating_sub(loading_for.unwrap_or_default()), serving)
+        tokio::time::timeout(LOAD_WAIT_TIMEOUT.saturating_sub(loading_for), serving)
             .await
             .unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))
     }
