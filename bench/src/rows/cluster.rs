@@ -46,9 +46,10 @@ const SETTLE: Duration = Duration::from_secs(8);
 const IDLE: Duration = Duration::from_secs(20);
 const THIRD: Goal = Goal::AtMostTimesKafka(1.0 / 3.0);
 /// Values of each broker are the maximum over the brokers.
-const MEASURES: [Measure; 12] = [
+const MEASURES: [Measure; 13] = [
     ("first start until ready, s", Goal::AtMost(1.0)),
-    ("resident memory of each, idle, MiB", Goal::AtMost(25.0)),
+    ("resident memory of each, idle, MiB", Goal::AtMost(18.0)),
+    ("the anonymous part of it, MiB", Goal::None),
     ("produce 1 KB, acks=all: records/s", Goal::AtLeastTimesKafka(3.0)),
     ("produce 1 KB, acks=all: CPU s of all per GiB", Goal::AtMost(6.0)),
     ("produce 5k/s of 1 KB, acks=all: p50 ms", THIRD),
@@ -65,7 +66,7 @@ pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
     bench.stop_brokers();
     // Creating files is several times slower right after deleting files, so delete all cluster directories at the end.
     let mut ended = Vec::new();
-    bench.compare("three brokers", &MEASURES, [ABSENT; 12], |peer, data| {
+    bench.compare("three brokers", &MEASURES, [ABSENT; 13], |peer, data| {
         let cluster = Cluster::start(peer, data)?;
         let values = measure(&cluster, data);
         ended.push(cluster.end());
@@ -73,9 +74,10 @@ pub(super) fn three_brokers(bench: &mut Bench) -> anyhow::Result<()> {
     })
 }
 
-fn measure(cluster: &Cluster, data: &Path) -> anyhow::Result<[f64; 12]> {
+fn measure(cluster: &Cluster, data: &Path) -> anyhow::Result<[f64; 13]> {
     thread::sleep(SETTLE);
     let (started_s, idle_mib) = (cluster.started_in.as_secs_f64(), resident_mib(cluster)?);
+    let anonymous_mib = max_over_brokers(cluster, |process| usage::status_mib(process, "RssAnon:"))?;
     let (rate, cpu) = produce(cluster, data)?;
     let Latency { p50, p99, p999, .. } = OPEN_LOOP.run(&replicated(cluster, "paced")?, "paced")?;
     let loaded_mib = resident_mib(cluster)?;
@@ -89,7 +91,21 @@ fn measure(cluster: &Cluster, data: &Path) -> anyhow::Result<[f64; 12]> {
     let known_s = started.elapsed().as_secs_f64();
     thread::sleep(SETTLE);
     let (files, idle) = (max_over_brokers(cluster, usage::descriptors)?, idle_percent(cluster, IDLE)?);
-    Ok([started_s, idle_mib, rate, cpu, p50, p99, p999, loaded_mib, created_s, known_s, files, idle])
+    Ok([
+        started_s,
+        idle_mib,
+        anonymous_mib,
+        rate,
+        cpu,
+        p50,
+        p99,
+        p999,
+        loaded_mib,
+        created_s,
+        known_s,
+        files,
+        idle,
+    ])
 }
 
 /// Creates a topic with evenly spread leaders and returns the broker addresses. Broker `n % NODES` leads partition `n`.

@@ -44,11 +44,10 @@ const PRODUCER: OpenLoop = OpenLoop {
 };
 const ALONE: OpenLoop =
     OpenLoop { duration: Duration::from_secs(5), warm_up: Duration::from_secs(1), ..PRODUCER };
-const MEASURES: [Measure; 4] = [
+const MEASURES: [Measure; 3] = [
     ("MB/s of all readers (floor: the disk)", Goal::AtLeastTimesFloor(0.9)),
     ("p99 ms of the producer alone", Goal::None),
-    ("p99 ms of the producer beside the readers", Goal::None),
-    ("that p99 / the larger of 5 ms and twice the p99 alone", Goal::AtMost(1.0)),
+    ("p99 ms of the producer beside the readers", Goal::AtMost(3.0)),
 ];
 
 pub(super) fn plain(bench: &mut Bench) -> anyhow::Result<()> {
@@ -70,7 +69,7 @@ pub(super) fn tls(bench: &mut Bench) -> anyhow::Result<()> {
     })
 }
 
-fn replay(peer: Peer, volume: &Volume, server: &Server, target: Target<'_>) -> anyhow::Result<[f64; 4]> {
+fn replay(peer: Peer, volume: &Volume, server: &Server, target: Target<'_>) -> anyhow::Result<[f64; 3]> {
     server.create_topic(COLD, READERS)?;
     server.create_topic(HOT, PRODUCER.partitions)?;
     let partition_bytes = FILL.run(&[&server.address], COLD)?.bytes / READERS as u64;
@@ -89,12 +88,12 @@ fn replay(peer: Peer, volume: &Volume, server: &Server, target: Target<'_>) -> a
         let reading = scope.spawn(move || megabytes_per_second(readers, target));
         let beside = PRODUCER.run(&[target], HOT)?.p99;
         let rate = reading.join().ok().context("the readers panicked")??;
-        Ok([rate, alone, beside, beside / (2.0 * alone).max(5.0)])
+        Ok([rate, alone, beside])
     })
 }
 
 /// One process sends a cold file from start to end, while another process receives the producer's requests.
-fn floor(data: &Path) -> anyhow::Result<[f64; 4]> {
+fn floor(data: &Path) -> anyhow::Result<[f64; 3]> {
     let volume = Volume::mount(data)?;
     let (reader, writer) =
         (Server::floor("sendfile", &volume.path)?, Server::floor("produce", &volume.path)?);
@@ -107,7 +106,7 @@ fn floor(data: &Path) -> anyhow::Result<[f64; 4]> {
     thread::scope(|scope| {
         let reading = scope.spawn(move || megabytes_per_second(fetch, target));
         let beside = OpenLoop { duration, checked: false, ..PRODUCER }.run(&[&writer.address], HOT)?.p99;
-        Ok([reading.join().ok().context("the reader panicked")??, ABSENT, beside, ABSENT])
+        Ok([reading.join().ok().context("the reader panicked")??, ABSENT, beside])
     })
 }
 

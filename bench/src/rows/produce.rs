@@ -60,7 +60,7 @@ struct Native {
 pub(super) fn one_kilobyte(bench: &mut Bench) -> anyhow::Result<()> {
     let shape = Shape::new(1024, 64 << 10);
     let load = Produce { shape, requests: 4096, ..LOAD };
-    let (rate, cpu) = (Goal::AtLeastTimesKafka(3.0), Goal::AtMostTimesFloor(1.7));
+    let (rate, cpu) = (Goal::AtLeastTimesKafka(3.0), Goal::AtMostTimesFloor(1.3));
     native(bench, &Native { name: "produce 1 KB, batches of 64 KiB", load, per: Per::Gib, rate, cpu })
 }
 

@@ -47,7 +47,7 @@ const ACTIVE_MEASURES: [Measure; 5] = [
     IDLE_MEASURES[1],
     IDLE_MEASURES[2],
     IDLE_MEASURES[3],
-    ("p99 ms while the logs get their first records", Goal::None),
+    ("p99 ms while the logs get their first records", Goal::AtMost(50.0)),
 ];
 
 /// The result of one run of [`LOAD`].

@@ -21,9 +21,9 @@ const SLOW: OpenLoop = OpenLoop {
 };
 const FAST: OpenLoop = OpenLoop { requests_per_second: 5000, ..SLOW };
 const MEASURES: [Measure; 5] = [
-    ("500/s, p50 ms", Goal::None),
+    ("500/s, p50 ms", Goal::AtMostTimesFloor(1.5)),
     ("500/s, p99 ms", Goal::None),
-    ("5,000/s, p50 ms", Goal::None),
+    ("5,000/s, p50 ms", Goal::AtMostTimesFloor(1.5)),
     ("5,000/s, p99 ms", Goal::AtMostTimesFloor(2.0)),
     ("5,000/s, p99 ms against the absolute goal", Goal::AtMost(3.0)),
 ];

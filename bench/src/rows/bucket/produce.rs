@@ -16,8 +16,8 @@ use crate::rows::cluster::cpu_seconds;
 use crate::rows::{Bench, GIB, show};
 use crate::server::{Peer, touch_memory};
 
-const CPU: Measure = ("CPU s of the brokers per GiB", Goal::None);
-const LATENCY: [Measure; 3] = [("p50 ms", Goal::None), ("p99 ms", Goal::AtMostTimesFloor(1.1)), CPU];
+const CPU: Measure = ("CPU s of the brokers per GiB", Goal::AtMostTimesFloor(1.15));
+const LATENCY: [Measure; 3] = [("p50 ms", Goal::None), ("p99 ms", Goal::AtMostTimesFloor(1.5)), CPU];
 const THROUGHPUT: [Measure; 5] = [
     ("MB/s", Goal::AtLeastTimesFloor(0.9)),
     ("MB/s until backed up", Goal::None),
