@@ -31,8 +31,8 @@ use table::{Content, Id, Load, Table};
 
 /// The first GET for a footer reads this many bytes from the end of the object.
 const TAIL_BYTES: usize = 64 << 10;
-/// Maximum size of a GET of several blocks.
-const GET_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a GET of several blocks. Stores limit the rate of a connection, so the read-ahead must hold several GETs.
+const GET_BYTES_MAX: usize = 4 << 20;
 /// The pause before another attempt, if the throttle or a limit of the cache has prevented a request.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
