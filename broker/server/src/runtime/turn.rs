@@ -8,6 +8,8 @@ const STEPS_MAX: usize = 256;
 
 /// The time for which background work runs between two yields of its thread.
 const THREAD_TURN: Duration = Duration::from_micros(100);
+/// A loop outside [`yielding`] no longer yields after this time, because other threads may wait for its locks.
+const YIELDING_TIME_MAX: Duration = Duration::from_millis(100);
 
 thread_local! {
     /// The time of the next yield, inside [`yielding`].
@@ -29,10 +31,12 @@ fn yield_after(due: Instant) -> Instant {
 /// For a long loop on a blocking thread. The kernel can otherwise keep a network thread waiting for milliseconds.
 pub(crate) fn with_yields<T>(items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
     let mut due = Instant::now() + THREAD_TURN;
+    let end = due + YIELDING_TIME_MAX;
     items.inspect(move |_| match YIELDS_AT.get() {
         // With two timers, each yield would use up the turn of the other.
         Some(_) => yield_if_due(),
-        None => due = yield_after(due),
+        None if due < end => due = yield_after(due),
+        None => {}
     })
 }
 
