@@ -229,8 +229,8 @@ pub struct Log {
 #[derive(Debug)]
 struct Writer {
     config: LogConfig,
-    /// True if nothing was appended yet. The topic id must be synced before the first append.
-    is_unused: bool,
+    /// True while the log is empty and its topic id may not be durable.
+    must_sync_topic_id: bool,
     /// The indexing state of the active segment. After a clean shutdown it may be `None` until the first append reads it from the
     /// segment.
     indexer: Option<Indexer>,

@@ -13,8 +13,8 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 
 use anyhow::ensure;
 use futures::FutureExt as _;
@@ -25,7 +25,7 @@ use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
 use milena_storage::{
-    BrokerRun, CleanShutdown, Disk, FsDisk, Log, PartitionKey, StorageError, has_earlier_power_loss,
+    BrokerRun, CleanShutdown, Disk, FsDisk, PartitionKey, StorageError, has_earlier_power_loss,
     has_run_marker, machine_has_rebooted,
 };
 use milena_sync::Mutex;
@@ -100,8 +100,6 @@ pub(crate) struct LogDir {
     pub(super) created_in_last_run: BTreeSet<Key>,
     /// Held during a sync of the whole file system, until its error is recorded.
     pub(super) disk_sync: Mutex<()>,
-    /// Recently created logs, whose topic ids may not be durable.
-    pub(super) new_logs: Mutex<Vec<Weak<Log>>>,
 }
 
 impl LogDir {
@@ -132,7 +130,6 @@ impl LogDir {
             has_stale_copy: AtomicBool::new(false),
             missing: Mutex::default(),
             disk_sync: Mutex::default(),
-            new_logs: Mutex::default(),
             created: CreatedLogs::default(),
             created_in_last_run: BTreeSet::new(),
         }

@@ -166,16 +166,16 @@ impl Log {
     /// Syncs the topic id before the first change. Creating a log does not sync it, so that thousands of logs can be created
     /// without waiting for the disk.
     pub(super) fn sync_topic_id_once(&self, writer: &mut Writer) -> Result<(), StorageError> {
-        if writer.is_unused {
+        if writer.must_sync_topic_id {
             dir::sync_topic_id(&*self.disk, &self.dir)?;
-            writer.is_unused = false;
+            writer.must_sync_topic_id = false;
         }
         Ok(())
     }
 
     /// Records that the whole disk was synced after [`Log::write_topic_id`], so that the first append need not wait for a sync.
     pub fn mark_topic_id_durable(&self) {
-        self.lock().is_unused = false;
+        self.lock().must_sync_topic_id = false;
     }
 
     fn check_offsets(&self, mut end: Offset, batches: &[AssignedBatch<'_>]) -> Result<(), StorageError> {

@@ -93,7 +93,7 @@ pub(super) fn open(
         is_retired: AtomicBool::new(false),
         writer: Mutex::new(Writer {
             config,
-            is_unused: start_offset == end,
+            must_sync_topic_id: start_offset == end,
             indexer,
             transactions: None,
             opened: options.now,

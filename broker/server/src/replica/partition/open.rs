@@ -52,6 +52,11 @@ impl Partition {
         self.log().clear_lost_batches().inspect_err(|error| _ = self.dir().health.report(error))
     }
 
+    /// See [`Log::mark_topic_id_durable`]. After a move this is true too, because a move syncs the topic id of its copy. Blocks.
+    pub(crate) fn mark_topic_id_durable(&self) {
+        self.log().mark_topic_id_durable();
+    }
+
     /// Opens or creates the log, and rebuilds the producer state from the latest snapshot and the records after it.
     pub(crate) fn open(params: PartitionParams<'_>) -> Result<Self, StorageError> {
         let now = now();

@@ -203,13 +203,15 @@ impl Inner {
             let opened = if self.is_opening(&log.key()) {
                 Err(anyhow!("cannot create the log: a deleted log still uses its name"))
             } else {
-                self.open_partition(&log).inspect(|partition| dir.add_new_log(partition))
+                self.open_partition(&log)
             };
             logs.push((log, opened));
         }
         self.start_serving(dir, |_| {
             self.job(dir).with_updates(|updates| ids.iter().for_each(|id| _ = updates.created.remove(id)));
-            logs.into_iter().filter_map(|(log, opened)| self.serve_or_take_offline(&log, opened)).collect()
+            let served =
+                logs.into_iter().filter_map(|(log, opened)| self.serve_or_take_offline(&log, opened));
+            served.inspect(|partition| self.add_new_log(dir, partition)).collect()
         });
     }
 }

@@ -4,13 +4,14 @@
 //! directory rejects reads and writes until the job has ended.
 
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use milena_sync::{Condvar, Mutex};
 
 use super::apply::Updates;
 use super::{Inner, LogDir, Partitions};
+use crate::replica::partition::Partition;
 use crate::runtime::task;
 
 #[derive(Default)]
@@ -18,6 +19,8 @@ pub(super) struct DirJob {
     state: Mutex<State>,
     /// Notified when the job ends or the directory stalls.
     changed: Condvar,
+    /// Recently created logs, whose topic ids may not be durable.
+    pub(super) new_logs: Mutex<Vec<Weak<Partition>>>,
 }
 
 #[derive(Default)]

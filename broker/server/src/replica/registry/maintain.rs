@@ -1,6 +1,7 @@
 //! Background maintenance of logs: flushing finished segments, checkpoints, retention and compaction.
 //!
-//! Each directory has its own tasks, and each task uses at most one thread. A stalled directory therefore blocks only its own.
+//! Each directory has its own tasks, and each task uses at most one thread. A stalled directory therefore blocks only its own,
+//! and the optional sync of topic ids.
 
 use std::sync::Arc;
 use std::time::Duration;

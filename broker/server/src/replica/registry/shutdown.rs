@@ -81,7 +81,7 @@ impl Inner {
         synced
     }
 
-    /// Syncs the whole file system of `dir`. After an error, `dir` is failed, and the shutdown is not clean.
+    /// Syncs the whole file system of `dir`. After an error, the shutdown is not clean.
     pub(super) fn sync_disk_of(&self, dir: &LogDir) -> Result<(), StorageError> {
         let (action, path) = ("sync the disk of", dir.path.clone());
         let _running = dir.disk_sync.lock();
@@ -89,7 +89,6 @@ impl Inner {
             self.disk.sync_all(&dir.path).map_err(|source| StorageError::Io { action, path, source });
         if let Some(error) = synced.as_ref().err().filter(|error| !error.is_out_of_files()) {
             self.disk_sync_error.get_or_init(|| error.to_string());
-            dir.health.fail(&error.to_string());
         }
         synced
     }

@@ -4,30 +4,57 @@
 
 use std::sync::{Arc, Weak};
 
-use super::{LogDir, Partitions};
+use super::{Inner, LogDir, Partitions};
 use crate::replica::partition::Partition;
 use crate::runtime::turn::with_yields;
 
-/// Fewer new logs do not justify the sync, which also writes the records of all other logs.
-const NEW_LOGS_MIN: usize = if cfg!(any(test, feature = "simulation")) { 1 } else { 256 };
+/// Fewer new logs do not justify the sync, which also writes the records of all other logs. Tests have few logs.
+const NEW_LOGS_MIN: usize = match (cfg!(test), cfg!(feature = "simulation")) {
+    (true, _) => 1,
+    (false, true) => 4,
+    (false, false) => 256,
+};
+/// Maximum number of logs that wait for the next sync.
+const NEW_LOGS_MAX: usize = 100_000;
 
-impl LogDir {
-    /// Call this after the topic id was written. The list has each log once, until the next [`Partitions::sync_topic_ids_in`].
-    pub(super) fn add_new_log(&self, partition: &Partition) {
-        self.new_logs.lock().push(Arc::downgrade(&partition.log()));
+impl Inner {
+    /// Call this after the topic id was written.
+    pub(super) fn add_new_log(&self, dir: &LogDir, partition: &Arc<Partition>) {
+        let mut logs = self.job(dir).new_logs.lock();
+        if logs.len() < NEW_LOGS_MAX {
+            logs.push(Arc::downgrade(partition));
+        }
     }
 }
 
 impl Partitions {
-    /// Blocks.
+    /// Blocks, also for other directories, because they can share the file system.
     pub(super) fn sync_topic_ids_in(&self, dir: &LogDir) {
-        let logs = std::mem::take(&mut *dir.new_logs.lock());
-        if logs.len() < NEW_LOGS_MIN || !dir.is_online() {
+        let logs = std::mem::take(&mut *self.0.job(dir).new_logs.lock());
+        let has_failed = || self.0.disk_sync_error.get().is_some();
+        if logs.len() < NEW_LOGS_MIN || !dir.is_online() || has_failed() {
             return;
         }
-        // Another directory on the same file system may have received the error for these files.
-        if self.0.sync_disk_of(dir).is_ok() && self.0.disk_sync_error.get().is_none() {
-            with_yields(logs.iter()).filter_map(Weak::upgrade).for_each(|log| log.mark_topic_id_durable());
+        match self.0.sync_disk_of(dir) {
+            Ok(()) => {
+                // A concurrent sync may have received the error for these files.
+                self.0.dirs.online().for_each(|dir| drop(dir.disk_sync.lock()));
+                if !has_failed() {
+                    with_yields(logs.iter())
+                        .filter_map(Weak::upgrade)
+                        .for_each(|it| it.mark_topic_id_durable());
+                }
+            }
+            Err(error) if error.is_out_of_files() => {}
+            // The error can belong to another program's file. If it belongs to a log, the sync of that log fails its directory.
+            Err(error) => {
+                tracing::warn!(%error, "a write to the file system has failed; syncing each log separately");
+                self.scan(|partition| {
+                    if partition.log().durable_end() < partition.log_end_offset() {
+                        partition.flush().ok();
+                    }
+                });
+            }
         }
     }
 }

@@ -33,19 +33,22 @@ async fn first_record_needs_no_sync_after_the_sync_of_the_disk() {
 }
 
 #[tokio::test]
-async fn first_record_syncs_the_topic_id_if_the_sync_of_the_disk_could_not_start() {
-    let disk = MemDisk::new();
-    let partitions = with_new_log(&disk).await;
-    sync_with_error(&disk, &partitions, Errno::MFILE);
-    assert_eq!(durable_topic_id(&disk, &partitions), None);
-    crashes::append(&only_partition(&partitions), 1).unwrap();
-    assert_eq!(durable_topic_id(&disk, &partitions), Some(only_partition(&partitions).topic_id()));
+async fn first_record_syncs_the_topic_id_after_a_failed_sync_of_the_disk() {
+    for errno in [Errno::MFILE, Errno::IO] {
+        let disk = MemDisk::new();
+        let partitions = with_new_log(&disk).await;
+        sync_with_error(&disk, &partitions, errno);
+        assert_eq!(durable_topic_id(&disk, &partitions), None);
+        crashes::append(&only_partition(&partitions), 1).unwrap();
+        assert_eq!(durable_topic_id(&disk, &partitions), Some(only_partition(&partitions).topic_id()));
+    }
 }
 
 #[tokio::test]
-async fn failed_sync_of_the_disk_fails_its_directory_and_prevents_a_clean_shutdown_of_all() {
+async fn failed_write_of_a_log_fails_its_directory_and_prevents_a_clean_shutdown_of_all() {
     let disk = MemDisk::new();
     let partitions = with_new_log(&disk).await;
+    crashes::append(&only_partition(&partitions), 1).unwrap();
     sync_with_error(&disk, &partitions, Errno::IO);
     assert_eq!(Vec::from_iter(partitions.dirs().iter().map(|dir| dir.is_online())), [false, true]);
     partitions.close(1).await.ok();
