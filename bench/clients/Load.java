@@ -11,7 +11,8 @@ import org.apache.kafka.common.serialization.*;
 class Load {
     /** Records that one producer sends together. */
     static final int BURST = 10;
-    static final int VALUES = 64;
+    /** The size of the distinct values. It exceeds a batch, so that compression finds no repeated value. */
+    static final int VALUES_BYTES = 4 << 20;
     /** The default of `buffer.memory`. All producers share it. */
     static final int BUFFER_BYTES = 32 << 20;
     static final int BUFFER_BYTES_MIN = 256 << 10;
@@ -49,7 +50,7 @@ class Load {
 
     static void startProducers(int recordBytes, int count, int keyCount) {
         Random random = new Random();
-        while (values.size() < VALUES) {
+        while (values.isEmpty() || values.size() * values.get(0).length < VALUES_BYTES) {
             byte[] value = new byte[recordBytes];
             for (int index = 0; index < recordBytes; index++) value[index] = (byte) ('A' + random.nextInt(26));
             values.add(value);
@@ -73,7 +74,7 @@ class Load {
             };
             var producer = producers.get(sent / BURST % producers.size());
             for (int number = sent; number < sent + BURST; number++) {
-                producer.send(new ProducerRecord<>(topic, keys.get(number % keys.size()), values.get(number % VALUES)), callback);
+                producer.send(new ProducerRecord<>(topic, keys.get(number % keys.size()), values.get(number % values.size())), callback);
             }
         }
         producers.forEach(Producer::flush);

@@ -13,7 +13,8 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Pro
 
 # Records that one producer sends together.
 BURST = 10
-VALUES = 64
+# The size of the distinct values. It exceeds a batch, so that compression finds no repeated value.
+VALUES_BYTES = 4 << 20
 # The default of Java's `buffer.memory`. All producers share it.
 BUFFER_KIB = 32 * 1024
 BUFFER_KIB_MIN = 256
@@ -87,7 +88,8 @@ def consume(count: int) -> None:
 def prepare() -> Callable[[int], None]:
     if mode == "consume":
         return consume
-    values = ["".join(random.choices(string.ascii_uppercase, k=record_bytes)).encode() for _ in range(VALUES)]
+    value_count = VALUES_BYTES // record_bytes + 1
+    values = ["".join(random.choices(string.ascii_uppercase, k=record_bytes)).encode() for _ in range(value_count)]
     keys: list[str | None] = [f"truck-{number:05}" for number in range(key_count)] or [None]
     return partial(produce, [start_producer() for _ in range(producer_count)], zip(cycle(keys), cycle(values)))
 
