@@ -86,13 +86,15 @@ fn random_pipelines_get_the_responses_of_single_requests() {
 #[test]
 fn responses_of_many_pipelined_appends_keep_their_order() {
     let [(_first, mut pipelined), (_second, mut single)] = [start(), start()];
+    // With this name, the responses of a full pipeline exceed one write.
+    let topic = &*"t".repeat(200);
     let produce = |index: i32| {
         let acks = if index % 70 == 3 { 0 } else { -1 };
-        let request = request::produce(("t", index % 2), acks, request::batch(Timestamp(1), b"v"));
+        let request = request::produce((topic, index % 2), acks, request::batch(Timestamp(1), b"v"));
         let (frame, print) = call(9, &request);
         (frame, print.filter(|_| acks != 0))
     };
-    let calls: Vec<_> = [create("t")].into_iter().chain((0..300).map(produce)).collect();
+    let calls: Vec<_> = [create(topic)].into_iter().chain((0..200).map(produce)).collect();
     let expected: Vec<_> = calls.chunks(1).flat_map(|call| send(&mut single, call)).collect();
     assert_eq!(send(&mut pipelined, &calls), expected);
 }
