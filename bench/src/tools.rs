@@ -23,8 +23,8 @@ pub(crate) fn producer_performance(
     number_before(last, " records/sec").with_context(|| last.to_owned())
 }
 
-/// Runs ConsumerPerformance and returns its fetch rate in MB (2^20 bytes) per second.
-pub(crate) fn consumer_performance(address: &str, topic: &str, records: u64) -> anyhow::Result<f64> {
+/// Runs ConsumerPerformance and returns its MB (2^20 bytes) per second, without and with the time to join its group.
+pub(crate) fn consumer_performance(address: &str, topic: &str, records: u64) -> anyhow::Result<[f64; 2]> {
     let records = records.to_string();
     let arguments = ["--bootstrap-server", address, "--topic", topic, "--num-records", &records];
     let printed = run("ConsumerPerformance", &[&arguments[..], &["--hide-header"]].concat())?;
@@ -32,8 +32,8 @@ pub(crate) fn consumer_performance(address: &str, topic: &str, records: u64) -> 
         .lines()
         .rfind(|line| line.split(',').count() == 10)
         .context("find a line with ten columns")?;
-    let rate = last.split(',').nth(8).context("fetch.MB.sec")?;
-    Ok(rate.trim().parse()?)
+    let columns: Vec<&str> = last.split(',').map(str::trim).collect();
+    Ok([columns[8].parse()?, columns[3].parse()?])
 }
 
 /// Runs EndToEndLatency with `acks=all` and records of 100 bytes. Returns the mean and the p99.9 in milliseconds. The tool rounds

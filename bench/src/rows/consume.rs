@@ -7,7 +7,7 @@ use crate::load::produce::Produce;
 use crate::meter::Meter;
 use crate::report::{ABSENT, Goal};
 use crate::server::Server;
-use crate::tools;
+use crate::{tools, usage};
 
 const PARTITIONS: usize = 4;
 /// The size of the topic for the native reader, and how many times it reads the whole topic.
@@ -66,10 +66,16 @@ fn native(bench: &mut Bench, name: &str, shape: Shape, cpu: Goal) -> anyhow::Res
 fn perf(bench: &mut Bench, name: &str, shape: Shape, cpu: Goal) -> anyhow::Result<()> {
     let results = bench.each(PARTITIONS, |broker, topic| {
         let totals = fill(shape, TOOL_BYTES).run(&[&broker.address], topic)?;
-        let (rate, cost) =
+        let disk_bytes = || usage::field(format!("/proc/{}/io", broker.id()), "read_bytes:");
+        let before = disk_bytes()?;
+        let ([rate, with_join], cost) =
             measure(broker, || tools::consumer_performance(&broker.address, topic, totals.records))?;
-        Ok([rate, cost.cpu_seconds / (totals.bytes as f64 / GIB)])
+        let from_disk = (disk_bytes()? - before) / totals.bytes as f64;
+        Ok([rate, with_join, cost.cpu_seconds / (totals.bytes as f64 / GIB), 100.0 * from_disk])
     })?;
-    bench.record_measures(name, &[RATE, ("CPU s per GiB", cpu)], &results, [ABSENT; 2]);
+    // Some hosts evict the page cache although memory is free.
+    let measures =
+        [RATE, ("with the join, MB/s", RATE.1), ("CPU s per GiB", cpu), ("% read from disk", Goal::None)];
+    bench.record_measures(name, &measures, &results, [ABSENT; 4]);
     Ok(())
 }
