@@ -226,7 +226,14 @@ impl Partition {
         let (base_offset, leader_epoch) = match plan {
             AppendPlan::Append { base_offset, leader_epoch } => (base_offset, leader_epoch),
             AppendPlan::Duplicate(batch) => {
-                return Ok(self.duplicate(&batch, state.leader_epoch()));
+                return Ok(Appended {
+                    base_offset: batch.first_offset(),
+                    last_offset: batch.last_offset,
+                    // As in Kafka, this is the timestamp of the original batch, regardless of the topic's timestamp type.
+                    log_append_time: batch.timestamp,
+                    log_start_offset: self.log().start_offset(),
+                    leader_epoch: state.leader_epoch(),
+                });
             }
         };
         let last_offset = base_offset + i64::from(header.last_offset_delta);
@@ -277,22 +284,6 @@ impl Partition {
         });
         let appended = self.close_if_appends_keep_failing(&state, appended, now);
         (state, appended)
-    }
-
-    /// Builds the result for a duplicate batch. As in Kafka, the result has the timestamp of the original batch, regardless of
-    /// the topic's timestamp type.
-    fn duplicate(
-        &self,
-        batch: &milena_core::partition::BatchMetadata,
-        leader_epoch: LeaderEpoch,
-    ) -> Appended {
-        Appended {
-            base_offset: batch.first_offset(),
-            last_offset: batch.last_offset,
-            log_append_time: batch.timestamp,
-            log_start_offset: self.log().start_offset(),
-            leader_epoch,
-        }
     }
 }
 
