@@ -64,7 +64,8 @@ impl Partitions {
             marked.inspect_err(|error| _ = dir.health.report(error))
         };
         let marked: Vec<_> = closed.into_iter().map(mark).collect();
-        Ok(marked.into_iter().collect::<Result<(), _>>()?)
+        marked.into_iter().collect::<Result<(), _>>()?;
+        inner.disk_sync_error.get().map_or(Ok(()), |error| Err(anyhow::Error::msg(error.clone())))
     }
 }
 

@@ -51,7 +51,7 @@ async fn failed_write_of_a_log_fails_its_directory_and_prevents_a_clean_shutdown
     crashes::append(&only_partition(&partitions), 1).unwrap();
     sync_with_error(&disk, &partitions, Errno::IO);
     assert_eq!(Vec::from_iter(partitions.dirs().iter().map(|dir| dir.is_online())), [false, true]);
-    partitions.close(1).await.ok();
+    assert!(partitions.close(1).await.unwrap_err().to_string().contains("sync the disk of"));
     for path in dirs::DIR_PATHS {
         assert_eq!(CleanShutdown::read(&disk, Path::new(path)).unwrap(), None);
     }
