@@ -211,7 +211,7 @@ pub struct Log {
     opened_in: Option<LeaderEpoch>,
     scanned_bytes: u64,
     has_other_replicas: bool,
-    repair: Option<Repair>,
+    repair: Option<Box<Repair>>,
     has_lost_batches: AtomicBool,
     /// True if a segment became suspect or damaged since [`Log::take_report`].
     has_report: AtomicBool,
@@ -277,7 +277,7 @@ impl Log {
 
     /// Returns the truncation that recovery performed when the log was opened, if any.
     pub fn repair(&self) -> Option<&Repair> {
-        self.repair.as_ref()
+        self.repair.as_deref()
     }
 
     /// The first offset that was not deleted. See also [`Log::local_start_offset`].

@@ -78,6 +78,7 @@ impl Replica {
             follower.live = brokers(node);
             self.followers.push(follower);
         }
+        self.followers.shrink_to_fit();
         self.pending = self.pending.take().filter(|pending| {
             pending.proposal.leader_epoch == leadership.epoch
                 && pending.proposal.partition_epoch == leadership.partition_epoch

@@ -84,7 +84,7 @@ pub(super) fn open(
         has_other_replicas: options.has_other_replicas,
         opened_in: options.leader_epoch_max,
         scanned_bytes,
-        repair,
+        repair: repair.map(Box::new),
         has_lost_batches,
         pending_deletes: Mutex::default(),
         syncs: Mutex::default(),
