@@ -377,10 +377,23 @@ pub(crate) fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u
 /// # Errors
 /// Disk errors.
 pub fn remove_derived_files(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
-    let is_derived = |name: &str| [".index", ".timeindex", EPOCHS_FILE].iter().any(|end| name.ends_with(end));
-    let entries = disk.list(log_dir).context("list", log_dir)?;
-    let mut derived = entries.iter().filter(|entry| is_derived(&entry.name));
-    derived.try_for_each(|entry| remove_if_exists(disk, &log_dir.join(&entry.name)))
+    remove_files(disk, log_dir, |name| {
+        [".index", ".timeindex", EPOCHS_FILE].iter().any(|end| name.ends_with(end))
+    })
+}
+
+/// Frees the space of a deleted log, but keeps `partition.metadata`.
+///
+/// # Errors
+/// Disk errors.
+pub fn remove_all_but_topic_id(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
+    remove_files(disk, log_dir, |name| name != PARTITION_METADATA)
+}
+
+fn remove_files(disk: &dyn Disk, dir: &Path, matches: impl Fn(&str) -> bool) -> Result<(), StorageError> {
+    let entries = disk.list(dir).context("list", dir)?;
+    let mut files = entries.iter().filter(|entry| !entry.is_dir && matches(&entry.name));
+    files.try_for_each(|entry| remove_if_exists(disk, &dir.join(&entry.name)))
 }
 
 /// Returns true if a checkpoint file exists, but counts as missing.

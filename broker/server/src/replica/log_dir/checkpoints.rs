@@ -104,6 +104,11 @@ impl Checkpoints {
         self.versions[file as usize] != self.written[file as usize]
     }
 
+    /// Returns true if the file on disk has a line that was lowered or removed since.
+    pub(crate) fn has_lowered(&self, file: File) -> bool {
+        !self.lowered[file as usize].is_empty()
+    }
+
     /// Makes the next write replace each file, even if no line has changed.
     pub(crate) fn mark_stale(&mut self) {
         self.versions = self.versions.map(|it| it + 1);

@@ -2,6 +2,9 @@
 //!
 //! The directory of a deleted log is renamed immediately and removed after `file.delete.delay.ms`. Both steps are retried until
 //! they succeed. A retried rename checks the topic id first, because the name may belong to another log by then.
+//!
+//! A checkpoint line without a directory means that a log is lost, and the line has no topic id. If a full disk prevents the removal
+//! of a deleted topic's line, its directory therefore keeps its name and its topic id. Only the other files are removed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -113,29 +116,39 @@ impl Inner {
         debug_assert!(dir.changes.is_locked(), "the caller holds the directory's `changes` lock");
         removed.retain(|partition| partition.is_in(dir));
         removed.iter().for_each(|partition| dir.checkpoints().remove(partition.name()));
-        if !removed.is_empty() {
-            // Startup treats a missing log as lost if this file lists its name. The other files can be written later.
-            // Continue after an error: on a full disk, this write succeeds only after the deletion has freed space. Continuing is
-            // safe, because a new log with the same name is created only after the old checkpoint lines are removed from disk.
-            dir.write_checkpoints(&*self.disk, &[File::HighWatermarks]).ok();
-        }
+        let keeps_names = !removed.is_empty() && !self.release_names(dir);
         for partition in &removed {
             self.cancel_move(partition);
             dir.activity.add(partition.id());
             dir.decrement_log_count();
             let renamed = dir.path.join(partition.name().deleted_dir_name(Uuid::new_v4()));
-            match partition.retire(|path| self.disk.rename(path, &renamed)) {
-                Ok(()) => self.pending_deletes.add(renamed, partition.config().file_delete_delay_ms),
-                Err(error) => {
-                    tracing::error!(path = %renamed.display(), %error, "cannot rename deleted log; retrying");
-                    self.pending_deletes.add_pending_rename(
-                        &dir.path,
-                        partition.name().clone(),
-                        partition.topic_id(),
-                    );
+            match partition.retire(|path| (!keeps_names).then(|| self.disk.rename(path, &renamed))) {
+                Some(Ok(())) => {
+                    self.pending_deletes.add(renamed, partition.config().file_delete_delay_ms);
+                    continue;
                 }
+                Some(Err(error)) => {
+                    tracing::error!(path = %renamed.display(), %error, "cannot rename deleted log; retrying");
+                }
+                None => {}
             }
+            self.pending_deletes.add_pending_rename(
+                &dir.path,
+                partition.name().clone(),
+                partition.topic_id(),
+            );
         }
+    }
+
+    /// Stores the removal of checkpoint lines. Returns false if the directories of their logs must keep their names for now.
+    ///
+    /// They never do with several log directories: the next log with the name avoids a full one, and the old directory would hide
+    /// its loss. Other errors are safe too, because a log is created only after the old lines are removed from disk.
+    pub(super) fn release_names(&self, dir: &LogDir) -> bool {
+        let is_due = dir.checkpoints().has_lowered(File::HighWatermarks);
+        let written =
+            if is_due { dir.write_checkpoints(&*self.disk, &[File::HighWatermarks]) } else { Ok(()) };
+        self.dirs.all().len() > 1 || !written.is_err_and(|error| error.is_full())
     }
 
     /// Retries renaming the deleted logs of `dir`. The caller must hold the directory's `changes` lock.
@@ -148,15 +161,25 @@ impl Inner {
         // Skip a replica that was assigned to this broker again, because the new replica uses the existing log.
         let is_deleted =
             |log: &PendingRename| self.assignment(&hosted.image, &(log.topic_id, log.key.index)).is_none();
+        // The log of an existing topic is never emptied in place, because it could be assigned to this broker again.
+        let has_no_topic = |log: &PendingRename| hosted.image.topic_by_id(log.topic_id).is_none();
+        let keeps_names = !logs.is_empty() && !self.release_names(dir);
         // Postpone the rename while a log with the same name is being opened. That log can replace the directory at any moment.
-        let must_retry = |log: &PendingRename| self.is_opening(&log.key) || self.rename_if_same(log).is_err();
+        let must_retry = |log: &PendingRename| {
+            self.is_opening(&log.key)
+                || !self.rename_if_same(log, keeps_names && has_no_topic(log)).unwrap_or(false)
+        };
         logs.retain(|log| dir.is_online() && is_deleted(log) && must_retry(log));
         pending.lock().append(&mut logs);
     }
 
-    fn rename_if_same(&self, log: &PendingRename) -> Result<(), StorageError> {
+    /// Returns false if the log was only emptied, and must be renamed later.
+    fn rename_if_same(&self, log: &PendingRename, keeps_name: bool) -> Result<bool, StorageError> {
         let path = log.log_dir.join(log.key.to_string());
         if dir::read_topic_id(&*self.disk, &path)? == Some(log.topic_id) {
+            if keeps_name {
+                return dir::remove_all_but_topic_id(&*self.disk, &path).map(|()| false);
+            }
             let renamed = log.log_dir.join(log.key.deleted_dir_name(Uuid::new_v4()));
             self.disk.rename(&path, &renamed).map_err(|source| StorageError::Io {
                 action: "rename",
@@ -165,6 +188,6 @@ impl Inner {
             })?;
             self.pending_deletes.add(renamed, self.delete_delay_ms());
         }
-        Ok(())
+        Ok(true)
     }
 }

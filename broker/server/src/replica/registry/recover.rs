@@ -1,7 +1,7 @@
 //! Log recovery at startup: opens all logs in parallel.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -34,6 +34,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The directory in which a log was found at startup, and how to open the log.
 type FoundLog = (Arc<LogDir>, Recovery);
+/// The logs that the metadata does not assign to this broker, with their paths.
+type UnknownLogs = Vec<(PartitionKey, PathBuf)>;
 
 /// Tracks and logs the recovery progress.
 struct Progress<'a> {
@@ -310,7 +312,7 @@ impl Inner {
         Wal::replay(disk, path)?;
         let mut checkpoints = Checkpoints::read(disk, path)?;
         let sizes = dir::read_log_sizes(disk, path)?;
-        let found = self.classify_subdirs(dir, image)?;
+        let (found, unknown) = self.classify_subdirs(dir, image)?;
         let has_high_watermarks = !checkpoints.was_absent(File::HighWatermarks);
         dir.record_missing_logs(
             has_high_watermarks.then(|| checkpoints.offsets(File::HighWatermarks)).as_ref(),
@@ -334,19 +336,26 @@ impl Inner {
             (key, recovery)
         };
         let found = found.into_iter().map(recovery).collect();
+        unknown.iter().for_each(|(key, _)| checkpoints.remove(key));
         *dir.checkpoints() = checkpoints;
+        let keeps_names = !unknown.is_empty() && !self.release_names(dir);
+        for (key, path) in unknown {
+            if keeps_names || !self.set_aside_unless_full(dir, &key, &path)? {
+                // If the next log with this name were in another directory and got lost, a start would take this one for it.
+                self.moves.prefer_dir(key, dir);
+            }
+        }
         Ok(found)
     }
 
-    /// Classifies the subdirectories of a log directory. Returns the logs that `image` assigns to this broker, schedules partly
-    /// deleted logs for removal, and renames unknown logs to `-stray` directories.
+    /// Classifies the subdirectories of a log directory. Returns the logs that `image` assigns to this broker, and the other
+    /// logs. Schedules partly deleted logs for removal.
     fn classify_subdirs(
         &self,
         dir: &Arc<LogDir>,
         image: &MetadataImage,
-    ) -> anyhow::Result<Vec<PartitionKey>> {
-        let mut known = Vec::new();
-        let mut deleted = Vec::new();
+    ) -> anyhow::Result<(Vec<PartitionKey>, UnknownLogs)> {
+        let (mut known, mut unknown, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         let entries = self.disk.list(&dir.path).with_context(|| format!("list {}", dir.path.display()))?;
         for entry in entries {
             if !entry.is_dir {
@@ -368,15 +377,11 @@ impl Inner {
             match PartitionKey::from_dir_name(&entry.name) {
                 Some(key) if key.topic == METADATA_TOPIC => {}
                 Some(key) if self.is_replica(image, &key) => known.push(key),
-                // If the next log with this name were in another directory and got lost, a start would take this one for it.
-                Some(key) if !self.set_aside_unless_full(dir, &key, &path)? => {
-                    self.moves.prefer_dir(key, dir)
-                }
-                _ => {}
+                key => unknown.extend(key.zip(Some(path))),
             }
         }
         deleted.into_iter().for_each(|path| self.pending_deletes.add(path, self.delete_delay_ms()));
-        Ok(known)
+        Ok((known, unknown))
     }
 
     fn is_replica(&self, image: &MetadataImage, key: &PartitionKey) -> bool {

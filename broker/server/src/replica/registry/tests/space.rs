@@ -1,6 +1,7 @@
 //! Tests of a disk with little or no free space.
 
 use milena_core::fetcher::FetchedRecords;
+use milena_core::metadata::directory::LOST;
 use milena_protocol::Records;
 use tokio_util::sync::CancellationToken;
 
@@ -176,4 +177,38 @@ async fn full_follower_applies_the_offsets_of_a_rejected_fetch() {
     fetch(1, Offset(0)).unwrap_err();
     fetch(1, Offset(2)).unwrap_err();
     assert_eq!([partition.log_start_offset(), partition.high_watermark()], [Offset(1); 2]);
+}
+
+#[tokio::test]
+async fn topic_that_is_created_again_on_a_full_disk_is_not_lost() {
+    let deleted = MetadataImage::default();
+    let created = lost::with_leader(&mk_image(2), 0, lost::NO_LEADER, Uuid::from_u128(1));
+    for is_running in [true, false] {
+        let disk = MemDisk::new();
+        let mut partitions = open(&disk, &mk_image(1)).await;
+        produce(&only_partition(&partitions), now());
+        partitions.0.write_current(&partitions.dirs()[0], &File::ALL).unwrap();
+        // Another program takes each block that the deletion frees.
+        disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
+        if !is_running {
+            partitions = open(&disk, &deleted).await;
+        }
+        partitions.apply(&created);
+        partitions.sweep_logs();
+        let partitions = open(&disk.crash(Survival::All), &created).await;
+        assert_eq!(lost::reported(&partitions).iter().find(|(_, id)| *id == LOST), None, "{is_running}");
+        assert_eq!(only_partition(&partitions).log_end_offset(), Offset(0));
+    }
+}
+
+#[tokio::test]
+async fn deleted_topic_frees_its_space_before_the_checkpoint_can_be_written() {
+    let disk = MemDisk::new();
+    let partitions = open(&disk, &mk_image(1)).await;
+    fill_compacted(&only_partition(&partitions), 1, 1);
+    disk.set_usable_bytes(0);
+    partitions.apply(&MetadataImage::default());
+    assert!(disk.space(Path::new(DIR_PATHS[0])).unwrap().usable_bytes > 9 * MIB);
+    partitions.sweep_logs();
+    assert_eq!(names(&disk, DIR_PATHS[0]), [""; 0]);
 }
