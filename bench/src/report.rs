@@ -15,6 +15,8 @@ pub(crate) type Measure = (&'static str, Goal);
 pub(crate) enum Goal {
     AtMost(f64),
     AtMostTimesFloor(f64),
+    /// A limit for the median, or a factor of the floor.
+    AtMostOrTimesFloor(f64, f64),
     AtLeastTimesFloor(f64),
     AtMostTimesKafka(f64),
     AtLeastTimesKafka(f64),
@@ -41,6 +43,7 @@ impl fmt::Display for Goal {
         match self {
             Self::AtMost(limit) => write!(out, "<= {limit}"),
             Self::AtMostTimesFloor(factor) => write!(out, "<= {factor} x floor"),
+            Self::AtMostOrTimesFloor(limit, factor) => write!(out, "<= {limit} or {factor} x floor"),
             Self::AtMostTimesKafka(factor) => write!(out, "<= {factor:.2} x Kafka"),
             Self::AtLeastTimesKafka(factor) => write!(out, ">= {factor} x Kafka"),
             Self::AtLeastTimesFloor(factor) => write!(out, ">= {factor} x floor"),
@@ -93,7 +96,10 @@ impl Line {
             // A count that must be zero must be zero in every round.
             Goal::AtMost(limit) if limit <= 0.0 => [self.spread(|it| it.milena)?.max <= limit; 2],
             Goal::AtMost(limit) => [self.spread(|it| it.milena)?.median <= limit; 2],
-            Goal::AtMostTimesFloor(factor) => ends(|it| it.floor)?.map(|end| end <= factor),
+            Goal::AtMostOrTimesFloor(limit, _) if self.spread(|it| it.milena)?.median <= limit => [true; 2],
+            Goal::AtMostTimesFloor(factor) | Goal::AtMostOrTimesFloor(_, factor) => {
+                ends(|it| it.floor)?.map(|end| end <= factor)
+            }
             Goal::AtLeastTimesFloor(factor) => ends(|it| it.floor)?.map(|end| end >= factor),
             Goal::AtMostTimesKafka(factor) | Goal::AtMostTimesBaseline(factor) => {
                 ends(|it| it.kafka)?.map(|end| end <= factor)

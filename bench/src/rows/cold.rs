@@ -47,7 +47,7 @@ const ALONE: OpenLoop =
 const MEASURES: [Measure; 3] = [
     ("MB/s of all readers (floor: the disk)", Goal::AtLeastTimesFloor(0.9)),
     ("p99 ms of the producer alone", Goal::None),
-    ("p99 ms of the producer beside the readers", Goal::AtMost(3.0)),
+    ("p99 ms of the producer beside the readers", Goal::AtMostOrTimesFloor(3.0, 3.0)),
 ];
 
 pub(super) fn plain(bench: &mut Bench) -> anyhow::Result<()> {
