@@ -33,6 +33,8 @@ const COUNTED_LOG_LINES: [(&str, &str); 14] = [
     ("timed out waiting for metadata", "responses before the metadata"),
 ];
 
+pub(crate) const FULL_DISK_CALLS: &str = "calls rejected by a full disk";
+
 /// The log line that the failure detector writes for a dead broker.
 const BROKER_DEAD_MESSAGE: &str = "broker refuses connections; fencing it";
 /// A warning is recent for longer than the longest pause between two retries of a broker.

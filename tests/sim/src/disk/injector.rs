@@ -307,7 +307,7 @@ impl State {
             && full.includes(target)
             && (matches!(call, Call::Write | Call::CreateDir) || call == rejected)
         {
-            occur(Feature::FullDisk, "calls rejected by a full disk");
+            occur(Feature::FullDisk, crate::counters::FULL_DISK_CALLS);
             return Some(ENOSPC);
         }
         if !self.features.has(Feature::FailedCalls) {

@@ -22,7 +22,7 @@ pub(crate) struct Topic {
     pub(super) deletes: bool,
     /// The value of `remote.storage.enable`.
     pub(super) is_tiered: bool,
-    pub(super) retention_ms: Option<u64>,
+    pub(crate) retention_ms: Option<u64>,
     pub(crate) retention_bytes: Option<u64>,
     /// Producers use this many different keys.
     pub(super) keys: u64,

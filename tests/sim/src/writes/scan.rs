@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use milena_core::fetcher::Key;
-use milena_protocol::Offset;
 use milena_protocol::records::{Record, RecordBatch};
+use milena_protocol::{Offset, Timestamp};
 
 use super::{Log, Writes, records_of};
 use crate::counters::count;
@@ -22,8 +22,9 @@ pub(crate) struct Scan {
     pub(crate) name: String,
     pub(crate) key: Key,
     pub(crate) compacts: bool,
-    /// Only `retention.bytes` deletes records in a restored cluster, because retention by time is paused.
     pub(crate) has_size_limit: bool,
+    /// Retention by time may have deleted the records up to this time. A restore pauses it until a disk is full.
+    pub(crate) expired_until: Option<Timestamp>,
     pub(crate) offsets: Range<Offset>,
     /// Each batch, and whether a consumer delivers its records.
     pub(crate) batches: Vec<(RecordBatch, bool)>,
@@ -55,6 +56,9 @@ impl Writes {
                 }
                 Some((_, true)) => (true, "delivers"),
                 Some((_, false)) => (false, "hides"),
+                None if offset < scan.offsets.start && Some(expected.timestamp) <= scan.expired_until => {
+                    continue;
+                }
                 None if scan.compacts && is_replaced() => continue,
                 None if scan.compacts && transaction.is_some() => (false, "has removed and not replaced"),
                 None => {

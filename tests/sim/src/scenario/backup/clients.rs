@@ -16,12 +16,13 @@ use tokio::time::{sleep, timeout};
 use super::PAUSE;
 use crate::checks::Checks;
 use crate::clients::{Client, EXTRA_PREFIX, IdempotentProducer, UNCLEAN, elect};
+use crate::counters::{FULL_DISK_CALLS, counted};
 use crate::features::Feature;
 use crate::group::Member;
 use crate::history::PartitionName;
 use crate::scenario::{LEDGER, TOPIC, partitions_of};
 use crate::shape::Shape;
-use crate::storage::{CopyClient, Workload, delivered_batches, earliest_offset};
+use crate::storage::{CopyClient, SMALL_SKEW_MS_MAX, Workload, delivered_batches, earliest_offset};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::writes::Scan;
 use crate::{clock, consumers, streams_members};
@@ -43,12 +44,20 @@ pub(super) struct Auditor {
     workload: Workload,
     observed: Rc<RefCell<Checks>>,
     last_error: RefCell<Option<String>>,
+    /// The count of [`FULL_DISK_CALLS`] before this cluster was audited.
+    earlier_full_calls: u64,
 }
 
 impl Auditor {
     pub(super) fn new(client: &Client, workload: &Workload, observed: &Rc<RefCell<Checks>>) -> Rc<Self> {
         let (client, workload, observed) = (client.clone(), workload.clone(), observed.clone());
-        Rc::new(Self { client, workload, observed, last_error: RefCell::default() })
+        Rc::new(Self {
+            client,
+            workload,
+            observed,
+            last_error: RefCell::default(),
+            earlier_full_calls: counted(FULL_DISK_CALLS),
+        })
     }
 
     pub(super) fn problem(&self) -> String {
@@ -195,11 +204,15 @@ impl Auditor {
             return false;
         };
         let topic = self.workload.topics.iter().find(|topic| topic.name == partition.name.0);
+        let was_full = counted(FULL_DISK_CALLS) > self.earlier_full_calls;
+        let retention_ms = topic.and_then(|topic| topic.retention_ms).filter(|_| was_full);
         let mut scan = Scan {
             name,
             key: partition.key,
             compacts: topic.is_some_and(|topic| topic.compacts),
             has_size_limit: topic.is_some_and(|topic| topic.retention_bytes.is_some()),
+            expired_until: retention_ms
+                .map(|ms| clock::now().plus_ms(SMALL_SKEW_MS_MAX.cast_signed() - ms.cast_signed())),
             offsets: start..start,
             batches: Vec::new(),
         };
