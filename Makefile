@@ -381,6 +381,10 @@ bench: bench-build ## Milena against Apache Kafka, a table of ratios; ROWS="..."
 	$(BENCH_RUN) --rows "$(ROWS)"
 	$(if $(ROWS),,$(BENCH_WITHOUT_KAFKA) --rows partitions)
 
+.PHONY: link-order
+link-order: bench-build ## regenerate the order of the broker's functions in release builds; needs perf and valgrind
+	order=$$(python3 bench/link_order.py $(RELEASE)); echo "$$order" > packaging/link_order.ld
+
 .PHONY: bench-disks
 bench-disks: bench-build ## slow and frozen disks, beside Apache Kafka; as root
 	$(BENCH_RUN) --rows "$(or $(ROWS),cold cold-tls frozen-dir frozen-metadata-dir frozen-broker frozen-controller)"
