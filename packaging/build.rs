@@ -4,6 +4,8 @@
 #![allow(clippy::print_stdout, reason = "Cargo reads what a build script prints")]
 
 use std::env::var;
+use std::error::Error;
+use std::fs;
 use std::process::Command;
 
 /// The linker script that `make link-order` writes.
@@ -18,27 +20,38 @@ fn main() {
     println!("cargo:rustc-env=MILENA_VERSION={}{suffix}", env!("CARGO_PKG_VERSION"));
     if is_release && env!("CARGO_PKG_NAME") != "milena-operator" {
         match link_order_argument() {
-            Some(argument) => println!("cargo:rustc-link-arg-bins={argument}"),
-            None => println!(
-                "cargo:warning=the linker rejects link_order.ld; the broker will need more CPU and memory"
-            ),
+            Ok(argument) => println!("cargo:rustc-link-arg-bins={argument}"),
+            Err(error) => {
+                println!("cargo:warning=without link_order.ld, the broker needs more CPU and memory: {error}")
+            }
         }
     }
 }
 
-/// Returns `None` unless the linker accepts the script for an empty program. lld and GNU ld do, but gold and mold do not.
-fn link_order_argument() -> Option<String> {
-    let out = var("OUT_DIR").ok()?;
-    let (script, source) = (format!("{out}/link_order.ld"), format!("{out}/empty.rs"));
-    std::fs::write(&script, LINK_ORDER).and_then(|()| std::fs::write(&source, "fn main() {}")).ok()?;
-    let (argument, flags) = (format!("-T{script}"), var("CARGO_ENCODED_RUSTFLAGS").ok()?);
-    let linked = Command::new(var("RUSTC").ok()?)
-        .args([&source, "--out-dir", &out, "--target", &var("TARGET").ok()?])
+/// Fails unless the script works for an empty program. lld and GNU ld accept it, but gold and mold do not.
+fn link_order_argument() -> Result<String, Box<dyn Error>> {
+    let out = var("OUT_DIR")?;
+    let [script, source, program] =
+        ["link_order.ld", "empty.rs", "empty"].map(|name| format!("{out}/{name}"));
+    fs::write(&script, LINK_ORDER)?;
+    fs::write(&source, "fn main() {}")?;
+    let (argument, flags) = (format!("-T{script}"), var("CARGO_ENCODED_RUSTFLAGS")?);
+    let linked = Command::new(var("RUSTC")?)
+        .args([&source, "-o", &program, "--target", &var("TARGET")?, "--cap-lints=allow"])
         .args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
         .args(flags.split('\x1f').filter(|flag| !flag.is_empty()))
-        .arg(format!("-Clink-arg={argument}"))
-        .output();
-    linked.ok()?.status.success().then_some(argument)
+        .args([&format!("-Clink-arg={argument}"), "-Cstrip=none"])
+        .output()?;
+    if !linked.status.success() {
+        let log = format!("{out}/empty.log");
+        fs::write(&log, linked.stderr)?;
+        return Err(format!("a test of the linker failed; see {log}").into());
+    }
+    let has_legacy_names = String::from_utf8_lossy(&fs::read(program)?).contains("_ZN5empty4main");
+    if has_legacy_names != LINK_ORDER.contains("_ZN13milena_broker") {
+        return Err("this compiler has another scheme of symbol names; run `make link-order`".into());
+    }
+    Ok(argument)
 }
 
 /// Returns the current commit, or `None` outside a Git checkout.
