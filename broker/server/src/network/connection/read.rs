@@ -29,6 +29,9 @@ const READ_CHUNK_BYTES: usize = 16 * 1024;
 /// If the previous frame was larger than [`READ_CHUNK_BYTES`], the read buffer grows by the size of that frame, up to this limit.
 /// A client's frames have similar sizes, so most arrive in one read, in a buffer that is just large enough.
 const READ_AHEAD_BYTES_MAX: usize = 128 * 1024;
+/// The buffer grows by this much more than the previous frame. A read that leaves space shows that the socket is empty, which
+/// saves another read and its buffer.
+const SPARE_BYTES: usize = 1024;
 /// A frame needs memory of its own after more than this many of its bytes have arrived.
 const BUFFERED_FRAME_BYTES_MAX: usize = 64 * 1024;
 /// Frames up to this size are copied, so that a waiting request does not keep the whole read buffer alive.
@@ -48,7 +51,8 @@ pub(super) struct ReadBuffer {
 impl ReadBuffer {
     /// Reserves space for up to `missing` bytes. Returns false if the buffer is full and may not grow.
     fn reserve(&mut self, account: &Account, missing: usize) -> bool {
-        let room = missing.min(self.last_frame_bytes.clamp(READ_CHUNK_BYTES, READ_AHEAD_BYTES_MAX));
+        let room =
+            missing.min((self.last_frame_bytes + SPARE_BYTES).clamp(READ_CHUNK_BYTES, READ_AHEAD_BYTES_MAX));
         let (len, held) = (self.bytes.len(), self.charge.as_ref().map_or(0, Charge::bytes));
         if account.has_room(Purpose::ReadBuffers, (len + room).saturating_sub(held)) {
             self.bytes.reserve(room);
@@ -182,5 +186,22 @@ impl Connection<'_> {
                 return read.map_err(Close::from_io);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frame_of_the_previous_size_does_not_fill_the_buffer() {
+        let capacity = |last_frame_bytes, missing| {
+            let mut buffer = ReadBuffer { last_frame_bytes, ..ReadBuffer::default() };
+            assert!(buffer.reserve(&Account::default(), missing));
+            buffer.bytes.capacity()
+        };
+        assert!(capacity(33_000, usize::MAX) > 33_000);
+        assert_eq!(capacity(33_000, 20_000), 20_000, "the rest of a frame needs no spare bytes");
+        assert_eq!(capacity(1 << 20, usize::MAX), READ_AHEAD_BYTES_MAX);
     }
 }
