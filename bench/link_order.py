@@ -33,7 +33,7 @@ def output(*command: str | Path) -> str:
 def busy_functions(broker: Path, work: Path) -> set[str]:
     """Returns the functions that perf samples during the benchmark."""
     samples, bench = work / "perf.data", broker.with_name("milena-bench")
-    run = [bench, "run", "--alone", "--rounds=1", "--fill=0", f"--rows={ROWS}"]
+    run = [str(bench), "run", "--alone", "--rounds=1", "--fill=0", f"--rows={ROWS}"]
     output("env", f"MILENA_BROKER={broker}", "perf", "record", "--quiet", "--all-user", f"--output={samples}", "--", *run)
     report = output("perf", "report", f"--input={samples}", f"--dsos={broker.name}", "--no-demangle", "--sort=symbol", "--stdio")
     return set(re.findall(r"\[\.\] (\S+)", report))
