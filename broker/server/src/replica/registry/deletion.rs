@@ -142,8 +142,9 @@ impl Inner {
 
     /// Stores the removal of checkpoint lines. Returns false if the directories of their logs must keep their names for now.
     ///
-    /// They never do with several log directories: the next log with the name avoids a full one, and the old directory would hide
-    /// its loss. Other errors are safe too, because a log is created only after the old lines are removed from disk.
+    /// They never do with several log directories, because the old directory would hide the loss of the next log in another one.
+    /// If all are full, a restart can therefore report that log as lost although it was never created. Other errors are safe,
+    /// because a log is created only after the old lines are removed from disk.
     pub(super) fn release_names(&self, dir: &LogDir) -> bool {
         let is_due = dir.checkpoints().has_lowered(File::HighWatermarks);
         let written =
