@@ -9,7 +9,7 @@ use milena_client::Admin;
 use milena_core::fetcher::Key;
 use milena_protocol::messages::FetchRequest;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
-use milena_protocol::{ErrorCode, NodeId, Offset};
+use milena_protocol::{ErrorCode, NodeId, Offset, Timestamp};
 use milena_sim_runtime::Random;
 use tokio::time::{sleep, timeout};
 
@@ -46,6 +46,8 @@ pub(super) struct Auditor {
     last_error: RefCell<Option<String>>,
     /// The count of [`FULL_DISK_CALLS`] before this cluster was audited.
     earlier_full_calls: u64,
+    /// For a restored cluster, a time before its restore.
+    created_at: Timestamp,
 }
 
 impl Auditor {
@@ -57,6 +59,7 @@ impl Auditor {
             observed,
             last_error: RefCell::default(),
             earlier_full_calls: counted(FULL_DISK_CALLS),
+            created_at: clock::now(),
         })
     }
 
@@ -206,13 +209,16 @@ impl Auditor {
         let topic = self.workload.topics.iter().find(|topic| topic.name == partition.name.0);
         let was_full = counted(FULL_DISK_CALLS) > self.earlier_full_calls;
         let retention_ms = topic.and_then(|topic| topic.retention_ms).filter(|_| was_full);
+        // The clocks of the controller and of the broker can both be wrong.
+        let expired_until = retention_ms
+            .map(|ms| clock::now().plus_ms(2 * SMALL_SKEW_MS_MAX.cast_signed() - ms.cast_signed()))
+            .filter(|until| *until > self.created_at);
         let mut scan = Scan {
             name,
             key: partition.key,
             compacts: topic.is_some_and(|topic| topic.compacts),
             has_size_limit: topic.is_some_and(|topic| topic.retention_bytes.is_some()),
-            expired_until: retention_ms
-                .map(|ms| clock::now().plus_ms(SMALL_SKEW_MS_MAX.cast_signed() - ms.cast_signed())),
+            expired_until,
             offsets: start..start,
             batches: Vec::new(),
         };
