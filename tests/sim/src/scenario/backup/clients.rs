@@ -211,8 +211,8 @@ impl Auditor {
         let retention_ms = topic.and_then(|topic| topic.retention_ms).filter(|_| was_full);
         // The clocks of the controller and of the broker can both be wrong.
         let expired_until = retention_ms
-            .map(|ms| clock::now().plus_ms(2 * SMALL_SKEW_MS_MAX.cast_signed() - ms.cast_signed()))
-            .filter(|until| *until > self.created_at);
+            .map(|ms| clock::now().plus_ms(SMALL_SKEW_MS_MAX.cast_signed() - ms.cast_signed()))
+            .filter(|until| until.plus_ms(SMALL_SKEW_MS_MAX.cast_signed()) > self.created_at);
         let mut scan = Scan {
             name,
             key: partition.key,
