@@ -448,6 +448,13 @@ fn damage_truncates_the_record_that_replaced_a_compacted_one() {
     assert!(run.has_lost_replacement(), "the damage no longer hits the intended files");
 }
 
+/// A failed sync of the whole file system leaves the replica online, but the next start must recover it.
+#[test]
+fn shutdown_follows_a_failed_sync_of_the_topic_ids() {
+    let case = case(ONE_SEGMENT, [Maintain, produce(&[Kind::Plain]), restart(Stop::Clean)]);
+    at_every_call(&case, 0, |call| Disturbance::Fail { call, errno: Errno::IO });
+}
+
 mod slow {
     use super::*;
 

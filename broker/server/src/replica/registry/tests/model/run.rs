@@ -283,8 +283,10 @@ impl Run {
             && partition.future_dir().is_none()
             && self.topic.mirror_gap.is_none()
             && !self.lacks_stored_state.get();
-        // A directory that may hold the copy of a failed move gets no clean shutdown marker.
-        let is_clean = stop == Stop::Clean && !partition.dir().has_stale_copy.load(Ordering::Relaxed);
+        // No clean shutdown marker is written beside the copy of a failed move, or after a failed sync of a whole file system.
+        let is_clean = stop == Stop::Clean
+            && !partition.dir().has_stale_copy.load(Ordering::Relaxed)
+            && self.node.borrow().partitions().0.disk_sync_error.get().is_none();
         if is_clean && is_simple { (0, 0) } else { (PASSES_MAX * size, size) }
     }
 
