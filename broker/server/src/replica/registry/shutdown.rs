@@ -89,7 +89,7 @@ impl Inner {
         let synced =
             self.disk.sync_all(&dir.path).map_err(|source| StorageError::Io { action, path, source });
         if let Some(error) = synced.as_ref().err().filter(|error| !error.is_out_of_files()) {
-            self.disk_sync_error.get_or_init(|| error.to_string());
+            self.disk_sync_error.get_or_init(|| format!("a sync failed during this run: {error}"));
         }
         synced
     }

@@ -48,7 +48,10 @@ impl Partitions {
             Err(error) if error.is_out_of_files() => {}
             // The error can belong to another program's file. If it belongs to a log, the sync of that log fails its directory.
             Err(error) => {
-                tracing::warn!(%error, "a write to the file system has failed; syncing each log separately");
+                tracing::warn!(
+                    %error,
+                    "a write to the file system has failed; syncing each log separately; the next shutdown will be unclean"
+                );
                 self.scan(|partition| {
                     if partition.log().durable_end() < partition.log_end_offset() {
                         partition.flush().ok();

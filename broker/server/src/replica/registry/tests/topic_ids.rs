@@ -45,6 +45,19 @@ async fn first_record_syncs_the_topic_id_after_a_failed_sync_of_the_disk() {
 }
 
 #[tokio::test]
+async fn shutdown_is_clean_if_the_sync_of_the_disk_only_lacked_a_descriptor() {
+    for (errno, is_clean) in [(Errno::MFILE, true), (Errno::IO, false)] {
+        let disk = MemDisk::new();
+        let partitions = with_new_log(&disk).await;
+        sync_with_error(&disk, &partitions, errno);
+        assert_eq!(partitions.close(1).await.is_ok(), is_clean, "{errno}");
+        for path in dirs::DIR_PATHS {
+            assert_eq!(CleanShutdown::read(&disk, Path::new(path)).unwrap().is_some(), is_clean, "{errno}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn failed_write_of_a_log_fails_its_directory_and_prevents_a_clean_shutdown_of_all() {
     let disk = MemDisk::new();
     let partitions = with_new_log(&disk).await;
