@@ -259,7 +259,9 @@ fn run(entry: &'static Entry, (key, version, listener): (i16, i16, usize), is_al
     let before = run.broker.process().resident_bytes();
     bodies.iter().for_each(|body| run.send_all(body));
     ends_other.store(true, Ordering::Relaxed);
-    let (grown, other) = (run.broker.process().peak_resident_bytes() - before, other.join().unwrap());
+    // The peak can be below `before`, because Linux does not record it before it reclaims pages.
+    let grown = run.broker.process().peak_resident_bytes().saturating_sub(before);
+    let other = other.join().unwrap();
     let (name, (time, what)) = (entry.name, &run.slowest);
     println!(
         "{name} allowed={is_allowed} grown_mib={} other_ms={} slowest_ms={} ({what})",
