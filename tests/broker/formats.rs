@@ -344,6 +344,14 @@ fn directory_that_kafka_formatted_by_its_defaults_is_served_and_goes_back() {
     let after = client.view();
     assert_eq!((after.offsets["there"], after.offsets["left"]), (10, 11));
     assert_eq!(after.aborted.last(), Some(&(producer.0.0, open)), "{after:?}");
-    let errors: Vec<_> = broker.process().lines().into_iter().filter(|line| line.contains("ERROR")).collect();
+    // Kafka's controller can send its own registration before it is active. It logs that as an error, and tries again.
+    let lines = broker.process().lines();
+    let is_early_registration = |index: usize| {
+        lines[index].contains("apiKey=CONTROLLER_REGISTRATION")
+            && lines.get(index + 1).is_some_and(|cause| cause.contains("NotControllerException"))
+    };
+    let errors = (0..lines.len()).filter(|index| lines[*index].contains("ERROR"));
+    let errors: Vec<_> =
+        errors.filter(|index| !is_early_registration(*index)).map(|index| &lines[index]).collect();
     assert!(errors.is_empty(), "{errors:#?}");
 }
