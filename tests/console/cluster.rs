@@ -26,15 +26,20 @@ async fn statistics_reassignments_and_failures_of_other_brokers_are_shown() {
     }
     console.change("configuration", &json!({"topic": "orders", "key": "min.insync.replicas", "value": 3}));
     console.wait_for_data("groups?sort=lag", |page| column(&page["groups"], "/lag") == [90, 50, 10]);
-    let largest = &console.data("topics?sort=size")["topics"][0];
-    assert!(largest["name"] == "away" && largest["size_bytes"].as_u64() > Some(10_000), "{largest}");
+    console.wait_for_data("topics?sort=size", |page| {
+        page["topics"][0]["name"] == "away" && page["topics"][0]["size_bytes"].as_u64() > Some(10_000)
+    });
     assert_eq!(console.data("group?id=b")["charts"][0]["points"][0][1], 90.0);
     assert_eq!(column(&console.data("")["quorum"], "/id").len(), 3);
     console.wait_for_data("topics?sort=rate", |page| {
         console.change("produce", &json!({"topic": "orders"}));
         page["topics"][0]["name"] == "orders" && page["topics"][0]["records_per_second"].as_f64() > Some(0.0)
     });
-    assert_eq!(console.data("topic?name=orders")["rate"]["title"], "Records per second");
+    // A later collection without new records replaces the newest point of the chart, so the writes go on.
+    console.wait_for_data("topic?name=orders", |page| {
+        console.change("produce", &json!({"topic": "orders"}));
+        page["rate"]["title"] == "Records per second"
+    });
 
     fixture.cluster.kill(3);
     let expected = [
