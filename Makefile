@@ -297,8 +297,8 @@ kafka-3.9 kafka-4.1:
 
 .PHONY: docs
 docs: ## regenerate the reference pages of the configuration keys and the CRDs
-	cargo run --quiet --locked -p milena-core --example configuration > docs/configuration.md.new
-	mv docs/configuration.md.new docs/configuration.md
+	cargo run --quiet --locked -p milena-core --example configuration > docs/reference/configuration.md.new
+	mv docs/reference/configuration.md.new docs/reference/configuration.md
 	MILENA_WRITE_DOCS=1 $(TEST) --test reference crd_reference
 
 .PHONY: surface

@@ -1,4 +1,4 @@
-//! Checks that `/metrics` matches docs/metrics.md, and that the metrics count client activity correctly.
+//! Checks that `/metrics` matches docs/reference/metrics.md, and that the metrics count client activity correctly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -57,7 +57,7 @@ impl Page {
 }
 
 fn documented() -> BTreeSet<[String; 3]> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     let text = fs::read_to_string(path).unwrap();
     let rows = text.lines().filter(|line| line.starts_with("| `"));
     rows.map(|row| {

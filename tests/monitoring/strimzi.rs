@@ -231,7 +231,7 @@ fn every_rule_has_data_and_strimzi_alerts_fire_for_their_faults() {
 #[test]
 fn every_metric_with_an_mbean_has_a_rule_or_a_documented_reason() {
     let read = |page: &str| fs::read_to_string(paths::repository().join(page)).unwrap();
-    let (metrics, manual) = (read("docs/metrics.md"), read("docs/operations/monitoring.md"));
+    let (metrics, manual) = (read("docs/reference/metrics.md"), read("docs/operations/monitoring.md"));
     let reasons =
         manual.split("\n#").find(|section| section.starts_with("## Metrics without a rule")).unwrap();
     let used = metric_names(&rendered_spec("milena-strimzi-metrics"));

@@ -15,9 +15,9 @@ mod verdicts;
 
 #[test]
 fn the_reference_page_is_up_to_date() {
-    let page = fs::read_to_string(paths::repository().join("docs/configuration.md")).unwrap();
+    let page = fs::read_to_string(paths::repository().join("docs/reference/configuration.md")).unwrap();
     let is_current = page == reference::markdown();
-    assert!(is_current, "docs/configuration.md differs from the registry: run make docs");
+    assert!(is_current, "docs/reference/configuration.md differs from the registry: run make docs");
 }
 
 /// Compares the name, type, default and update mode of each key.

@@ -64,5 +64,5 @@ fn make_targets_are_unchanged() {
 /// `tests/reference` checks that the page matches the broker's table.
 #[test]
 fn configuration_keys_are_unchanged() {
-    compare("keys", &captures(r"(?m)^\| `([a-z0-9.]+)`", &read("docs/configuration.md")));
+    compare("keys", &captures(r"(?m)^\| `([a-z0-9.]+)`", &read("docs/reference/configuration.md")));
 }

@@ -1,4 +1,4 @@
-//! The broker's Prometheus metrics. docs/metrics.md lists every metric, and a test compares that list with the metrics page.
+//! The broker's Prometheus metrics. docs/reference/metrics.md lists them, and a test compares that list with the metrics page.
 //!
 //! Names are stable: `milena_` + noun + unit. On the request path, recording costs only additions to preallocated atomics with
 //! `Ordering::Relaxed` ([`Requests`], and [`Traffic`] for each topic). Values that already exist elsewhere (offsets, sizes,

@@ -48,13 +48,13 @@ pub fn markdown() -> String {
         (
             "Broker: security",
             "TLS keys can be set per listener, and can then be changed while brokers run: \
-                      `listener.name.external.ssl.keystore.location`. [TLS and authentication](operations/tls-and-authentication.md) has examples.",
+                      `listener.name.external.ssl.keystore.location`. [TLS and authentication](../operations/tls-and-authentication.md) has examples.",
             broker::security::KEYS,
         ),
         (
             "Broker: tiered storage",
             "Apache Kafka does not have the `object.storage.*`, `backup.*` and `restore.*` keys. \
-             See [Tiered storage](operations/tiered-storage.md).",
+             See [Tiered storage](../operations/tiered-storage.md).",
             broker::tier::KEYS,
         ),
     ];
