@@ -3,7 +3,7 @@
 #
 #   docker build --target broker -t localhost/milena-broker:dev .
 #   docker build --target operator -t localhost/milena-operator:dev .
-#   docker build --target kafka -t localhost/milena/kafka:0.2.0 .
+#   docker build --target kafka -t localhost/milena/kafka:0.3.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
