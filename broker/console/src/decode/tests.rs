@@ -52,6 +52,58 @@ async fn an_avro_union_may_refer_to_other_schemas() {
 }
 
 #[tokio::test]
+async fn avro_types_are_shown_as_json() {
+    let decimal = r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
+    let money = r#"{"type":"fixed","name":"M","size":2,"logicalType":"decimal","precision":4,"scale":3}"#;
+    let table: [(&str, &[u8], &str); 11] = [
+        (r#""float""#, &0.1_f32.to_le_bytes(), "0.1"),
+        (r#""double""#, &f64::NAN.to_le_bytes(), "null"),
+        (r#""bytes""#, b"\x04\x01\xff", "[1,255]"),
+        (r#"{"type":"enum","name":"E","symbols":["a","b-c"]}"#, b"\x02", r#""b-c""#),
+        (r#"{"type":"map","values":["null","int"]}"#, b"\x04\x02a\0\x02b\x02\x01\0", r#"{"a":null,"b":-1}"#),
+        (r#"{"type":"long","logicalType":"timestamp-millis"}"#, b"\x36", "27"),
+        (r#"{"type":"string","logicalType":"uuid"}"#, b"\x02x", r#""x""#),
+        (decimal, b"\x04\xfb\x2e", r#""-12.34""#),
+        (&format!(r#"[{money},{{"type":"array","items":"M"}}]"#), b"\x02\x02\0\x05\0", r#"["0.005"]"#),
+        (
+            r#"{"type":"fixed","name":"D","size":12,"logicalType":"duration"}"#,
+            b"\x01\0\0\0\x02\0\0\0\x03\0\0\0",
+            r#"{"months":1,"days":2,"milliseconds":3}"#,
+        ),
+        // Registries contain names and defaults that the specification does not allow.
+        (
+            r#"{"type":"record","name":"R","namespace":"db-1.shop","fields":[
+                {"name":"z","type":"int","default":null},{"name":"a-b","type":["null","db-1.shop.R"]}]}"#,
+            b"\x02\x02\x04\0",
+            r#"{"z":1,"a-b":{"z":2,"a-b":null}}"#,
+        ),
+    ];
+    for (text, record, json) in table {
+        assert_eq!(compile("AVRO", text, &[]).await.unwrap().decode(record, 100).unwrap().1, json, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn avro_references_may_have_any_order() {
+    let record = |name: &str, kind: &str| {
+        format!(r#"{{"type":"record","name":"{name}","fields":[{{"name":"f","type":{kind}}}]}}"#)
+    };
+    let (a, b, c) = (record("A", r#""C""#), record("B", r#""int""#), record("C", r#""B""#));
+    let schema = compile("AVRO", r#""A""#, &[("A", &a), ("B", &b), ("C", &c)]).await.unwrap();
+    assert_eq!(schema.decode(b"\x36", 100).unwrap().1, r#"{"f":{"f":{"f":27}}}"#);
+}
+
+#[tokio::test]
+async fn avro_records_are_decoded_up_to_the_limits() {
+    let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
+    let deepest = [vec![2; json::DEPTH_MAX - 1], vec![0]].concat();
+    compile("AVRO", list, &[]).await.unwrap().decode(&deepest, 65_536).unwrap();
+    let numbers = compile("AVRO", r#"{"type":"array","items":"int"}"#, &[]).await.unwrap();
+    let longest = [&b"\xa0\xc2\x1e"[..], &[2; 250_000], &[0]].concat();
+    assert_eq!(numbers.decode(&longest, 4).unwrap().1, "[1,1,");
+}
+
+#[tokio::test]
 async fn huge_and_deep_records_are_truncated_or_rejected() {
     let nulls = compile("AVRO", r#"{"type":"array","items":"null"}"#, &[]).await.unwrap();
     assert_eq!(nulls.decode(b"\x80\x80\x80\x80\x01", 10).unwrap(), ("avro", "[null,null,".to_owned()));
