@@ -24,14 +24,14 @@ use crate::upgrade::run_tool;
 const CLUSTER_ID: (&str, &str) = ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
 /// The data is older than the default retention of records and offsets.
 const SETTINGS: [(&str, &str); 2] = [("log.retention.ms", "-1"), ("offsets.retention.minutes", "2147483647")];
-/// The settings with which the nodes of `279c010.tar.xz` and `086d483.tar.xz` ran.
+/// The settings with which the nodes of `279c010.tar.xz` and of the later archives without tiering ran.
 const SETTINGS_SINCE_279C010: [(&str, &str); 4] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("allow.everyone.if.no.acl.found", "true"),
     ("offsets.topic.num.partitions", "4"),
     ("transaction.state.log.num.partitions", "4"),
 ];
-/// The settings with which the nodes of `086d483-tiered.tar.xz` ran.
+/// The settings with which the nodes of the tiered archives ran.
 const TIERING: [(&str, &str); 4] = [
     ("remote.log.storage.system.enable", "true"),
     ("remote.log.manager.task.interval.ms", "250"),
@@ -50,7 +50,8 @@ fn unpack(archive: &str, settings: &[(&str, &str)]) -> (TestCluster, PathBuf) {
     let mut cluster = TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], &settings).unwrap();
     let archive = paths::repository().join("tests/released").join(archive);
     let all = cluster.node(1).dir().parent().unwrap().to_owned();
-    let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).args([&archive, &all]).status();
+    // The seals of segments are extended attributes.
+    let unpacked = Command::new("tar").args(["--xattrs", "-xf"]).arg(&archive).arg("-C").arg(&all).status();
     assert!(unpacked.unwrap().success(), "{}", archive.display());
     let bucket = all.join("bucket");
     if bucket.exists() {
@@ -71,6 +72,13 @@ fn open(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
     for id in 1..=3 {
         fs::rename(all.join(format!("d{id}")), cluster.node(id).dir().join("data")).unwrap();
     }
+    start(&mut cluster);
+    cluster
+}
+
+/// Starts three brokers with empty data directories, so that they restore the bucket of an archive.
+fn restore(archive: &str, settings: &[(&str, &str)]) -> TestCluster {
+    let (mut cluster, _) = unpack(archive, settings);
     start(&mut cluster);
     cluster
 }
@@ -237,26 +245,44 @@ fn data_of_279c010_opens_whole() {
     check_streams_groups_stay_disabled(&cluster);
 }
 
-#[test]
-fn data_of_086d483_opens_whole() {
-    let mut cluster = open("086d483.tar.xz", &SETTINGS_SINCE_279C010);
-    abort_open_transaction(&cluster, 1001);
+/// Checks the data directories of an archive since 086d483, in which the transaction `open` has `producer_id`.
+fn check_directories(archive: &str, producer_id: i64) {
+    let mut cluster = open(archive, &SETTINGS_SINCE_279C010);
+    abort_open_transaction(&cluster, producer_id);
     check_topics_ledger_and_user(&mut cluster);
     assert_eq!(feature_levels(cluster.node(1))["streams.version"], 1);
 }
 
-/// The restore itself must abort the open transaction.
-#[test]
-fn data_of_086d483_is_restored_from_its_bucket_alone() {
+/// Checks the bucket of an archive since 086d483. The restore itself must abort the open transaction.
+fn check_bucket(archive: &str) {
     // `Node::read` takes an empty response for a gap, so a read from the bucket must not time out.
     let settings = [&SETTINGS_SINCE_279C010[..], &[("remote.fetch.max.wait.ms", "20000")]].concat();
-    let (mut cluster, _) = unpack("086d483.tar.xz", &settings);
-    start(&mut cluster);
+    let mut cluster = restore(archive, &settings);
     check_topics_ledger_and_user(&mut cluster);
     assert_eq!(feature_levels(cluster.node(1))["streams.version"], 1);
 }
 
-/// Checks the records of `086d483-tiered.tar.xz`, and that tiering and the mirror continue.
+#[test]
+fn data_of_086d483_opens_whole() {
+    check_directories("086d483.tar.xz", 1001);
+}
+
+#[test]
+fn data_of_086d483_is_restored_from_its_bucket_alone() {
+    check_bucket("086d483.tar.xz");
+}
+
+#[test]
+fn data_of_0_3_0_opens_whole() {
+    check_directories("0.3.0.tar.xz", 1001);
+}
+
+#[test]
+fn data_of_0_3_0_is_restored_from_its_bucket_alone() {
+    check_bucket("0.3.0.tar.xz");
+}
+
+/// Checks the records of a tiered archive, and that tiering and the mirror continue.
 fn check_tiered_topic_and_mirror(mut cluster: TestCluster) {
     let (events, orders) = (("events", 0), ("orders", 0));
     check_across_restart(&mut cluster, |cluster| {
@@ -300,7 +326,15 @@ fn tiered_topic_and_mirror_of_086d483_open_whole() {
 
 #[test]
 fn tiered_topic_and_mirror_of_086d483_are_restored_from_their_bucket_alone() {
-    let (mut cluster, _) = unpack("086d483-tiered.tar.xz", &TIERING);
-    start(&mut cluster);
-    check_tiered_topic_and_mirror(cluster);
+    check_tiered_topic_and_mirror(restore("086d483-tiered.tar.xz", &TIERING));
+}
+
+#[test]
+fn tiered_topic_and_mirror_of_0_3_0_open_whole() {
+    check_tiered_topic_and_mirror(open("0.3.0-tiered.tar.xz", &TIERING));
+}
+
+#[test]
+fn tiered_topic_and_mirror_of_0_3_0_are_restored_from_their_bucket_alone() {
+    check_tiered_topic_and_mirror(restore("0.3.0-tiered.tar.xz", &TIERING));
 }
