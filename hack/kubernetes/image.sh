@@ -24,7 +24,9 @@ umoci insert --rootless --image "$work/image:tag" "$root" / > /dev/null
 entry=()
 for word in "$@"; do entry+=(--config.entrypoint "$word"); done
 [[ $1 != */milena-broker ]] || entry+=(--config.env MILENA_ALL_INTERFACES=true)
+version=$(sed -n 's/^appVersion: //p' "$here/../../charts/milena/Chart.yaml")
 umoci config --image "$work/image:tag" --config.user "$user:$user" --clear=config.cmd "${entry[@]}" \
+  --config.label "org.opencontainers.image.version=$version" \
   --config.env PATH=/usr/bin --config.env SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt > /dev/null
 mkdir -p "$(dirname "$archive")"
 rm -f "$archive"

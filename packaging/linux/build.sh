@@ -9,8 +9,8 @@ mkdir -p "$2"
 target=$(cd "$2" && pwd)
 version=$("$binary" version | cut -d ' ' -f 2)
 architecture=$(dpkg --print-architecture)
-# The newest glibc symbol version that the binary needs.
-libc=$(objdump -T "$binary" | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -n 1)
+# A package that needs a newer glibc is still useful on the machine that built it. Only `make publish` rejects it.
+libc=$("$here/glibc.sh" "$binary") || [[ -n $libc ]]
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -49,7 +49,7 @@ Architecture: $architecture
 Maintainer: The Milena project
 Section: net
 Priority: optional
-Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1
+Depends: libc6 (>= $libc), libgcc-s1
 Recommends: ca-certificates
 Conflicts: kafka
 Installed-Size: $(du -sk "$root" | cut -f 1)

@@ -28,6 +28,15 @@ main_job() {
 export -f main_job
 export work
 
+echo "packages: the glibc version"
+glibc=$here/../../packaging/linux/glibc.sh
+echo 'GLIBC_2.36 { global: f; };' > "$work/versions"
+cc -shared -x c - -Wl,--version-script="$work/versions" -o "$work/new.so" <<< 'void f(void) {}'
+cc -x c - -x none "$work/new.so" -o "$work/new" <<< 'void f(void); int main(void) { f(); }'
+if needed=$("$glibc" "$work/new" 2> /dev/null); then echo "glibc.sh accepted glibc $needed" >&2; exit 1; fi
+# Releases are built on Debian 12, which has glibc 2.36.
+[[ $(getconf GNU_LIBC_VERSION) != "glibc 2.36" ]] || "$glibc" "$binary"
+
 echo "packages: the tar file"
 mkdir "$work/tar"
 tar -C "$work/tar" -xzf "$work"/packages/*.tar.gz
@@ -89,5 +98,19 @@ export -f expect_calls maintainer_job
 unshare --mount bash -euo pipefail -c maintainer_job
 
 echo "packages: the chart"
+version=$("$binary" version | cut -d ' ' -f 2)
+registry=registry.example.com/milena
+# The mocks replace the two commands that reach a registry. A newer distribution cannot publish.
+if "$glibc" "$binary" &> /dev/null; then
+  (
+    skopeo() { echo "${*: -1}"; }
+    helm() { if [[ $1 == push ]]; then echo "$3"; else command helm "$@" > /dev/null; fi; }
+    export -f skopeo helm
+    "$here/../../packaging/publish.sh" "$work/packages" "$work/images" registry.example.com/Milena > "$work/pushed"
+  )
+  printf '%s\n' "docker://$registry/"{milena-broker,milena-operator,kafka}":$version" "oci://$registry/charts" | diff - "$work/pushed"
+  helm template installed "$work/packages/milena-$version.tgz" | grep -oE '[^ "]+/milena-(broker|operator):[^ "]+' | sort -u \
+    | diff <(printf '%s\n' "$registry/milena-"{broker,operator}":$version") -
+fi
 helm package "$here/../../charts/milena" --destination "$work/packages" > /dev/null
-helm template installed "$work"/packages/milena-*.tgz > /dev/null
+helm template installed "$work/packages/milena-$version.tgz" > /dev/null
