@@ -200,6 +200,16 @@ mutants: ## changes to retention, cleaning, recovery and the aborted index that 
 	NEXTEST_PROFILE=mutants hack/tool.sh cargo-mutants mutants --in-place --config tests/mutants.toml \
 		--package milena-storage --output $(CACHE) $(ARGS)
 
+# With %c, a process writes its counters to a shared mapping, so a broker that a test kills counts too.
+.PHONY: coverage
+coverage: export RUSTC_WORKSPACE_WRAPPER := $(CURDIR)/hack/coverage/rustc.sh
+coverage: export LLVM_PROFILE_FILE := $(CACHE)/coverage/%m%c.profraw
+coverage: setup ## the lines of core, storage and server that the unit, broker, cluster and client tests run
+	$(call lanes,setup) 'binaries test-programs' test-tools
+	rm -rf '$(CACHE)/coverage'
+	$(call lanes,setup kafka binaries) 'test-unit test-cluster' 'test-broker test-clients'
+	hack/coverage/report.py '$(CACHE)/coverage'
+
 .PHONY: differential
 differential: kafka binaries ## random requests to both brokers, responses compared: SEED=7 STEPS=20000
 	MILENA_DIFFERENTIAL_SEED=$(or $(SEED),1) MILENA_DIFFERENTIAL_STEPS=$(or $(STEPS),5000) \
@@ -352,6 +362,10 @@ package: build ## for machines without Kubernetes: a tar file and a Debian packa
 	packaging/linux/build.sh $(RELEASE)/milena dist
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	helm package charts/milena --destination dist
+
+.PHONY: publish
+publish: package images ## push the images and the chart: REGISTRY=registry.example.com/milena
+	packaging/publish.sh dist $(CACHE)/images '$(REGISTRY)'
 
 # The release workflow passes the name of its tag as TAG.
 .PHONY: check-tag
