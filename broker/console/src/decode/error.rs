@@ -17,18 +17,22 @@ pub(super) enum SchemaError {
     TooManyBrackets { max: usize },
     #[error("the schema has more than {max} commas and semicolons")]
     TooManySeparators { max: usize },
+    #[error("the schema's nested records have more than {max} fields")]
+    TooManyFields { max: usize },
     #[error("the schema has a name longer than {bytes_max} bytes")]
     NameTooLong { bytes_max: usize },
     #[error("the schema's types are nested too deep")]
     TooDeep,
+    #[error("the schema refers to the array or map {name} by name")]
+    ContainerReference { name: String },
+    #[error("the record {name} always contains itself")]
+    ContainsItself { name: String },
     #[error("the type {kind} is unknown")]
     UnknownType { kind: String },
     #[error("the schema is empty")]
     Empty,
     #[error("the schema cannot be compiled")]
     CompilerPanic,
-    #[error("the record cannot be decoded")]
-    DecoderPanic,
     #[error("the schema was not compiled in time")]
     CompileTimeout,
     #[error("the record's message type is not in the schema")]
@@ -40,7 +44,7 @@ pub(super) enum SchemaError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     #[error(transparent)]
-    Avro(#[from] apache_avro::Error),
+    Avro(#[from] serde_avro_fast::schema::SchemaError),
     #[error(transparent)]
     Protobuf(#[from] protox::Error),
     #[error(transparent)]

@@ -106,10 +106,7 @@ async fn avro_records_are_decoded_up_to_the_limits() {
 #[tokio::test]
 async fn huge_and_deep_records_are_truncated_or_rejected() {
     let nulls = compile("AVRO", r#"{"type":"array","items":"null"}"#, &[]).await.unwrap();
-    assert_eq!(nulls.decode(b"\x80\x01\0", 10).unwrap(), ("avro", "[null,null,".to_owned()));
-    assert!(nulls.decode(b"\x80\x80\x80\x80\x01\0", 10).is_err());
-    let last_record = [&[2 * 39][..], &[0; 200_000]].concat();
-    assert!(compile("AVRO", &doubling_records(40), &[]).await.unwrap().decode(&last_record, 10).is_err());
+    assert_eq!(nulls.decode(b"\x80\x80\x80\x80\x01", 10).unwrap(), ("avro", "[null,null,".to_owned()));
     let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
     assert!(compile("AVRO", list, &[]).await.unwrap().decode(&[2; 100_000], 65_536).is_err());
 
@@ -145,21 +142,20 @@ fn doubling_records(levels: usize) -> String {
 
 #[tokio::test]
 async fn avro_schemas_that_are_expensive_to_compile_are_rejected() {
-    let symbols: Vec<_> = (0..30_000).map(|number| format!("S{number}")).collect();
-    let wide = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols}).to_string();
-    compile("AVRO", &wide, &[]).await.unwrap();
-    let wide_and_deep = (0..30).fold(wide, |inner, level| {
-        format!(r#"{{"type":"record","name":"R{level}","fields":[{{"name":"f","type":{inner}}}]}}"#)
-    });
+    compile("AVRO", &doubling_records(10), &[]).await.unwrap();
     let symbols: Vec<_> = (0..40_000).map(|number| format!("S{number}")).collect();
     let many_symbols = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols});
     let long_namespace =
         serde_json::json!({"type": "fixed", "name": "F", "namespace": "n".repeat(2000), "size": 1});
     let array_of_itself = r#"{"type": "array", "name": "A", "items": "A"}"#.to_owned();
     let map_of_itself = r#"{"type": {"map": null}, "name": "A", "values": "A"}"#.to_owned();
-    for text in
-        [wide_and_deep, array_of_itself, map_of_itself, many_symbols.to_string(), long_namespace.to_string()]
-    {
+    for text in [
+        doubling_records(21),
+        array_of_itself,
+        map_of_itself,
+        many_symbols.to_string(),
+        long_namespace.to_string(),
+    ] {
         assert!(compile("AVRO", &text, &[]).await.is_err(), "{text:.100}");
     }
 }
@@ -217,14 +213,18 @@ async fn views_of_one_schema_share_a_load_that_outlives_them() {
     };
     drop(socket);
     assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-    let body = serde_json::json!({"schema": "\"null\""}).to_string();
+    let body = serde_json::json!({"schema": doubling_records(45)}).to_string();
     let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(response.as_bytes()).await.unwrap();
-    assert_eq!(view().await.unwrap(), ("avro", "null".to_owned()));
+    let error = view().await.unwrap_err().to_string();
+    assert!(error.contains("more than 1000000 fields"), "{error}");
 }
 
 #[tokio::test]
-async fn avro_record_that_contains_itself_is_rejected() {
+async fn avro_record_that_contains_itself_is_named() {
     let text = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "R"}]}"#;
-    assert!(compile("AVRO", text, &[]).await.unwrap().decode(b"", 100).is_err());
+    assert_eq!(
+        compile("AVRO", text, &[]).await.unwrap_err().to_string(),
+        "the record R always contains itself"
+    );
 }
