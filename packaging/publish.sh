@@ -14,7 +14,8 @@ tar -C "$work" -xzf "$packages/milena-$version"-linux-*.tar.gz
 "$here/linux/glibc.sh" "$work/milena-$version/bin/milena" > /dev/null
 
 cp -r "$here/../charts/milena" "$work/chart"
-sed -i -E -e "s#localhost/#$registry/#" -e "s#(tag: |milena-broker:)dev\$#\1$version#" "$work/chart/values.yaml"
+sed -i -E -e "s#localhost/milena-#$registry/milena-#" -e "s#(tag: |milena-broker:|milena-operator., .)dev\b#\1$version#" \
+  "$work"/chart/{values.yaml,README.md}
 helm package "$work/chart" --destination "$packages"
 (cd "$packages" && sha256sum milena[-_]"$version"[-_.]* > SHA256SUMS)
 
