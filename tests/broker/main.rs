@@ -14,6 +14,7 @@ mod connections;
 mod controllers;
 mod crash;
 mod delegation_tokens;
+mod deletion;
 mod directory;
 mod disk_full;
 mod dynamic_keys;

@@ -402,3 +402,26 @@ fn reopened_partition_leaves_the_session_unless_its_epoch_is_new() {
     }
     assert_eq!(shape(next(&mut fetcher).unwrap()), (77, 2, vec![(1, 10)], vec![0]));
 }
+
+#[test]
+fn outdated_or_failed_lookup_of_the_leaders_offsets_truncates_nothing() {
+    let (mut fetcher, shorter) = (mk_fetcher(1), || Ok(Offset(0)..Offset(6)));
+    let action = |fetcher: &mut Fetcher, epoch, ends| {
+        fetcher.on_leader_offsets(NOW, key(0), epoch, ends).map(|step| step.action)
+    };
+    let reset = |fetcher: &mut Fetcher| {
+        assert_eq!(shape(next(fetcher).unwrap()).2, [(0, 10)]);
+        fetcher.on_response(NOW, mk_response(0, vec![mk_error(0, ErrorCode::OffsetOutOfRange)]));
+    };
+    assert_eq!(action(&mut fetcher, EPOCH, shorter()), None, "no lookup was requested");
+    reset(&mut fetcher);
+    assert_eq!(action(&mut fetcher, EPOCH, Err(ErrorCode::OffsetOutOfRange)), None);
+    reset(&mut fetcher);
+    assert_eq!(action(&mut fetcher, LeaderEpoch(4), shorter()), None);
+    assert_eq!(action(&mut fetcher, EPOCH, shorter()), Some(Action::Truncate(Offset(6))));
+
+    let mut fetcher = mk_fetcher(1);
+    reset(&mut fetcher);
+    assert_eq!(action(&mut fetcher, EPOCH, Err(ErrorCode::FencedLeaderEpoch)), None);
+    assert_eq!((fetcher.resetting(NOW), next(&mut fetcher)), (Vec::new(), None));
+}

@@ -275,3 +275,18 @@ fn restore_caps_the_state_and_keeps_a_late_snapshot_only_without_an_earlier_one(
     assert_eq!(restore(&[snapshot(0, 10, 8)], 7), [snapshot(1, 7, 0)]);
     assert_eq!(restore(&[], 15), [snapshot(5, 11, 8), snapshot(6, 11, 3)]);
 }
+
+#[test]
+fn deletion_of_a_topic_removes_only_the_state_of_that_topic() {
+    let mut fixture = Fixture::new();
+    let key = |topic| ShareKey::new("workers", (TopicId(topic), PartitionIndex(0)));
+    let mut expected = coordinator();
+    let other = ShareRecord::Snapshot(key(Uuid::max()), Some(Stored::default()));
+    fixture.coordinator.replay(&other);
+    expected.replay(&other);
+    let request = StateRequest::TopicsDeleted(vec![TopicId(TOPIC)]);
+    let records = fixture.coordinator.handle(fixture.now, CallId(0), request).records;
+    assert_eq!(records, [ShareRecord::Snapshot(key(TOPIC), None)]);
+    fixture.coordinator.replay(&records[0]);
+    assert_eq!(fixture.coordinator, expected);
+}

@@ -9,6 +9,7 @@ use milena_core::group::{
     Protocol, Reply, Request, TopicCommit, TopicOffsets,
 };
 use milena_core::partition::AppendOrigin;
+use milena_core::share::{ShareStates, StateRequest};
 use milena_protocol::messages::control_records::EndTxnMarker;
 use milena_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
 use milena_protocol::records::{BatchBuilder, Compression, ControlRecordType, NewRecord, RecordBatch};
@@ -417,4 +418,11 @@ fn groups_are_spread_as_java_hashes_their_names() {
     assert_eq!(java_hash("trucks"), -865_120_268);
     assert_eq!(java_hash("größe-🚚"), 175_616_825);
     assert_eq!(java_hash("polygenelubricants"), i32::MIN);
+}
+
+#[test]
+fn share_coordinator_receives_the_ids_of_deleted_topics() {
+    let id = TopicId(Uuid::from_u128(7));
+    let request = <ShareStates as kind::Kind>::topics_deleted(vec![("jobs".into(), id)]);
+    assert_eq!(request, Some(StateRequest::TopicsDeleted(vec![id])));
 }

@@ -19,6 +19,7 @@ use crate::disk_io::DirIo;
 use crate::membership::lifecycle::Incarnation;
 
 mod levels;
+mod reconcile;
 mod restore;
 mod snapshots;
 mod stalls;

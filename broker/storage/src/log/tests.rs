@@ -10,6 +10,8 @@ use super::*;
 use crate::disk::{Call, LazyDisk, MemDisk, Open, Survival, crash_everywhere};
 use crate::producers::ProducerEntry;
 
+mod removals;
+
 const LOG_DIR: &str = "/data/truck_gps-0";
 /// Fewer than the files of one segment, so that files are constantly closed and reopened.
 const OPEN_FILES_MAX: usize = 2;

@@ -1,7 +1,7 @@
 //! The timeline, and the keys of tiered topics.
 
 use super::*;
-use crate::controller::RecordTimeline;
+use crate::controller::{RecordTimeline, ReplaceTimeline};
 use crate::metadata::ResourceType::{Broker, Topic};
 use crate::remote::{TIMELINE_KEY, Timeline};
 
@@ -97,4 +97,20 @@ fn every_way_to_turn_the_tier_off_needs_delete_on_disable() {
         assert_invalid(result, "without deleting remote data");
     }
     assert_eq!(quorum.replace(Topic as i8, "t", &[("remote.log.delete.on.disable", Some("true"))]), Ok(2));
+}
+
+#[test]
+fn oldest_and_newest_predecessors_stay_when_their_list_is_full() {
+    let (mut quorum, timeline) = (tiered_cluster(), |index| Timeline::new(Timestamp(index), 1));
+    quorum.send(ControllerRequest::RecordTimeline(RecordTimeline { proposed: timeline(1) }));
+    // The last request names a parent that was already replaced.
+    for parent in (1..=66).chain([1]) {
+        let request = ReplaceTimeline { parent: timeline(parent), proposed: timeline(parent + 1) };
+        quorum.send(ControllerRequest::ReplaceTimeline(request));
+    }
+    assert_eq!(Timeline::of(quorum.image()), Some(timeline(67)));
+    assert_eq!(
+        Timeline::predecessors(quorum.image()),
+        Vec::from_iter((4..=66).rev().chain([1]).map(timeline))
+    );
 }

@@ -283,3 +283,16 @@ fn retention_of_a_consumer_group_starts_when_its_last_member_is_gone() {
     fixture.pass_ms(3_000);
     assert_eq!(fetch(&mut fixture), []);
 }
+
+#[test]
+fn share_group_loses_the_partitions_of_a_deleted_topic_only() {
+    let mut fixture = Fixture::with_partitions(2);
+    let work = fixture.share(&mut client("a")).unwrap();
+    assert!(fixture.initialized(work));
+    for (deleted, kept) in [(TopicId(Uuid::from_u128(99)), 2), (topic_id(), 0)] {
+        fixture.call(Request::TopicsDeleted(vec![("truck_gps".into(), deleted)]));
+        fixture.fail_over();
+        let listed = fixture.call(Request::Shared(SharedPartitions(GROUP.into(), SharedStep::List)));
+        assert!(matches!(&listed, Reply::Shared(Ok(partitions)) if partitions.len() == kept), "{listed:?}");
+    }
+}

@@ -26,6 +26,7 @@ mod model;
 mod moves;
 mod offline;
 mod reads;
+mod removals;
 mod rounds;
 mod run_markers;
 mod space;

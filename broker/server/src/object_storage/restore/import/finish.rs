@@ -188,10 +188,97 @@ mod tests {
     use std::cell::Cell;
     use std::future::pending;
     use std::pin::pin;
+    use std::sync::Arc;
 
     use futures::FutureExt as _;
+    use milena_backup::source::fixture::{KEYS, journal_name, mk_backup};
+    use milena_bucket::{Bucket, MemoryBucket};
+    use milena_core::remote::{Journal, JournalName, encode_metadata};
+    use milena_protocol::Timestamp;
+    use milena_storage::MemDisk;
+    use milena_storage::pack::{self, Kind};
 
+    use super::super::tests::mk_importer;
     use super::*;
+    use crate::config::Config;
+    use crate::disk_io::DirIo;
+    use crate::object_storage::tests::mk_remote;
+
+    /// Stores a point without topics.
+    async fn put_empty_point(Backup { bucket, timeline }: &Backup) {
+        let (name, metadata) = (JournalName { time: Timestamp(5_000), ..journal_name(0) }, Timestamp(4_000));
+        let image = pack::wrap(Kind::Metadata, &encode_metadata(&MetadataImage::default())).unwrap();
+        bucket.put(&timeline.metadata_key(name.node, metadata), vec![image]).await.unwrap();
+        for sequence in 0..3 {
+            let name = JournalName { time: name.time.plus_ms(1_000 * sequence as i64), sequence, ..name };
+            let journal = Journal {
+                name,
+                taken: name.time,
+                is_full: true,
+                is_partial: false,
+                stored_below: sequence,
+                metadata,
+                metadata_offset: Offset(1),
+                next_producer_id: 0,
+                brokers: vec![name.node],
+                clock: None,
+                commits: Vec::new(),
+                entries: Vec::new(),
+            };
+            let object = pack::wrap(Kind::Journal, &journal.encode()).unwrap();
+            bucket.put(&timeline.journal_key(name), vec![object]).await.unwrap();
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn horizon_moves_to_the_newest_point_only_if_that_point_needs_no_damaged_records() {
+        let memory = MemoryBucket::new(0);
+        let bucket: Arc<dyn Bucket> = Arc::new(memory.clone());
+        let (remote, plan) = (mk_remote(bucket.clone()).await, mk_backup(&bucket).await);
+        let key = plan.source.journal_key(journal_name(0));
+        let mut object = bucket.get(&key, None).await.unwrap().to_vec();
+        object[15] ^= 2;
+        bucket.put(&key, vec![object.into()]).await.unwrap();
+        let importer = mk_importer(&bucket, &bucket, &plan).await;
+        let mut config = Config::load(None, &[], std::iter::empty()).unwrap();
+        (config.log_dirs, config.metadata_dir) = (vec!["/memory/data".into()], "/memory/data".into());
+        let (dir, config) = (DirIo::new(&config.metadata_dir), Arc::new(config));
+        let quorum = crate::quorum::start(config.clone(), Arc::new(MemDisk::new()), dir).await.unwrap();
+        let import = Import {
+            bucket,
+            opener: config.opener(),
+            quorum,
+            backs_up: true,
+            importer: Default::default(),
+            opening: tokio::sync::Semaphore::new(1),
+            demands: Default::default(),
+        };
+        let task = ImportTask { remote: &remote, import: &import };
+        assert!(task.store_records(&importer).await.is_err(), "the new timeline has no point");
+        assert!(!memory.keys().iter().any(|key| key.contains("horizon")));
+
+        put_empty_point(&importer.own).await;
+        let point = importer.own.last_point(None).await.unwrap().unwrap();
+        let mut expected = memory.keys();
+        expected.push(importer.own.timeline.horizon_key(point.time));
+        expected.sort();
+        assert!(task.store_records(&importer).await.unwrap());
+        assert_eq!(memory.keys(), expected);
+    }
+
+    #[tokio::test]
+    async fn import_skips_only_the_records_below_the_floor_and_those_of_deleted_topics() {
+        let bucket: Arc<dyn Bucket> = Arc::new(MemoryBucket::new(0));
+        let importer = mk_importer(&bucket, &bucket, &mk_backup(&bucket).await).await;
+        let (mut point, image) = (importer.source.plan().point.clone(), MetadataImage::default());
+        point.partitions.values_mut().for_each(|cut| cut.log_start = Offset(6));
+        point.partitions.get_mut(&KEYS[0]).unwrap().floor = Some(Offset(5));
+        assert_eq!(
+            importer.retained_starts(&image, Some(&point)),
+            [(KEYS[0], Offset(5)), (KEYS[1], Offset(0))]
+        );
+        assert_eq!(importer.retained_starts(&image, None), []);
+    }
 
     #[tokio::test]
     async fn work_restarts_in_each_term_and_ends_when_the_quorum_stops_on_its_leader() {

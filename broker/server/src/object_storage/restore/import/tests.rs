@@ -9,7 +9,7 @@ use milena_storage::pack::{self, ChunkFooter};
 use super::*;
 
 /// Begins a timeline in `bucket` that restores `plan` from `holder`.
-async fn mk_importer(bucket: &Arc<dyn Bucket>, holder: &Arc<dyn Bucket>, plan: &Plan) -> Importer {
+pub(super) async fn mk_importer(bucket: &Arc<dyn Bucket>, holder: &Arc<dyn Bucket>, plan: &Plan) -> Importer {
     let timeline = Timeline::new(plan.source.started().plus_ms(1), 1);
     let start = pack::encode_restored_start("shop", &plan.encode()).unwrap();
     bucket.put(&timeline.start_key(), vec![start]).await.unwrap();

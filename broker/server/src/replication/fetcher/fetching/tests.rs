@@ -295,3 +295,28 @@ async fn log_start_is_reported_only_after_it_is_stored() {
         );
     }
 }
+
+#[tokio::test]
+async fn uncommitted_records_are_truncated_before_a_fetch_only_if_the_log_has_no_epochs() {
+    for (batch_epoch, kept) in [(LeaderEpoch::NONE, Offset(1)), (LeaderEpoch(0), Offset(2))] {
+        let (image, config) = (mk_image(), Config::load(None, &[], std::iter::empty()).unwrap());
+        let throttle = Throttles::new(&LiveProperties::new(&config, &image)).follower;
+        let fetching = FetcherTask::new(NodeId(2), SETTINGS, throttle);
+        let partitions =
+            crate::replica::registry::tests::open(&MemDisk::new(), &MetadataImage::default()).await;
+        partitions.apply(&image);
+        let (partition, epoch) = (partitions.by_id(KEY.topic_id, KEY.partition).unwrap(), LeaderEpoch(0));
+        for offset in [Offset(0), Offset(1)] {
+            let mut batch = BatchBuilder::default().base_offset(offset).leader_epoch(batch_epoch);
+            batch.push(NewRecord { value: Some(b"x"), ..NewRecord::default() });
+            let records = Records::Bytes(batch.build().into_bytes());
+            let fetched = FetchedRecords { offset, records, high_watermark: Offset(1), log_start: Offset(0) };
+            partition.append_fetched(fetched, epoch).unwrap();
+        }
+        fetching.follow(KEY, partition.clone(), epoch);
+        fetching.truncate(&partitions).await;
+        assert_eq!(partition.log_end_offset(), kept);
+        let position = partition.truncate_as_follower(epoch, TruncationTarget::ToHighWatermarkIfNoEpochs);
+        assert_eq!(position.unwrap().log_end, kept);
+    }
+}
