@@ -207,16 +207,16 @@ async fn log_that_is_being_reopened_is_deleted_with_its_topic_but_kept_in_a_fail
 }
 
 #[tokio::test]
-async fn truncation_of_a_deleted_log_keeps_the_checkpoints_of_the_next_topic() {
-    let disk = MemDisk::new();
-    let (partitions, old) = mk_filled(&disk, 1 << 20).await;
-    old.follow(LeaderEpoch(1), 1);
-    partitions.apply(&mk_image_in(&[IDS[0]], TOPIC, 2));
-    let new = only_partition(&partitions);
-    (0..3).for_each(|_| _ = produce(&new, crate::runtime::clock::now()));
-    partitions.0.write_current(&new.dir(), &File::ALL).unwrap();
-    let changes = disk.changes();
-    let (leader_epoch, target) = (LeaderEpoch(1), TruncationTarget::All(Offset(0)));
-    assert!(partitions.truncate(&[Truncation { partition: old, leader_epoch, target }])[0].is_err());
-    assert_eq!((disk.changes(), new.log_end_offset()), (changes, Offset(3)));
+async fn log_that_is_not_in_the_locked_directory_is_not_truncated() {
+    let partitions = open(&MemDisk::new(), &mk_image(&IDS), &[]).await;
+    // The second log is in another directory, as if its move had just ended.
+    let truncations = [0, 1].map(|index| {
+        let (partition, leader_epoch) = (dirs::partition_at(&partitions, index).unwrap(), LeaderEpoch(1));
+        (0..3).for_each(|_| _ = produce(&partition, crate::runtime::clock::now()));
+        partition.follow(leader_epoch, 1);
+        Truncation { partition, leader_epoch, target: TruncationTarget::At(Offset(1)) }
+    });
+    let results = partitions.truncate(&truncations);
+    assert!(matches!(results[..], [Ok(_), Err(StepError::Rejected(_))]), "{results:?}");
+    assert_eq!(truncations.map(|it| it.partition.log_end_offset()), [Offset(1), Offset(3)]);
 }
