@@ -13,6 +13,7 @@ mod dirs;
 mod durability;
 mod failing;
 mod failover;
+mod followers;
 mod histories;
 mod in_place;
 mod leaders;

@@ -51,6 +51,7 @@ fn aborted_index_is_removed_and_marked_for_a_rebuild_only_if_it_stays_unreadable
     let error = StorageError::Io { action: "read", path: path.clone(), source };
     set_aside_unreadable(&disk, &error, true, Timestamp(START)).unwrap();
     assert_eq!(disk.read(&path).unwrap().len(), SIZE_BYTES, "the second read succeeded");
+    assert!(!files(&disk).contains_key(REBUILD_MARKER));
 
     assert!(disk.damage(&path, FileDamage::Unreadable, SIZE_BYTES - 1));
     set_aside_unreadable(&disk, &error, true, Timestamp(START)).unwrap();

@@ -192,9 +192,10 @@ mod tests {
 
     use futures::FutureExt as _;
     use milena_backup::source::fixture::{KEYS, journal_name, mk_backup};
-    use milena_bucket::{Bucket, MemoryBucket};
-    use milena_core::remote::{Journal, JournalName, encode_metadata};
-    use milena_protocol::Timestamp;
+    use milena_bucket::{Bucket, BucketError, MemoryBucket};
+    use milena_core::remote::{Claim, Entry, Journal, JournalName, encode_metadata};
+    use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+    use milena_protocol::{LeaderEpoch, Timestamp};
     use milena_storage::MemDisk;
     use milena_storage::pack::{self, Kind};
 
@@ -204,11 +205,42 @@ mod tests {
     use crate::disk_io::DirIo;
     use crate::object_storage::tests::mk_remote;
 
-    /// Stores a point without topics.
-    async fn put_empty_point(Backup { bucket, timeline }: &Backup) {
-        let (name, metadata) = (JournalName { time: Timestamp(5_000), ..journal_name(0) }, Timestamp(4_000));
-        let image = pack::wrap(Kind::Metadata, &encode_metadata(&MetadataImage::default())).unwrap();
+    /// Builds an image with the topic of [`KEYS`], which has only its first partition.
+    fn mk_image() -> MetadataImage {
+        let (mut image, topic_id) = (MetadataImage::default(), KEYS[0].topic_id.0);
+        let partition =
+            PartitionRecord { topic_id, replicas: vec![1], isr: vec![1], leader: 1, ..Default::default() };
+        image.replay(Offset(0), &TopicRecord { name: "orders".into(), topic_id }.into()).unwrap();
+        image.replay(Offset(1), &PartitionRecord { partition_id: 0, ..partition }.into()).unwrap();
+        image
+    }
+
+    /// Stores a point whose only partition has this floor. A point with a higher floor is newer.
+    async fn put_point(Backup { bucket, timeline }: &Backup, floor: i64) {
+        let (time, metadata) = (Timestamp(10_000 * floor), Timestamp(10_000 * floor - 1));
+        let name = JournalName { time, run: floor as u64, ..journal_name(0) };
+        let image = pack::wrap(Kind::Metadata, &encode_metadata(&mk_image())).unwrap();
         bucket.put(&timeline.metadata_key(name.node, metadata), vec![image]).await.unwrap();
+        let entry = Entry {
+            key: KEYS[0],
+            epoch: LeaderEpoch(1001),
+            claim: Claim::Covered,
+            log_start: Offset(5),
+            floor: Some(Offset(floor)),
+            compacted_copy: None,
+            chunked: Offset(9),
+            journaled_from: Timestamp::NONE,
+            since: Timestamp(0),
+            epochs: vec![(LeaderEpoch(1), Offset(5)), (LeaderEpoch(1000), Offset(7))],
+            base: Offset(9),
+            end: Offset(9),
+            position: 0,
+            size_bytes: 0,
+            crc: 0,
+            open: Vec::new(),
+            ended: Vec::new(),
+            is_compacted: false,
+        };
         for sequence in 0..3 {
             let name = JournalName { time: name.time.plus_ms(1_000 * sequence as i64), sequence, ..name };
             let journal = Journal {
@@ -223,7 +255,7 @@ mod tests {
                 brokers: vec![name.node],
                 clock: None,
                 commits: Vec::new(),
-                entries: Vec::new(),
+                entries: vec![entry.clone()],
             };
             let object = pack::wrap(Kind::Journal, &journal.encode()).unwrap();
             bucket.put(&timeline.journal_key(name), vec![object]).await.unwrap();
@@ -255,9 +287,21 @@ mod tests {
         };
         let task = ImportTask { remote: &remote, import: &import };
         assert!(task.store_records(&importer).await.is_err(), "the new timeline has no point");
-        assert!(!memory.keys().iter().any(|key| key.contains("horizon")));
+        let has_horizon = || memory.keys().iter().any(|key| key.contains("horizon"));
+        assert!(!has_horizon());
 
-        put_empty_point(&importer.own).await;
+        put_point(&importer.own, 4).await;
+        let error = task.store_records(&importer).await.unwrap_err();
+        assert!(
+            matches!(error, BackupError::Bucket(BucketError::Damaged(_))),
+            "offset 4 is damaged: {error}"
+        );
+        assert!(!has_horizon());
+
+        put_point(&importer.own, 5).await;
+        assert!(!task.store_records(&importer).await.unwrap(), "no listing has shown the point's records");
+        assert!(!has_horizon());
+
         let point = importer.own.last_point(None).await.unwrap().unwrap();
         let mut expected = memory.keys();
         expected.push(importer.own.timeline.horizon_key(point.time));
@@ -277,7 +321,10 @@ mod tests {
             importer.retained_starts(&image, Some(&point)),
             [(KEYS[0], Offset(5)), (KEYS[1], Offset(0))]
         );
+        point.partitions.get_mut(&KEYS[0]).unwrap().floor = Some(Offset(7));
+        assert_eq!(importer.retained_starts(&image, Some(&point))[0], (KEYS[0], Offset(6)));
         assert_eq!(importer.retained_starts(&image, None), []);
+        assert_eq!(importer.retained_starts(&mk_image(), None), KEYS.map(|key| (key, Offset(0))));
     }
 
     #[tokio::test]
