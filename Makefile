@@ -205,6 +205,7 @@ mutants: ## changes to retention, cleaning, recovery and the aborted index that 
 coverage: export RUSTC_WORKSPACE_WRAPPER := $(CURDIR)/hack/coverage/rustc.sh
 coverage: export LLVM_PROFILE_FILE := $(CACHE)/coverage/%m%c.profraw
 coverage: setup ## the lines of core, storage and server that the unit, broker, cluster and client tests run
+	@command -v micromamba > /dev/null || { echo "micromamba is missing: it installs the LLVM tools for the report" >&2; exit 1; }
 	$(call lanes,setup) 'binaries test-programs' test-tools
 	rm -rf '$(CACHE)/coverage'
 	$(call lanes,setup kafka binaries) 'test-unit test-cluster' 'test-broker test-clients'

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the line coverage of core, storage and server, and writes the lines that no test ran to DIRECTORY/uncovered.txt.
 
-Usage: report.py DIRECTORY, where DIRECTORY has the profiles of `make coverage`. Test code does not count.
+Usage: report.py DIRECTORY, where DIRECTORY has the profiles of `make coverage`. Tests do not count.
 """
 
 import json
@@ -12,7 +12,7 @@ from pathlib import Path
 
 CRATES = ("core", "storage", "server")
 ROOT = Path(__file__).resolve().parents[2]
-TEST_FILE = re.compile(r"/(tests|testing)[/.]")
+TEST_FILE = re.compile(r"/tests[/.]")
 TEST_MODULE = re.compile(r"^#\[cfg\(test\)\]\n(pub(\(\w+\))? )?mod \w+ \{", re.MULTILINE)
 
 
@@ -24,7 +24,7 @@ def llvm_tools(cache: Path) -> Path:
     """Returns the directory of the LLVM tools that can read the compiler's profiles, and installs them if they are missing."""
     version = output("rustc", "-vV").split("LLVM version: ")[1].split(".")[0]
     prefix = cache / "tools" / f"llvm-{version}"
-    if not prefix.exists():
+    if not (prefix / "bin" / "llvm-cov").exists():
         channel = ["--override-channels", "--channel", "conda-forge"]
         output("micromamba", "create", "--yes", "--quiet", "--prefix", prefix, *channel, f"llvm-tools={version}")
     return prefix / "bin"

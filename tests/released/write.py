@@ -5,7 +5,9 @@ Usage: write.py MILENA_BINARY DIRECTORY
 """
 
 import json
+import os
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -69,6 +71,8 @@ class Cluster:
     def start(self, *nodes: int) -> None:
         for node in nodes:
             port, directory = self.ports[node], self.directories[node]
+            # Fails if the port is in use. Otherwise the commands would change the cluster that has it.
+            socket.create_server((self.host, port)).close()
             settings = self.settings | {
                 "node.id": str(node),
                 "process.roles": "broker,controller",
@@ -129,7 +133,7 @@ class Cluster:
 
         def is_complete() -> bool:
             command = [str(self.binary), "backup", "describe", "-o", "json", "--url", self.settings["object.storage.url"]]
-            rows = json.loads(subprocess.run(command, capture_output=True).stdout or "[]")
+            rows = json.loads(subprocess.run(command, stdout=subprocess.PIPE).stdout or "[]")
             return (
                 all(sum(row["end"] for row in rows if row["topic"] == topic) == end for topic, end in ends.items())
                 and sum(row["aborted"] for row in rows) == open_transactions
@@ -254,6 +258,8 @@ def main() -> None:
         write(binary, root)
         names = sorted(path.name for path in root.iterdir() if path.is_dir())
         # The seals of segments are extended attributes.
+        if not any(os.listxattr(segment) for segment in root.glob("*/*/*.log")):
+            sys.exit(f"no segment in {root} has a seal: set TMPDIR to a file system with extended attributes")
         subprocess.check_call(["tar", "-cJf", work / archive.name, "--xattrs", "--exclude=.milena_reserve", "-C", root, *names])
     for archive in archives:
         shutil.move(work / archive.name, archive)
