@@ -393,6 +393,7 @@ bench-build: setup kafka
 
 .PHONY: bench
 bench: bench-build ## Milena against Apache Kafka, a table of ratios; ROWS="..." chooses, ALONE=1 leaves Kafka out, BASELINE=binary replaces it
+	$(if $(filter mirror,$(ROWS)),@tests/kafka/install.sh ecosystem)
 	$(BENCH_RUN) --rows "$(ROWS)"
 	$(if $(ROWS),,$(BENCH_WITHOUT_KAFKA) --rows partitions)
 

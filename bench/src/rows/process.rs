@@ -35,7 +35,7 @@ pub(super) fn idle_memory(bench: &mut Bench) -> anyhow::Result<()> {
     record_memory(bench, "resident memory idle, MiB", 25.0)
 }
 
-/// Measures memory after the load of the earlier rows.
+/// Measures memory after the rows that have used the shared brokers since their last start. The row `recovery` restarts them.
 pub(super) fn loaded_memory(bench: &mut Bench) -> anyhow::Result<()> {
     record_memory(bench, "resident memory after the loads, MiB", 100.0)
 }
