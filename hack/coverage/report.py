@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Prints the line coverage of core, storage and server, and writes the lines that no test ran to DIRECTORY/uncovered.txt.
 
-Usage: report.py DIRECTORY, where DIRECTORY has the profiles of `make coverage`. Tests do not count.
+Usage: report.py DIRECTORY, where DIRECTORY has the profiles of `make coverage`. Test code does not count.
 """
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -12,7 +13,8 @@ from pathlib import Path
 
 CRATES = ("core", "storage", "server")
 ROOT = Path(__file__).resolve().parents[2]
-TEST_FILE = re.compile(r"/tests[/.]")
+# Only tests use the simulated disk.
+TEST_FILE = re.compile(r"(/tests|/storage/src/disk/(memory|crash|volume|name))[/.]")
 TEST_MODULE = re.compile(r"^#\[cfg\(test\)\]\n(pub(\(\w+\))? )?mod \w+ \{", re.MULTILINE)
 
 
@@ -33,7 +35,8 @@ def llvm_tools(cache: Path) -> Path:
 def programs() -> list[str]:
     """Returns the instrumented programs, which are built already."""
     messages = output("cargo", "test", "--locked", "--workspace", "--no-run", "--quiet", "--message-format=json")
-    return [path for line in messages.splitlines() if (path := json.loads(line).get("executable"))]
+    tests = [path for line in messages.splitlines() if (path := json.loads(line).get("executable"))]
+    return tests + [f"{os.environ['CARGO_TARGET_DIR']}/debug/{name}" for name in ("milena", "milena-broker")]
 
 
 def counts(lcov: str) -> dict[Path, dict[int, int]]:
