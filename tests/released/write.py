@@ -258,8 +258,8 @@ def main() -> None:
         write(binary, root)
         names = sorted(path.name for path in root.iterdir() if path.is_dir())
         # The seals of segments are extended attributes.
-        if not any(os.listxattr(segment) for segment in root.glob("*/*/*.log")):
-            sys.exit(f"no segment in {root} has a seal: set TMPDIR to a file system with extended attributes")
+        if not any(os.listxattr(path) for path in root.rglob("*")):
+            sys.exit(f"no file in {root} has a seal: set TMPDIR to a file system with extended attributes")
         subprocess.check_call(["tar", "-cJf", work / archive.name, "--xattrs", "--exclude=.milena_reserve", "-C", root, *names])
     for archive in archives:
         shutil.move(work / archive.name, archive)
