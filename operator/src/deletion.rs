@@ -30,15 +30,35 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The status codes with which a quota, an admission policy or an existing object rejects a ConfigMap.
 const REJECTED: [u16; 4] = [400, 403, 409, 422];
 
-/// Returns true if volumes or a backup may remain after the cluster is deleted. Its CA and ownership entries must then remain too.
-pub(crate) fn data_outlives(operator: &Operator, key: &ClusterKey) -> bool {
+/// Returns true if the CA and the ownership entries must be deleted with the cluster, because none of its data remains.
+pub(crate) async fn deletes_all_data(operator: &Operator, cluster: &KafkaCluster) -> bool {
+    let key = cluster.key();
+    if !data_outlives(operator, &key) {
+        return true;
+    }
+    // A cluster can be deleted during a reconcile. Its missing StatefulSet then does not mean that its volumes remain.
+    let uid = cluster.uid().unwrap_or_default();
+    deletes_volumes(cluster)
+        && !has_backup(cluster)
+        && matches!(is_alive::<KafkaCluster>(&operator.client, &key, &uid).await, Ok(false))
+}
+
+/// Returns true if volumes or a backup may remain after the cluster is deleted.
+fn data_outlives(operator: &Operator, key: &ClusterKey) -> bool {
     let Some(cluster) = operator.caches.clusters.get(&key.namespace, &key.name) else { return true };
     // The spec of a paused or rejected cluster has not been applied, so the StatefulSet and the status must agree with it.
     let brokers = operator.caches.stateful_sets.get(&key.namespace, &key.brokers());
-    let deletes_volumes = (cluster.spec.delete_claims || cluster.spec.storage.ephemeral)
-        && brokers.is_some_and(|set| set.spec.as_ref().is_some_and(leaves_no_volumes));
+    let is_applied = brokers.is_some_and(|set| set.spec.as_ref().is_some_and(leaves_no_volumes));
+    !(deletes_volumes(&cluster) && is_applied) || has_backup(&cluster)
+}
+
+fn deletes_volumes(cluster: &KafkaCluster) -> bool {
+    cluster.spec.delete_claims || cluster.spec.storage.ephemeral
+}
+
+fn has_backup(cluster: &KafkaCluster) -> bool {
     let bucket = cluster.status.as_ref().and_then(|it| it.object_storage.as_ref());
-    !deletes_volumes || cluster.backs_up() || bucket.is_some_and(|it| it.restorable_until.is_some())
+    cluster.backs_up() || bucket.is_some_and(|it| it.restorable_until.is_some())
 }
 
 fn leaves_no_volumes(set: &StatefulSetSpec) -> bool {
@@ -123,8 +143,8 @@ async fn stays(operator: &Operator, cluster: &KafkaCluster) -> Result<bool, kube
 /// Reports how a deleted topic can be restored. The log keeps this information after the namespace and its Events are gone.
 pub(crate) async fn report_topic(operator: &Operator, topic: &KafkaTopic) {
     let key = topic.cluster();
-    let has_backup = operator.caches.clusters.get(&key.namespace, &key.name).is_some_and(|it| it.backs_up());
-    let Some(time) = topic.metadata.deletion_timestamp.as_ref().filter(|_| has_backup) else { return };
+    let backs_up = operator.caches.clusters.get(&key.namespace, &key.name).is_some_and(|it| it.backs_up());
+    let Some(time) = topic.metadata.deletion_timestamp.as_ref().filter(|_| backs_up) else { return };
     // The topic has accepted records during the delay.
     let time = Timestamp::from_second(time.0.as_second() + DELAY_SECONDS - MARGIN_SECONDS).unwrap_or(time.0);
     let note = format!("the topic {} is deleted; to get it back, restore the time {time}", topic.topic());

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use crate::conditions::Health;
 use crate::crd::KafkaCluster;
-use crate::deletion::data_outlives;
+use crate::deletion::deletes_all_data;
 use crate::names::{ClusterKey, MANAGED_BY_LABEL, MANAGER};
 use crate::operator::{Operator, is_alive};
 use crate::report::error_message;
@@ -73,9 +73,11 @@ impl OwnershipStore {
     /// Reads the entries from the cache, and corrects the owner references of the ConfigMaps. `kind` is part of their names.
     pub(crate) async fn open(operator: &Operator, key: &ClusterKey, kind: &str) -> Self {
         let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
-        let owners = cluster
-            .filter(|it| it.metadata.deletion_timestamp.is_none())
-            .map(|cluster| Vec::from_iter(cluster.owner_ref(&()).filter(|_| !data_outlives(operator, key))));
+        let owners = match cluster.filter(|it| it.metadata.deletion_timestamp.is_none()) {
+            Some(it) if deletes_all_data(operator, &it).await => Some(Vec::from_iter(it.owner_ref(&()))),
+            Some(_) => Some(Vec::new()),
+            None => None,
+        };
         let shard = |index: usize| {
             let name = format!("{}-{kind}-owners-{index}", key.name);
             Shard {

@@ -6,7 +6,7 @@ use kube::api::ApiResource;
 use kube::core::GroupVersionKind;
 
 /// Timeout for a condition, generous enough for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Returns the API resource of a kind that the tests use.

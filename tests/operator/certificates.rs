@@ -11,6 +11,7 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use milena_client::security::Tls;
 use milena_client::{Admin, Options, Security};
+use milena_tests::Process;
 use milena_tests::ca::TestCa;
 use serde_json::{Value, json};
 
@@ -18,6 +19,7 @@ use crate::api::until;
 use crate::fixture::Fixture;
 use crate::isolation::{CRD_BOUND, await_metric};
 use crate::kubelet::{Kubelet, Network, text};
+use crate::proxy::Proxy;
 use crate::security::{
     BROKERS, PORT, client, define, pods, secured, settings, settings_from, topic, under_load,
 };
@@ -95,6 +97,34 @@ async fn ca_lives_as_long_as_the_volumes() -> Result<()> {
     await_secrets(&fixture, &CA_SECRETS, "is owned", is_owned).await;
     fixture.delete("KafkaCluster", "demo").await?;
     fixture.await_gone("Secret", "demo-ca").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn ca_is_not_retained_if_its_cluster_is_deleted_during_a_reconcile() -> Result<()> {
+    let (fixture, mut operator) = Fixture::with_operator("ca-deleted", None).await?;
+    apply_single(&fixture, "demo", json!({"deleteClaims": true})).await?;
+    await_secrets(&fixture, &CA_SECRETS, "is owned", is_owned).await;
+    fixture.await_object("PersistentVolumeClaim", "data-demo-broker-0").await;
+    operator.kill();
+    // The finalizer keeps this Secret visible, as a slow garbage collector would.
+    fixture.merge("Secret", "demo-ca", json!({"metadata": {"finalizers": ["example.com/test"]}})).await?;
+
+    // A reconcile annotates the PVC before it looks at the Secrets.
+    fixture.change(json!({"storage": {"annotations": {"team": "orders"}}})).await?;
+    let mut proxy = Proxy::start(fixture.operator_client().await?).await?;
+    let mut command = fixture.operator_command("operator-0", None)?;
+    command.env("KUBECONFIG", proxy.kubeconfig());
+    let _operator = Process::start(command)?;
+    let annotation = proxy.await_write("/persistentvolumeclaims/").await?;
+    fixture.remove("KafkaCluster", "demo").await?;
+    fixture.await_gone("StatefulSet", "demo-broker").await;
+    fixture.await_gone("Secret", "demo-ca-cert").await;
+    proxy.complete(annotation).await?;
+    let _last_write = proxy.await_write("/kafkaclusters/demo/status").await?;
+
+    assert!(is_owned(&fixture.await_object("Secret", "demo-ca").await));
+    fixture.await_gone("Secret", "demo-ca-cert").await;
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
@@ -12,6 +12,9 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::TIMEOUT;
 
 const BODY_BYTES_MAX: usize = 4 << 20;
 
@@ -52,6 +55,25 @@ impl Proxy {
 
     pub(crate) async fn forward(&self, request: http::Request<Bytes>) -> Result<Response> {
         forward(&self.client, request).await
+    }
+
+    /// Forwards a write, and returns the response to the operator.
+    pub(crate) async fn complete(&self, Write { request, response }: Write) -> Result<()> {
+        drop(response.send(self.forward(request).await?));
+        Ok(())
+    }
+
+    /// Completes all writes before the first one whose path contains `part`, and returns that one.
+    pub(crate) async fn await_write(&mut self, part: &str) -> Result<Write> {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let write = timeout_at(deadline, self.writes.recv()).await.ok().flatten();
+            let write = write.with_context(|| format!("no write to {part} within {TIMEOUT:?}"))?;
+            if write.request.uri().path().contains(part) {
+                return Ok(write);
+            }
+            self.complete(write).await?;
+        }
     }
 }
 

@@ -317,7 +317,8 @@ impl<'a> Reconciler<'a> {
         let mut failures =
             Vec::from_iter(pvcs::update_metadata(self.objects(), cluster, observed).await.err());
         failures.extend(pvcs::retain_on_deletion(&operator.client, self.resource, observed).await.err());
-        let certificates = reconcile_certificates(operator, running, observed, addresses).await;
+        let certificates =
+            reconcile_certificates(operator, self.resource, running, observed, addresses).await;
         let can_start = certificates.missing.is_none() && self.credentials.is_ok();
         failures.extend(self.credentials.clone().err().map(ApplyError::CredentialsUnusable));
         let objects = self.apply_objects(&changes, can_start).await;

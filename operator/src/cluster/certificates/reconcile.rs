@@ -17,7 +17,7 @@ use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::resources::config::listener_name;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{CertificateStatus, KafkaCluster};
-use crate::deletion::data_outlives;
+use crate::deletion::deletes_all_data;
 use crate::names::{ClusterKey, Role};
 use crate::operator::Operator;
 
@@ -45,11 +45,12 @@ pub(crate) struct CertificatesOutcome {
 /// from the spec during scaling.
 pub(crate) async fn reconcile_certificates(
     operator: &Operator,
+    resource: &KafkaCluster,
     cluster: &ValidatedCluster,
     observed: &ObservedCluster,
     addresses: &Addresses,
 ) -> CertificatesOutcome {
-    let deletes_ca = cluster.delete_claims && !data_outlives(operator, &cluster.key);
+    let deletes_ca = cluster.delete_claims && deletes_all_data(operator, resource).await;
     let owner = Owner { key: &cluster.key, uid: &cluster.uid, ca: &cluster.ca, deletes_ca };
     let updated = owner.update_secrets(operator).await;
     let roles =
@@ -193,7 +194,7 @@ pub(crate) async fn renew_existing(
     observed: &ObservedCluster,
 ) -> (Option<Vec<CertificateStatus>>, Result<Duration, ApplyError>) {
     let key = cluster.key();
-    let deletes_ca = cluster.spec.delete_claims && !data_outlives(operator, &key);
+    let deletes_ca = cluster.spec.delete_claims && deletes_all_data(operator, cluster).await;
     let owner = Owner { key: &key, uid, ca: &cluster.spec.cluster_ca, deletes_ca };
     let updated = owner.update_secrets(operator).await;
     let pools = Role::ALL.into_iter().filter(|role| owner.has_secret(operator, &key.pods(*role)));
