@@ -30,7 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The status codes with which a quota, an admission policy or an existing object rejects a ConfigMap.
 const REJECTED: [u16; 4] = [400, 403, 409, 422];
 
-/// Returns true if the CA and the ownership entries must be deleted with the cluster, because none of its data remains.
+/// Returns true if the cluster must own its CA and ownership entries. If the API server does not respond, they are retained.
+///
+/// For a deleted cluster, the result follows the spec alone, so check [`is_alive`] before adopting an existing object.
 pub(crate) async fn deletes_all_data(operator: &Operator, cluster: &KafkaCluster) -> bool {
     let key = cluster.key();
     if !data_outlives(operator, &key) {

@@ -23,6 +23,9 @@ use crate::operator::Operator;
 /// Maximum length of an Event's note.
 const NOTE_BYTES_MAX: usize = 1000;
 const NOT_FOUND: u16 = 404;
+const CONFLICT: u16 = 409;
+/// Maximum number of retries of a status write whose resource has changed meanwhile.
+const WRITE_RETRIES_MAX: u32 = 5;
 
 /// An error while writing a status.
 #[derive(Debug, Error)]
@@ -142,17 +145,25 @@ async fn write<K: Reporting>(
 ) -> Result<(), ReportError> {
     let name = resource.name_any();
     let api: Api<K> = Api::namespaced(operator.client.clone(), &resource.namespace().unwrap_or_default());
-    let patch = json!({
-        "apiVersion": K::api_version(&()),
-        "kind": K::kind(&()),
-        "metadata": {"name": name, "uid": resource.uid()},
-        "status": status,
-    });
-    match api.patch_status(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await {
-        Ok(_) => Ok(()),
-        // The resource was deleted in the meantime.
-        Err(kube::Error::Api(status)) if status.code == NOT_FOUND => Ok(()),
-        Err(source) => Err(ReportError { name, source: Box::new(source) }),
+    let failed = |source| ReportError { name: name.clone(), source: Box::new(source) };
+    // A status write ignores the UID, so only the resource version protects a new resource with the same name.
+    let (mut version, mut retries) = (resource.resource_version(), 0);
+    loop {
+        let patch = Patch::Apply(json!({
+            "apiVersion": K::api_version(&()),
+            "kind": K::kind(&()),
+            "metadata": {"name": name, "resourceVersion": version},
+            "status": status,
+        }));
+        match api.patch_status(&name, &PatchParams::apply(MANAGER).force(), &patch).await {
+            // The resource was deleted in the meantime.
+            Err(kube::Error::Api(it)) if it.code == NOT_FOUND => return Ok(()),
+            Err(kube::Error::Api(it)) if it.code == CONFLICT && retries < WRITE_RETRIES_MAX => retries += 1,
+            written => return written.map(drop).map_err(failed),
+        }
+        let current = api.get_metadata_opt(&name).await.map_err(failed)?;
+        let Some(current) = current.filter(|it| it.uid() == resource.uid()) else { return Ok(()) };
+        version = current.resource_version();
     }
 }
 

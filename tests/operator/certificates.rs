@@ -11,7 +11,6 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use milena_client::security::Tls;
 use milena_client::{Admin, Options, Security};
-use milena_tests::Process;
 use milena_tests::ca::TestCa;
 use serde_json::{Value, json};
 
@@ -112,10 +111,7 @@ async fn ca_is_not_retained_if_its_cluster_is_deleted_during_a_reconcile() -> Re
 
     // A reconcile annotates the PVC before it looks at the Secrets.
     fixture.change(json!({"storage": {"annotations": {"team": "orders"}}})).await?;
-    let mut proxy = Proxy::start(fixture.operator_client().await?).await?;
-    let mut command = fixture.operator_command("operator-0", None)?;
-    command.env("KUBECONFIG", proxy.kubeconfig());
-    let _operator = Process::start(command)?;
+    let (mut proxy, _operator) = Proxy::with_operator(&fixture).await?;
     let annotation = proxy.await_write("/persistentvolumeclaims/").await?;
     fixture.remove("KafkaCluster", "demo").await?;
     fixture.await_gone("StatefulSet", "demo-broker").await;

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::fixture::Fixture;
+use crate::proxy::Proxy;
 
 /// Returns the smallest cluster. It uses plaintext, like the brokers in these tests.
 pub(crate) fn small() -> Value {
@@ -458,6 +459,39 @@ async fn a_changed_configuration_restarts_the_broker_through_an_eviction() -> Re
         .into_iter()
         .filter(|request| request.resource == "pods" && request.verb == "create");
     assert_eq!(evictions.count(), 1, "one eviction and no deletion");
+    Ok(())
+}
+
+#[tokio::test]
+async fn status_of_a_deleted_cluster_is_not_written_to_its_successor() -> Result<()> {
+    const STATUS: &str = "/kafkaclusters/demo/status";
+    let fixture = Fixture::new("successor").await?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let (mut proxy, _operator) = Proxy::with_operator(&fixture).await?;
+    let stale = proxy.await_write(STATUS).await?;
+    fixture.remove("KafkaCluster", "demo").await?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    proxy.complete(stale).await?;
+
+    let _next = proxy.await_write(STATUS).await?;
+    assert_eq!(fixture.await_object("KafkaCluster", "demo").await.data["status"], Value::Null);
+    Ok(())
+}
+
+#[tokio::test]
+async fn status_is_written_although_the_cluster_has_changed_meanwhile() -> Result<()> {
+    const STATUS: &str = "/kafkaclusters/demo/status";
+    let fixture = Fixture::new("changed").await?;
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    let (mut proxy, _operator) = Proxy::with_operator(&fixture).await?;
+    let stale = proxy.await_write(STATUS).await?;
+    fixture.change(json!({"deleteClaims": true})).await?;
+    proxy.complete(stale).await?;
+
+    // A later reconcile would report generation 2.
+    let retry = proxy.await_write(STATUS).await?;
+    proxy.complete(retry).await?;
+    fixture.await_field("KafkaCluster", "demo", "/status/observedGeneration", json!(1)).await;
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::{Method, StatusCode};
 use kube::Client;
+use milena_tests::Process;
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::TIMEOUT;
+use crate::fixture::Fixture;
 
 const BODY_BYTES_MAX: usize = 4 << 20;
 
@@ -47,6 +49,14 @@ impl Proxy {
         };
         tokio::spawn(axum::serve(socket, axum::Router::new().fallback(handler)).into_future());
         Ok(proxy)
+    }
+
+    /// Starts a proxy, and an operator that uses it.
+    pub(crate) async fn with_operator(fixture: &Fixture) -> Result<(Self, Process)> {
+        let proxy = Self::start(fixture.operator_client().await?).await?;
+        let mut command = fixture.operator_command("operator-0", None)?;
+        command.env("KUBECONFIG", proxy.kubeconfig());
+        Ok((proxy, Process::start(command)?))
     }
 
     pub(crate) fn kubeconfig(&self) -> PathBuf {
