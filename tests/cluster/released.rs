@@ -282,6 +282,17 @@ fn data_of_0_3_0_is_restored_from_its_bucket_alone() {
     check_bucket("0.3.0.tar.xz");
 }
 
+#[test]
+fn compacted_topic_of_0_3_0_opens_whole_and_its_gap_is_no_damage() {
+    let mut cluster = open("0.3.0-compacted.tar.xz", &[]);
+    let kept = (0..10).chain(20..40).map(|offset| record(offset, Some(offset), &offset.to_string(), None));
+    let kept = Vec::from_iter(kept);
+    check_across_restart(&mut cluster, |cluster| {
+        assert_eq!(read(cluster, ("prices", 0)), kept);
+        run_tool(cluster, "check --topic prices");
+    });
+}
+
 /// Checks the records of a tiered archive, and that tiering and the mirror continue.
 fn check_tiered_topic_and_mirror(mut cluster: TestCluster) {
     let (events, orders) = (("events", 0), ("orders", 0));

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes VERSION.tar.xz and VERSION-tiered.tar.xz with the brokers of one binary. README.md describes their data.
+"""Writes the three archives of a version with the brokers of one binary. README.md describes their data.
 
 Usage: write.py MILENA_BINARY DIRECTORY
 """
@@ -240,12 +240,38 @@ def write_tiered(binary: Path, root: Path) -> None:
         raise RuntimeError(f"the local logs of `events` start at {local_starts()}")
 
 
+def write_compacted(binary: Path, root: Path) -> None:
+    def is_compacted(replica: Path) -> bool:
+        try:
+            *closed, active = sorted(replica.glob("*.log"))
+            # The seals of segments are extended attributes.
+            return int(active.stem) == 30 and all(os.listxattr(log) and b"replaced" not in log.read_bytes() for log in closed)
+        except FileNotFoundError:
+            return False
+
+    directories = [root / f"d{node}" for node in (1, 2, 3)]
+    with Cluster(binary, CLUSTER_ID, HOST, directories, {"log.cleaner.backoff.ms": "100"}) as cluster:
+        cluster.start(1, 2, 3)
+        configs = "--config cleanup.policy=compact --config min.cleanable.dirty.ratio=0.01 --config segment.index.bytes=12"
+        cluster.run(f"kafka-topics --create --topic prices --replica-assignment 1:2:3 {configs}")
+        producer = cluster.producer({})
+        for offset in range(40):
+            key, value = (offset + 10, "replaced") if 10 <= offset < 20 else (offset, str(offset))
+            producer.produce("prices", value, str(key), partition=0)
+            if offset % 10 == 9:
+                producer.flush(TIMEOUT_S)
+        await_condition("compacted and sealed segments", lambda: all(is_compacted(it / "prices-0") for it in directories))
+        cluster.kill(3)
+        cluster.stop(1, 2)
+
+
 def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     binary, directory = Path(sys.argv[1]).absolute(), Path(sys.argv[2])
     version = subprocess.check_output([binary, "version"], text=True).split()[1]
-    archives = {directory / f"{version}.tar.xz": write_plain, directory / f"{version}-tiered.tar.xz": write_tiered}
+    writers = {"": write_plain, "-tiered": write_tiered, "-compacted": write_compacted}
+    archives = {directory / f"{version}{suffix}.tar.xz": write for suffix, write in writers.items()}
     for archive in archives:
         if archive.exists():
             sys.exit(f"{archive} exists, and an archive must never change")
@@ -257,9 +283,8 @@ def main() -> None:
         root.mkdir()
         write(binary, root)
         names = sorted(path.name for path in root.iterdir() if path.is_dir())
-        # The seals of segments are extended attributes.
         if not any(os.listxattr(path) for path in root.rglob("*")):
-            sys.exit(f"no file in {root} has a seal: set TMPDIR to a file system with extended attributes")
+            sys.exit(f"no file in {root} has an extended attribute: set TMPDIR to a file system with extended attributes")
         subprocess.check_call(["tar", "-cJf", work / archive.name, "--xattrs", "--exclude=.milena_reserve", "-C", root, *names])
     for archive in archives:
         shutil.move(work / archive.name, archive)
