@@ -102,7 +102,7 @@ fn node_with_an_empty_volume_copies_its_records() {
 
 #[test]
 fn voter_with_a_new_directory_is_replaced() {
-    let [describe, replace] = manual::blocks(PAGE, "Replace a voter");
+    let [describe, remove, add] = manual::blocks(PAGE, "Replace a voter");
     let mut cluster = start();
     cluster.kill(1);
     wipe_unlisted(&mut cluster, 1);
@@ -110,7 +110,13 @@ fn voter_with_a_new_directory_is_replaced() {
     let node = cluster.node(1);
     let find = |status| await_output(node, &describe, |output| directory_id(output, "1", status));
     let (old_id, new_id) = (find("Follower"), find("Observer"));
-    run(node, &replace, &[("old_id", &old_id)]).unwrap();
+    run(node, &remove, &[("old_id", &old_id)]).unwrap();
+    // The leader can still have a request or a backoff for the old voter, which had the same address.
+    let added = retry("add the voter", async || match run(node, &add, &[]) {
+        Err(error) if error.to_string().contains("is not ready to receive requests") => Err(error),
+        result => Ok(result),
+    });
+    added.unwrap();
     assert_eq!(find("Follower"), new_id);
     assert_recovered(&cluster, 3);
 }
