@@ -8,6 +8,7 @@ use std::fmt::Display;
 
 mod acls;
 mod compare;
+mod defaults;
 mod groups;
 mod keys;
 mod levels;
@@ -63,6 +64,8 @@ pub enum Code {
     IgnoredKey,
     /// A value differs, but that changes neither retention, durability, access nor addresses.
     MinorDifference,
+    /// The two implementations have different defaults, and the cluster relies on the default.
+    ChangedDefault,
     /// A partition or the quorum is unavailable while one node restarts.
     NoSpareReplica,
     /// A part of the check did not run.
@@ -92,6 +95,7 @@ impl Code {
             Self::MilenaOnly => "milena-only",
             Self::IgnoredKey => "ignored-key",
             Self::MinorDifference => "minor-difference",
+            Self::ChangedDefault => "changed-default",
             Self::NoSpareReplica => "no-spare-replica",
             Self::NotChecked => "not-checked",
             Self::HiddenValue => "hidden-value",

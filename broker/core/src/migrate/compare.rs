@@ -75,6 +75,10 @@ impl Report {
             let visible = key.filter(|key| !key.is_sensitive() && config.is_none_or(|it| !it.is_sensitive));
             let remedy = match visible {
                 Some(key) if normalized(key, old.value) == normalized(key, new.value) => continue,
+                // `check_defaults` reports it.
+                Some(key) if *key == server::DEFAULT_REPLICATION_FACTOR && !old.is_set && !new.is_set => {
+                    continue;
+                }
                 Some(_) => next.remedy(name, old, new),
                 None if next.replaced.contains_key(name) => next.remedy_for_replaced(name),
                 // Milena does not report the keys of the authorizer.

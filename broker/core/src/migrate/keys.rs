@@ -100,6 +100,7 @@ impl Report {
     pub fn check_broker_configs(&mut self, node: i32, configs: &[DescribeConfigsResourceResult]) {
         self.check_configs(&format!("broker {node}"), configs, Source::StaticBroker);
         self.check_configs(&format!("broker {node} (dynamic)"), configs, Source::DynamicBroker);
+        self.check_defaults(configs);
         if self.target == Target::Kafka {
             for claim in ["audience", "issuer"].into_iter().filter(|claim| is_unverified(configs, claim)) {
                 let remedy = format!(

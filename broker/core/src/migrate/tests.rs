@@ -115,6 +115,30 @@ fn overridden_values_of_a_broker_are_checked() {
 }
 
 #[test]
+fn changed_defaults_are_named_unless_the_file_decides() {
+    let check = |target, source: Source| {
+        let configs =
+            ["default.replication.factor", "min.insync.replicas"].map(|name| DescribeConfigsResourceResult {
+                name: name.into(),
+                value: Some("1".into()),
+                config_source: source as i8,
+                ..Default::default()
+            });
+        let found = findings(target, |report| report.check_broker_configs(1, &configs));
+        found.into_iter().map(|finding| finding.subject).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        check(Target::Milena, Source::Default),
+        "default.replication.factor log.flush.single.replica.enable min.insync.replicas"
+    );
+    assert_eq!(check(Target::Milena, StaticBroker), "log.flush.single.replica.enable");
+    assert_eq!(
+        check(Target::Kafka, Source::Default),
+        "default.replication.factor log.flush.single.replica.enable"
+    );
+}
+
+#[test]
 fn return_names_the_token_claims_that_are_not_verified() {
     for url_key in
         ["listener.name.a.sasl.oauthbearer.jwks.endpoint.url", "sasl.oauthbearer.jwks.endpoint.url"]
