@@ -8,14 +8,15 @@
 //! | [`Replica::resign`] | there is no leader, or the replica stops | appends are rejected |
 //! | [`Replica::plan_append`] | before an append | none; returns the batch's offset, or that it is a duplicate |
 //! | [`Replica::apply`] | the planned batch is in the log | log end, producers and high watermark advance |
-//! | [`Replica::hold`], [`Replica::on_synced`] | before and after a required sync | the high watermark waits for the sync |
+//! | [`Replica::require_sync`], [`Replica::on_synced`] | before and after a required sync | the high watermark waits for the sync |
 //! | [`Replica::plan_new_start`] | before records are deleted | none; returns the new log start offset |
 //! | [`Replica::on_follower_fetch`], [`Replica::shrink`] ... | a follower fetches or lags | updates high watermark, [`isr`] |
 //! | [`Replica::apply`], [`Replica::truncated`], [`Replica::update_high_watermark`] | this follower fetched | its log is updated |
 //!
 //! A leader's high watermark is the smallest log end offset in the ISR. A follower that is about to join the ISR counts too. The
 //! high watermark does not advance while the ISR is smaller than `min.insync.replicas` (KIP-966), so committed records are always
-//! on at least that many replicas. It moves back only when the log is truncated.
+//! on at least that many replicas. If the leader is the only in-sync replica, it also stays below the records that are not synced
+//! to disk, so no committed record is only in the memory of one machine. It moves back only when the log is truncated.
 //!
 //! The server holds one lock across plan, append and apply. A plan is therefore never stale when it is applied, and an append
 //! that fails on disk changes nothing. Source: `Partition` and `UnifiedLog` of Apache Kafka, KIP-98, KIP-101.
@@ -108,6 +109,8 @@ pub struct Leadership {
 pub struct ReplicaSettings {
     /// `min.insync.replicas`. It is capped at the number of replicas when used.
     pub min_insync_replicas: usize,
+    /// `log.flush.single.replica.enable`.
+    pub syncs_single_replica: bool,
     /// `replica.lag.time.max.ms`.
     pub lag_ms_max: i64,
     /// The batches below this offset are copies from another cluster. It is 0 without a mirror, and [`UNKNOWN_MIRROR_END`] before
@@ -137,6 +140,8 @@ pub struct Replica {
     high_watermark: Offset,
     /// The first offset that is not synced to disk yet. The high watermark must not pass it.
     unsynced_from: Option<Offset>,
+    /// All records below this offset are synced to disk. Later ones may be.
+    durable_end: Offset,
     producers: Producers,
 }
 
@@ -157,6 +162,7 @@ impl Replica {
             log_end,
             high_watermark: Offset(0),
             unsynced_from: None,
+            durable_end: Offset::ZERO,
             producers: Producers::new(settings.mirror_end),
         }
     }
@@ -373,12 +379,25 @@ impl Replica {
 
     /// Reports that all records below `durable_end` are synced to disk, so the high watermark may advance up to there.
     pub fn on_synced(&mut self, durable_end: Offset, now: Timestamp) {
+        self.durable_end = durable_end.min(self.log_end);
         let is_behind = durable_end < self.log_end;
         self.unsynced_from = self.unsynced_from.filter(|_| is_behind).map(|from| from.max(durable_end));
         self.move_high_watermark(now);
     }
 
-    /// Returns the first offset that waits for a sync, if any.
+    /// Returns true if records cannot be committed before the next call of [`Replica::on_synced`].
+    pub fn awaits_sync(&self) -> bool {
+        self.synced_end() < self.log_end || self.unsynced_from.is_some()
+    }
+
+    /// Returns the offset up to which this replica's own copy allows a commit.
+    fn synced_end(&self) -> Offset {
+        let is_single = self.settings.syncs_single_replica && self.isr().len() == 1;
+        let end = self.unsynced_from.unwrap_or(self.log_end);
+        if is_single { end.min(self.durable_end) } else { end }
+    }
+
+    /// Returns the first offset that waits for a sync because of [`Replica::require_sync`], if any.
     pub fn unsynced_from(&self) -> Option<Offset> {
         self.unsynced_from
     }
@@ -442,7 +461,7 @@ impl Replica {
         if !self.has_enough(leadership, leadership.isr.len()) {
             return;
         }
-        let mut reached = self.unsynced_from.unwrap_or(self.log_end);
+        let mut reached = self.synced_end();
         for follower in &self.followers {
             let is_about_to_join = || {
                 follower.is_caught_up(self.log_end, now, self.settings.lag_ms_max)

@@ -122,6 +122,7 @@ impl Replica {
         self.high_watermark = self.high_watermark.min(log_end);
         self.epoch_start = self.epoch_start.min(log_end);
         self.unsynced_from = self.unsynced_from.filter(|from| *from < log_end);
+        self.durable_end = self.durable_end.min(log_end);
         self.producers = Producers::new(self.settings.mirror_end);
         self.check_invariants();
     }

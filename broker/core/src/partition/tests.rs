@@ -21,7 +21,12 @@ fn mk_replica(log_end: i64) -> Replica {
     Replica::new(
         NODE,
         Offset(log_end),
-        ReplicaSettings { min_insync_replicas: 1, lag_ms_max: LAG_MS_MAX, mirror_end: Offset::ZERO },
+        ReplicaSettings {
+            min_insync_replicas: 1,
+            syncs_single_replica: false,
+            lag_ms_max: LAG_MS_MAX,
+            mirror_end: Offset::ZERO,
+        },
     )
 }
 
@@ -115,7 +120,12 @@ fn high_watermark_is_the_smallest_log_end_in_the_isr() {
 
 #[test]
 fn later_batches_wait_for_a_rejected_first_batch() {
-    let two = ReplicaSettings { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX, mirror_end: Offset::ZERO };
+    let two = ReplicaSettings {
+        min_insync_replicas: 2,
+        syncs_single_replica: false,
+        lag_ms_max: LAG_MS_MAX,
+        mirror_end: Offset::ZERO,
+    };
     let mut replica = mk_leader(&[1, 2, 3]);
     replica.set_settings(two, NOW);
     lead(&mut replica, Leadership { isr: vec![NodeId(1)], ..mk_leadership(0, &[1, 2, 3]) });
@@ -130,7 +140,12 @@ fn later_batches_wait_for_a_rejected_first_batch() {
 
 #[test]
 fn too_few_in_sync_replicas_reject_only_acks_all() {
-    let two = ReplicaSettings { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX, mirror_end: Offset::ZERO };
+    let two = ReplicaSettings {
+        min_insync_replicas: 2,
+        syncs_single_replica: false,
+        lag_ms_max: LAG_MS_MAX,
+        mirror_end: Offset::ZERO,
+    };
     let mut replica = mk_leader(&[1, 2, 3]);
     replica.set_settings(two, NOW);
     let mut shrunk = mk_leadership(0, &[1, 2, 3]);

@@ -2,7 +2,7 @@
 //!
 //! An append has three steps: plan it, write it to the log, and apply it to the replica state. Reads take no lock. After each
 //! change, the high watermark and the leadership are published in a watch channel. Called by `api/`, the coordinators and
-//! the registry. If `flush.messages` requires it, `flush` syncs records before they are acknowledged.
+//! the registry. For `flush.messages` and for the only in-sync replica, `flush` syncs records before they are committed.
 //!
 //! | lock, in order | held during disk calls | taken by |
 //! |---|---|---|
@@ -254,7 +254,7 @@ impl Partition {
     }
 
     /// Applies a changed topic configuration. Blocks.
-    pub(crate) fn configure(&self, config: Arc<TopicConfig>) {
+    pub(crate) fn configure(self: &Arc<Self>, config: Arc<TopicConfig>) {
         let _writes = self.lock_writes();
         self.log().set_config(log_config(&config));
         let mut state = self.lock();
@@ -262,7 +262,9 @@ impl Partition {
         self.config.store(config);
         drop(state);
         Promotion(self).complete_log();
-        self.publish(&self.lock());
+        let state = self.lock();
+        self.publish(&state);
+        self.flush_if_awaited(&state);
     }
 
     fn settings(&self) -> ReplicaSettings {
@@ -355,6 +357,7 @@ impl Partition {
 fn replica_rules(config: &TopicConfig, index: PartitionIndex, lag_ms_max: i64) -> ReplicaSettings {
     ReplicaSettings {
         min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1),
+        syncs_single_replica: config.syncs_single_replica,
         lag_ms_max,
         mirror_end: mirror_end(config, index),
     }

@@ -332,7 +332,7 @@ impl Inner {
     }
 
     /// Makes the replica a leader, a follower or neither, according to `assigned`, the partition's entry in `image`.
-    fn take_role(&self, image: &MetadataImage, partition: &Partition, assigned: &PartitionImage) {
+    fn take_role(&self, image: &MetadataImage, partition: &Arc<Partition>, assigned: &PartitionImage) {
         debug_assert!(assigned.replicas.contains(&self.node_id), "only an assigned replica gets a role");
         let (epoch, partition_epoch) = (assigned.leader_epoch, assigned.partition_epoch);
         if partition.is_read_only() && partition.progress().leader_epoch != epoch {

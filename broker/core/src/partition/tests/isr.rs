@@ -4,8 +4,12 @@ use milena_protocol::records::{BatchHeader, ControlRecordType};
 
 use super::*;
 
-const TWO: ReplicaSettings =
-    ReplicaSettings { min_insync_replicas: 2, lag_ms_max: LAG_MS_MAX, mirror_end: Offset::ZERO };
+const TWO: ReplicaSettings = ReplicaSettings {
+    min_insync_replicas: 2,
+    syncs_single_replica: false,
+    lag_ms_max: LAG_MS_MAX,
+    mirror_end: Offset::ZERO,
+};
 
 /// Returns leader 1 of replicas 1, 2 and 3 with the given ISR. All ISR members have ten records.
 fn mk_leader_of_three(isr: &[i32]) -> Replica {

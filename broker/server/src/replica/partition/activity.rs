@@ -25,7 +25,7 @@ impl Partition {
         match work {
             Work::FlushAndSweep => {
                 log.recovery_point() < log.active_base_offset()
-                    || self.progress().unsynced_from.is_some()
+                    || self.lock().awaits_sync()
                     || log.durable_end() < log.end_offset() && self.config.load().flush_ms < i64::MAX
                     || log.has_pending_deletes()
                     || self.producer_count() > 0 && log.lacks_snapshot()

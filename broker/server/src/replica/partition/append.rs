@@ -244,9 +244,7 @@ impl Partition {
         let (state, appended) =
             self.write(&batches, WriteOptions { awaits_sync: is_due, has_own_epoch }, now);
         self.publish(&state);
-        if is_due {
-            self.begin_flush(&state);
-        }
+        self.flush_if_awaited(&state);
         appended?;
         debug_assert!(state.log_end() == last_offset + 1, "the batch is at its planned offsets");
         debug_assert!(state.check_leader(leader_epoch).is_ok(), "the role stays during an append");

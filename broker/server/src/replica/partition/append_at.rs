@@ -37,9 +37,7 @@ impl Partition {
         let written = write(&OffsetWriter { partition: self, epoch });
         let state = self.lock();
         self.publish(&state);
-        if state.unsynced_from().is_some() {
-            self.begin_flush(&state);
-        }
+        self.flush_if_awaited(&state);
         written.map(|()| state.log_end())
     }
 }

@@ -1,9 +1,9 @@
 //! Flushing a partition, and waiting until appended records are synced or replicated.
 //!
-//! If `flush.messages` requires a sync, an append holds the high watermark below its records and starts a background flush. One
-//! flush covers all earlier appends; appends that arrive during a flush are covered by the next one. Unsynced records are neither
-//! acknowledged nor visible to consumers. Followers can fetch them at once, so all replicas sync at the same time. A failed sync
-//! fails the whole log directory.
+//! If `flush.messages` requires a sync, or the leader is the only in-sync replica, the high watermark stays below the new records
+//! and a background flush starts. One flush covers all earlier appends; appends that arrive during a flush are covered by the next
+//! one. Unsynced records are not visible to consumers, and `acks=all` waits for them. `acks=1` waits only for `flush.messages`.
+//! Followers can fetch them at once, so all replicas sync at the same time. A failed sync fails the whole log directory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -63,8 +63,7 @@ impl Partition {
         let flushed_at = Timestamp(self.flushed_at.load(Ordering::Relaxed));
         let is_finished = self.log().recovery_point() < self.log().active_base_offset();
         // Flush even if a checkpoint has already synced the records, because it does not wake the appends that wait for them.
-        let awaits_sync =
-            self.progress().unsynced_from.is_some() && !self.is_flushing.load(Ordering::Relaxed);
+        let awaits_sync = self.lock().awaits_sync() && !self.is_flushing.load(Ordering::Relaxed);
         let is_old = || now().ms_since(flushed_at) >= self.config.load().flush_ms;
         if is_finished || awaits_sync || self.log().durable_end() < self.log().end_offset() && is_old() {
             self.flush()?;
@@ -72,11 +71,11 @@ impl Partition {
         Ok(())
     }
 
-    /// Starts a background flush unless one is running. A running flush repeats until no append waits for a sync. The caller must
-    /// hold the state lock.
-    pub(super) fn begin_flush(self: &Arc<Self>, _state: &Replica) {
+    /// Starts a background flush if records wait for a sync and none is running. A running flush repeats until none wait. The
+    /// caller must hold the state lock.
+    pub(super) fn flush_if_awaited(self: &Arc<Self>, state: &Replica) {
         debug_assert!(self.state.is_locked(), "`is_flushing` changes under the `state` lock");
-        if !self.is_flushing.swap(true, Ordering::Relaxed) {
+        if state.awaits_sync() && !self.is_flushing.swap(true, Ordering::Relaxed) {
             self.dir().request_sync(self.clone(), Waiter::Appends);
         }
     }
@@ -92,6 +91,16 @@ impl Partition {
         if self.is_sync_due() { self.flush() } else { Ok(()) }
     }
 
+    /// Syncs a log that was just opened, if its role will require that. `is_single` is true if it may lead alone. Blocks.
+    pub(crate) fn flush_recovered(&self, is_single: bool) -> Result<(), Failure> {
+        let is_unsynced = self.log().durable_end() < self.log().end_offset();
+        if is_single && is_unsynced && self.config.load().syncs_single_replica {
+            self.flush()
+        } else {
+            self.flush_if_due()
+        }
+    }
+
     /// Syncs the log's own files. Blocks.
     pub(crate) fn flush(&self) -> Result<(), Failure> {
         let synced = self.change_log(Log::flush);
@@ -103,7 +112,7 @@ impl Partition {
     /// has made them durable.
     fn release_synced(&self, synced: Result<(), Failure>) {
         let mut state = self.lock();
-        if state.unsynced_from().is_some() && synced != Err(Failure::Closed) {
+        if state.awaits_sync() && synced != Err(Failure::Closed) {
             state.on_synced(self.log().durable_end(), now());
             self.publish(&state);
         }
@@ -130,8 +139,8 @@ impl SyncTarget for Partition {
                 let state = self.lock();
                 debug_assert!(self.is_flushing.load(Ordering::Relaxed), "each flush ends once");
                 self.is_flushing.store(false, Ordering::Relaxed);
-                if synced.is_ok() && state.unsynced_from().is_some() {
-                    self.begin_flush(&state);
+                if synced.is_ok() {
+                    self.flush_if_awaited(&state);
                 }
             }
             // The fetcher stops waiting when the directory stalls.

@@ -1,5 +1,7 @@
 //! The leader side of a partition: follower fetch progress, ISR changes, and candidates for the preferred read replica.
 
+use std::sync::Arc;
+
 use milena_core::partition::{FollowerFetch, IsrProposal, IsrResponse, Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -44,7 +46,11 @@ pub(crate) struct InSync {
 
 impl Partition {
     /// Becomes the leader or applies an ISR change. `brokers` looks up the live brokers in the metadata image. Blocks.
-    pub(crate) fn lead(&self, leadership: Leadership, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>) {
+    pub(crate) fn lead(
+        self: &Arc<Self>,
+        leadership: Leadership,
+        brokers: &dyn Fn(NodeId) -> Option<LiveBroker>,
+    ) {
         let _writes = self.lock_writes();
         // The last fetched records may still wait for their sync, and a leader's high watermark would pass them. On a full
         // disk, a flush can fail after it has synced the records.
@@ -52,9 +58,14 @@ impl Partition {
             self.close_for("cannot sync the fetched records before leading");
             return;
         }
-        self.lock().lead(leadership, brokers, now());
+        let mut state = self.lock();
+        state.on_synced(self.log().durable_end(), now());
+        state.lead(leadership, brokers, now());
+        drop(state);
         Promotion(self).complete_log();
-        self.publish(&self.lock());
+        let state = self.lock();
+        self.publish(&state);
+        self.flush_if_awaited(&state);
     }
 
     /// Updates the set of live brokers.
@@ -104,13 +115,14 @@ impl Partition {
 
     /// Applies the controller's response to an ISR proposal. Returns true if the proposal must be sent again.
     pub(crate) fn on_isr_response(
-        &self,
+        self: &Arc<Self>,
         proposal: &IsrProposal,
         response: Result<IsrResponse, ErrorCode>,
     ) -> bool {
         let mut state = self.lock();
         let should_retry = state.on_isr_response(proposal, response, now());
         self.publish(&state);
+        self.flush_if_awaited(&state);
         should_retry
     }
 

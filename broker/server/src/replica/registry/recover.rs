@@ -107,8 +107,10 @@ impl Inner {
         let opened = in_parallel(logs, self.threads(), |log| {
             let partition = self.serve_or_take_offline(&log, self.open_partition(&log));
             if let Some(partition) = &partition {
-                // A follower needs this sync before it fetches, and here it runs in parallel. `follow` retries a failed one.
-                partition.flush_if_due().ok();
+                // A follower needs this sync before it fetches, and a single replica before it serves its last records. Here the
+                // syncs run in parallel. `follow` and `lead` retry a failed one.
+                let assigned = image.partition(partition.topic(), partition.index());
+                partition.flush_recovered(assigned.is_some_and(|it| it.isr.len() <= 1)).ok();
             }
             progress.opened(partition.as_ref().map_or(0, |it| it.log().scanned_bytes()));
             partition
