@@ -17,6 +17,7 @@ pub mod effect;
 pub mod effective;
 pub mod file;
 pub mod group;
+pub mod min_isr;
 pub mod mirror;
 mod parse;
 pub mod properties;

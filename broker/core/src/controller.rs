@@ -20,6 +20,7 @@
 //! | UnregisterBroker | PartitionChangeRecord, UnregisterBrokerRecord |
 //! | AlterPartition, AssignReplicasToDirs | PartitionChangeRecord |
 //! | AlterPartitionReassignments, ElectLeaders | PartitionChangeRecord |
+//! | Any change of the brokers, their files or a replication factor | ConfigRecord of `min.insync.replicas` |
 //! | CreateAcls, DeleteAcls | AccessControlEntryRecord, RemoveAccessControlEntryRecord |
 //! | AlterUserScramCredentials | UserScramCredentialRecord, RemoveUserScramCredentialRecord |
 //! | AlterClientQuotas | ClientQuotaRecord |
@@ -40,6 +41,7 @@ use crate::machine::{CallId, Machine, Outcome};
 use crate::metadata::MetadataImage;
 
 use self::election::ElectionSchedule;
+use self::min_isr::Outdated;
 use self::mutations::Mutations;
 use self::sessions::Sessions;
 use self::view::View;
@@ -57,6 +59,7 @@ mod election;
 mod eligible;
 mod features;
 mod heartbeat;
+mod min_isr;
 mod mirrors;
 mod mutations;
 mod partitions;
@@ -86,6 +89,7 @@ pub use request::{
 };
 pub use settings::Settings;
 pub use topic_names::TopicNames;
+pub use topics::{DEFAULT_REPLICAS, default_replicas};
 
 /// The maximum number of records that one client request may generate.
 pub const RECORDS_PER_REQUEST_MAX: usize = 10_000;
@@ -105,6 +109,7 @@ pub struct Controller {
     sessions: Sessions,
     rounds: ElectionSchedule,
     mutations: Mutations,
+    outdated_min_isr: Outdated,
     /// Brokers that have registered but are still fenced. Some of them may still be in an ISR.
     returning: BTreeSet<NodeId>,
     /// See [`Controller::set_observers`].
@@ -132,6 +137,7 @@ impl Controller {
             sessions,
             rounds,
             mutations,
+            outdated_min_isr: Outdated::All,
             returning,
             observers: BTreeSet::new(),
             next_token_sweep_at: tokens_swept_next,
@@ -311,6 +317,7 @@ impl Machine for Controller {
         let offset = self.image.next_offset();
         self.image.replay(offset, record).expect("the controller's own records are valid");
         self.sessions.replay(offset, record);
+        self.outdated_min_isr.replay(&self.image, record);
         if matches!(record, MetadataRecord::ClientQuotaRecord(_)) {
             self.mutations.invalidate_limits();
         }
@@ -322,6 +329,7 @@ impl Machine for Controller {
             self.sessions.next_expiry(),
             self.next_no_op(),
             self.next_token_sweep(),
+            (self.outdated_min_isr != Outdated::NONE).then_some(self.last_write_at),
         ];
         due.into_iter().flatten().min()
     }
@@ -335,6 +343,9 @@ impl Machine for Controller {
         let mut records = self.fence_expired(now);
         if !records.is_empty() {
             self.remove_restarted_from_isrs(&mut records);
+        }
+        if records.is_empty() {
+            records = self.update_min_isr();
         }
         for round in [Self::balance, Self::elect_unclean, Self::sweep_tokens] {
             if records.is_empty() {

@@ -154,6 +154,7 @@ const SUPPORTED: &[&str] = &[
     "log.dir.failure.timeout.ms",
     "log.dirs",
     "log.flush.offset.checkpoint.interval.ms",
+    "log.flush.single.replica.enable",
     "log.flush.start.offset.checkpoint.interval.ms",
     "log.retention.check.interval.ms",
     "log.scrub.bytes.per.second",

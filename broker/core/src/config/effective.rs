@@ -11,7 +11,7 @@ use bytestring::ByteString;
 use milena_protocol::Timestamp;
 
 use super::topic::{self, Synonym};
-use super::{Key, Properties, Type, Value, broker, group};
+use super::{Key, Properties, Type, Value, broker, group, min_isr};
 use crate::mirror::MirroredTopic;
 use crate::quota::ThrottledReplicas;
 use crate::remote::RESTORED_KEY;
@@ -191,7 +191,12 @@ pub fn client_metrics(values: Option<&Values>, key: &'static Key) -> Vec<ConfigE
 fn own(values: Option<&Values>, key: &'static Key, source: Source) -> Option<ConfigEntry> {
     let value = values?.get(key.name)?;
     let name = ByteString::from_static(key.name);
-    Some(ConfigEntry { name, value: Some(value.to_string()), source, listed: true })
+    if key.name != topic::MIN_INSYNC_REPLICAS.name {
+        return Some(ConfigEntry { name, value: Some(value.to_string()), source, listed: true });
+    }
+    // Tools would copy or delete a value that they take for the topic's own.
+    let source = if min_isr::is_automatic(value) { Source::DynamicDefaultBroker } else { source };
+    Some(ConfigEntry { name, value: Some(min_isr::unmarked(value)), source, listed: true })
 }
 
 /// Returns the default of `key`, listed under the name of the broker key `listed_as`.
@@ -276,6 +281,8 @@ pub struct TopicConfig {
     pub segment_index_bytes: i32,
     pub segment_jitter_ms: i64,
     pub segment_ms: i64,
+    /// The broker key `log.flush.single.replica.enable`.
+    pub syncs_single_replica: bool,
     pub unclean_leader_election_enable: bool,
 }
 
@@ -338,6 +345,7 @@ impl TopicConfig {
             segment_index_bytes: int(&topic::SEGMENT_INDEX_BYTES),
             segment_jitter_ms: long(&topic::SEGMENT_JITTER_MS),
             segment_ms: long(&topic::SEGMENT_MS),
+            syncs_single_replica: layers.file.boolean(&broker::log::LOG_FLUSH_SINGLE_REPLICA_ENABLE),
             unclean_leader_election_enable: flag(&topic::UNCLEAN_LEADER_ELECTION_ENABLE),
         }
     }

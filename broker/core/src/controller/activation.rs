@@ -1,12 +1,12 @@
 //! The records that a controller writes first to an empty metadata log.
 
 use milena_protocol::messages::metadata_records::{
-    BeginTransactionRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
+    BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
 };
 
-use crate::config::topic::MIN_INSYNC_REPLICAS;
-use crate::metadata::ResourceType;
+use super::min_isr;
 use crate::metadata::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, SUPPORTED};
+use crate::metadata::{ConfigResource, ResourceType};
 
 /// Returns the bootstrap records of a new cluster as one metadata transaction: the initial feature levels and the configuration
 /// that they require. Eligible leader replicas require a cluster-wide `min.insync.replicas`, which is taken from this node's
@@ -31,13 +31,7 @@ pub fn bootstrap_records(
 
 /// Returns the record that sets or removes `min.insync.replicas` for a broker, or cluster-wide if `broker` is empty.
 pub(super) fn min_isr_record(broker: &str, value: Option<i32>) -> MetadataRecord {
-    ConfigRecord {
-        resource_type: ResourceType::Broker as i8,
-        resource_name: broker.into(),
-        name: MIN_INSYNC_REPLICAS.name.into(),
-        value: value.map(|value| value.to_string().into()),
-    }
-    .into()
+    min_isr::record(&ConfigResource::new(ResourceType::Broker, broker), value.map(|it| it.to_string().into()))
 }
 
 /// Returns the feature level records of a new cluster. `kraft.version` is excluded because it is stored in a control record.

@@ -16,7 +16,7 @@ use super::{Controller, ControllerReply, Decision, Rejection};
 use crate::config::broker::{log, security};
 use crate::config::effect::{self, Effect};
 use crate::config::effective::Values;
-use crate::config::{Key, Type, Update, broker, client_metrics, group, list, topic};
+use crate::config::{Key, Type, Update, broker, client_metrics, group, list, min_isr, topic};
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{ConfigResource, ResourceType, topic_name};
 use crate::mirror::is_mirror_key;
@@ -55,7 +55,8 @@ impl Controller {
     ) -> Decision {
         let id =
             |requested: &AlterConfigsResource| (requested.resource_type, requested.resource_name.clone());
-        self.clear_eligible(decide(resources, validate_only, id, |requested| self.alter(requested)))
+        let (records, reply) = decide(resources, validate_only, id, |requested| self.alter(requested));
+        (self.clear_eligible(records), reply)
     }
 
     /// Replaces all values of a resource, except for its mirror keys and the state of object storage.
@@ -67,7 +68,8 @@ impl Controller {
         let id = |requested: &alter_configs::AlterConfigsResource| {
             (requested.resource_type, requested.resource_name.clone())
         };
-        self.clear_eligible(decide(resources, validate_only, id, |requested| self.replace(requested)))
+        let (records, reply) = decide(resources, validate_only, id, |requested| self.replace(requested));
+        (self.clear_eligible(records), reply)
     }
 
     fn replace(
@@ -90,6 +92,7 @@ impl Controller {
             stored.into_iter().filter(|(name, _)| !is_mirror_key(name) && !is_state_key(name)).collect();
         let value = |config: &Replacement| Some((config.name.clone(), config.value.clone()?));
         let after: Values = replaced.into_iter().filter_map(value).collect();
+        let after = mark_min_isr(&resource, after);
         check_sizes(after.values())?;
         self.validate(&resource, &after, &after.keys().collect())?;
         self.check_min_isr(&resource, &before, &after)?;
@@ -109,6 +112,8 @@ impl Controller {
         crate::mirror::promotion::check_stop(&before, &requested.configs)?;
         let after = altered_values(&resource, &before, &requested.configs)?;
         let touched: BTreeSet<&ByteString> = requested.configs.iter().map(|config| &config.name).collect();
+        let sets_min_isr = touched.iter().any(|name| **name == topic::MIN_INSYNC_REPLICAS.name);
+        let after = if sets_min_isr { mark_min_isr(&resource, after) } else { after };
         check_sizes(touched.iter().filter_map(|name| after.get(*name)))?;
         self.validate(&resource, &mirrors::without_mirror_keys(&after), &touched)?;
         self.check_min_isr(&resource, &before, &after)?;
@@ -406,6 +411,17 @@ fn check_changeable(name: &str, is_default: bool) -> Result<(), Rejection> {
 fn is_listener_security_key(key: &Key) -> bool {
     key.name.starts_with("ssl.")
         || [&security::SASL_ENABLED_MECHANISMS, &security::SASL_JAAS_CONFIG].contains(&key)
+}
+
+/// Records that a user has chosen the `min.insync.replicas` of all brokers in `values`.
+fn mark_min_isr(resource: &ConfigResource, mut values: Values) -> Values {
+    if *resource == ConfigResource::new(ResourceType::Broker, "")
+        && let Some(value) = values.get_mut(topic::MIN_INSYNC_REPLICAS.name)
+        && let Ok(count) = value.trim().parse()
+    {
+        *value = min_isr::by_user(count);
+    }
+    values
 }
 
 fn changes(resource: &ConfigResource, before: &Values, after: &Values) -> Vec<MetadataRecord> {

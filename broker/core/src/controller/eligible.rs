@@ -13,15 +13,15 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::{PartitionIndex, TopicId};
 
+use super::Controller;
 use super::change::raw_ids;
-use super::{Controller, Decision};
 use crate::config::topic::MIN_INSYNC_REPLICAS;
 use crate::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
 use crate::metadata::{PartitionImage, ResourceType};
 
 impl Controller {
     /// If `records` change `min.insync.replicas`, appends the records that clear the ELR.
-    pub(super) fn clear_eligible(&self, (mut records, reply): Decision) -> Decision {
+    pub(super) fn clear_eligible(&self, mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
         let cleared: Vec<ClearElrRecord> = records.iter().filter_map(clear_elr_record).collect();
         if self.view().has_elr() && !cleared.is_empty() {
             let names: BTreeSet<&str> = cleared.iter().map(|it| &*it.topic_name).collect();
@@ -36,7 +36,7 @@ impl Controller {
             records.extend(cleared.into_iter().map(MetadataRecord::from));
             records.extend(preserved);
         }
-        (records, reply)
+        records
     }
 
     /// If `levels` disables the ELR feature, returns records that fill each empty ISR with the partition's ELR members. An ISR

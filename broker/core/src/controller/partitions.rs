@@ -25,7 +25,8 @@ impl Controller {
             rack: broker.rack.clone(),
             fenced: broker.fenced,
         };
-        let stays = |broker: &&BrokerImage| !broker.in_controlled_shutdown && broker.takes_replicas();
+        // A broker that has completed its shutdown is fenced, and gets replicas like any other broker that is down.
+        let stays = |it: &&BrokerImage| (it.fenced || !it.in_controlled_shutdown) && it.takes_replicas();
         let candidates: Vec<_> = self.image.brokers().filter(stays).map(candidate).collect();
         placement::place(&candidates, partitions, replicas, self.random.number())
             .map_err(|error| Rejection::new(ErrorCode::InvalidReplicationFactor, error.to_string()))

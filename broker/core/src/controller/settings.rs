@@ -35,10 +35,6 @@ impl Settings {
         self.properties.int(&server::NUM_PARTITIONS)
     }
 
-    pub(super) fn default_replication_factor(&self) -> i16 {
-        i16::try_from(self.properties.int(&server::DEFAULT_REPLICATION_FACTOR)).unwrap_or(i16::MAX)
-    }
-
     pub(super) fn delete_topic_enable(&self) -> bool {
         self.properties.boolean(&server::DELETE_TOPIC_ENABLE)
     }

@@ -17,11 +17,15 @@ use super::{
     TopicReference,
 };
 use crate::clamp;
+use crate::config::broker::{quorum, server};
 use crate::config::effective::Values;
 use crate::config::topic;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 use crate::mirror::promotion::EndedMirrors;
 use crate::mirror::{creates_mirrored_topic, is_mirror_key};
+
+/// The replication factor of a topic if no user has set one and the cluster has enough brokers.
+pub const DEFAULT_REPLICAS: usize = 3;
 
 impl Controller {
     pub(super) fn create_topics(&mut self, topics: &[CreatableTopic], validate_only: bool) -> Decision {
@@ -99,6 +103,9 @@ impl Controller {
         };
         let mut records = vec![TopicRecord { name: topic.name.clone(), topic_id: id.0 }.into()];
         records.extend(configs);
+        if !values.contains_key(topic::MIN_INSYNC_REPLICAS.name) {
+            records.extend(self.new_topic_min_isr(&topic.name, clamp::count(created.replication_factor)));
+        }
         for (index, replicas) in (0..).map(PartitionIndex).zip(replicas) {
             records.push(new_partition(&self.image, id, index, replicas)?.into());
         }
@@ -128,7 +135,7 @@ impl Controller {
             }
         };
         let replicas = match topic.replication_factor {
-            -1 => self.settings.default_replication_factor(),
+            -1 => self.default_replication_factor(),
             replicas @ 1.. => replicas,
             _ => {
                 let message = "Replication factor must be larger than 0, or -1 to use the default value.";
@@ -136,6 +143,22 @@ impl Controller {
             }
         };
         self.place(partitions.unsigned_abs() as usize, usize::from(replicas.unsigned_abs()))
+    }
+
+    /// Brokers that are down count too, so that a topic's replicas do not depend on the moment of its creation. So do the voters
+    /// that have never run, if this voter is also a broker.
+    fn default_replication_factor(&self) -> i16 {
+        let (properties, key) = (&self.settings.properties, &server::DEFAULT_REPLICATION_FACTOR);
+        if properties.explicit(key).is_some() {
+            return i16::try_from(properties.int(key)).unwrap_or(i16::MAX);
+        }
+        let is_broker = properties.list(&quorum::PROCESS_ROLES).contains(&"broker");
+        let is_unknown = |voter: &&NodeId| {
+            self.image.broker(**voter).is_none()
+                && self.image.controllers().all(|it| it.controller_id != voter.0)
+        };
+        let expected = self.settings.voters.iter().filter(is_unknown).count() * usize::from(is_broker);
+        default_replicas(&self.image, expected)
     }
 
     pub(super) fn delete_topics(&mut self, topics: Vec<TopicReference>) -> Decision {
@@ -177,6 +200,12 @@ impl Controller {
             (None, TopicReference::Id(_)) => Err(ErrorCode::UnknownTopicId.into()),
         }
     }
+}
+
+/// Returns the replication factor for a topic without one, once `expected` further brokers have registered.
+pub fn default_replicas(image: &MetadataImage, expected: usize) -> i16 {
+    let brokers = image.brokers().filter(|broker| broker.takes_replicas()).count() + expected;
+    brokers.clamp(1, DEFAULT_REPLICAS) as i16
 }
 
 /// Rejects every topic of a request that has too many partitions in total.

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use milena_core::config::broker::log::MIN_INSYNC_REPLICAS;
-use milena_core::config::{Properties, unsupported};
+use milena_core::config::{Properties, min_isr, unsupported};
 use milena_core::metadata::{ConfigResource, MetadataImage, ResourceType};
 use milena_protocol::NodeId;
 use tokio::sync::watch;
@@ -52,16 +52,20 @@ impl LiveProperties {
     }
 
     /// An unsupported dynamic value does not stop the start, because only a running cluster can delete it.
-    pub(crate) fn warn_of_unused_values(&self) {
+    pub(crate) fn warn_of_unused_values(&self, image: &MetadataImage) {
         for error in unsupported::errors(&self.current()) {
             tracing::error!("a dynamic config has no effect (use kafka-configs to delete it): {error}");
         }
-        // The cluster-wide value exists without any user having set it, so a value in the file can mislead.
         let key = &MIN_INSYNC_REPLICAS;
         let (name, own, current) = (key.name, self.0.file.int(key), self.current().int(key));
-        if self.0.file.explicit(key).is_some() && own != current {
+        let stored =
+            image.config(&ConfigResource::new(ResourceType::Broker, "")).and_then(|all| all.get(name));
+        if self.0.file.explicit(key).is_some()
+            && own != current
+            && stored.is_some_and(|it| min_isr::is_by_user(it))
+        {
             tracing::warn!(
-                "{name}={own} has no effect, because the cluster has the dynamic value {current}; to change that, run \
+                "{name}={own} has no effect, because a user has set {current} for all brokers; to change that, run \
                  kafka-configs --entity-type brokers --entity-default --alter --add-config {name}={own}"
             );
         }

@@ -13,6 +13,7 @@ use bytestring::ByteString;
 use futures::future::BoxFuture;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
+use milena_core::config::min_isr;
 use milena_core::lifecycle::{
     Heartbeat, HeartbeatResponse, Input, Lifecycle as Machine, Output, Settings, State,
 };
@@ -70,6 +71,8 @@ struct ThreadChannels {
 /// The state of the lifecycle thread.
 struct Member {
     registration: BrokerRegistrationRequest,
+    /// See [`min_isr::FILE_FEATURE`].
+    min_isr_level: i16,
     addresses: Addresses,
     settings: Settings,
     /// How long each request keeps searching for a controller.
@@ -150,6 +153,7 @@ impl Lifecycle {
         let registration = registration(config, quorum, incarnation);
         self.run(Member {
             registration,
+            min_isr_level: min_isr::file_level(&config.properties),
             addresses: Addresses::follow(config.addresses.as_ref(), node_id)?,
             settings: settings(config),
             request_timeout: session_timeout(config),
@@ -291,7 +295,7 @@ impl Member {
 
     async fn register(&self, epoch_before: Option<i64>) -> Input {
         let mut request = self.registration.clone();
-        request.features = features(&self.quorum.committed());
+        request.features = features(&self.quorum.committed(), self.min_isr_level);
         request.listeners = self.addresses.apply(&request.listeners);
         // A broker that registers again without a restart has lost no data. It reports this by sending the epoch that it had so
         // far.
@@ -419,7 +423,7 @@ pub(crate) fn registration(
         cluster_id: identity.cluster_id.clone(),
         incarnation_id: incarnation.id,
         listeners: listeners.collect(),
-        features: features(&quorum.committed()),
+        features: features(&quorum.committed(), min_isr::file_level(&config.properties)),
         rack: config.rack.clone(),
         log_dirs: incarnation.dirs,
         previous_broker_epoch: incarnation.previous_epoch,
@@ -428,8 +432,8 @@ pub(crate) fn registration(
 }
 
 /// Returns the features to list in the registration. Besides the implemented features, the list has finalized features that this
-/// broker does not implement but can run with.
-fn features(image: &MetadataImage) -> Vec<Feature> {
+/// broker does not implement but can run with, and the `min.insync.replicas` of its file.
+fn features(image: &MetadataImage, min_isr_level: i16) -> Vec<Feature> {
     let range =
         |name: ByteString, min, max| Feature { name, min_supported_version: min, max_supported_version: max };
     let built = SUPPORTED.iter().map(|feature| {
@@ -437,7 +441,8 @@ fn features(image: &MetadataImage) -> Vec<Feature> {
     });
     let is_tolerated = |name: &str, level| !is_supported(name, level) && is_acceptable(name, level);
     let tolerated = image.features().iter().filter(|(name, level)| is_tolerated(name, **level));
-    built.chain(tolerated.map(|(name, level)| range(name.clone(), 0, *level))).collect()
+    let min_isr = range(ByteString::from_static(min_isr::FILE_FEATURE), 0, min_isr_level);
+    built.chain(tolerated.map(|(name, level)| range(name.clone(), 0, *level))).chain([min_isr]).collect()
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ impl Broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
             self.live.apply(&image);
-            self.live.warn_of_unused_values();
+            self.live.warn_of_unused_values(&self.quorum.committed());
             self.secure_listeners(|_| true).await?;
             let (partitions, joined) = (self.partitions.clone(), image.clone());
             task::spawn_blocking(move || partitions.join_history(&joined)).await??;

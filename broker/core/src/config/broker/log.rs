@@ -53,6 +53,8 @@ keys! {
     LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS "log.flush.offset.checkpoint.interval.ms" Int = Some("60000"), Valid::AtLeast(0), ReadOnly, High;
     /// Interval between checks for logs that must be synced to disk.
     LOG_FLUSH_SCHEDULER_INTERVAL_MS "log.flush.scheduler.interval.ms" Long = Some("9223372036854775807"), Valid::AtLeast(0), ReadOnly, High;
+    /// Whether a leader that is the only in-sync replica syncs records before it commits them. With `false`, a power loss loses acknowledged records, so use it only for tests.
+    LOG_FLUSH_SINGLE_REPLICA_ENABLE "log.flush.single.replica.enable" Boolean = Some("true"), Valid::Any, ReadOnly, High internal;
     /// Time between two checkpoints of log start offsets.
     LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS "log.flush.start.offset.checkpoint.interval.ms" Int = Some("60000"), Valid::AtLeast(0), ReadOnly, High;
     /// Bytes of records between two entries of the offset index.
@@ -105,7 +107,7 @@ keys! {
     MAX_DECOMPRESSED_MESSAGE_BYTES "max.decompressed.message.bytes" Int = Some("2147483639"), Valid::Between(1, 2147483639), ClusterWide, Medium;
     /// Largest record batch that is accepted.
     MESSAGE_MAX_BYTES "message.max.bytes" Int = Some("1048588"), Valid::AtLeast(0), ClusterWide, High;
-    /// Replicas that must be in sync for a write with `acks=all`. A new cluster stores its controller's value as a cluster-wide config, which overrides all files. Change it with `kafka-configs`.
+    /// Replicas that must be in sync for a write with `acks=all`. If it is not set, a topic with at least three replicas needs 2. If the brokers' files differ, the highest value applies.
     MIN_INSYNC_REPLICAS "min.insync.replicas" Int = Some("1"), Valid::AtLeast(1), ClusterWide, High;
     /// Threads that recover the logs of one directory.
     NUM_RECOVERY_THREADS_PER_DATA_DIR "num.recovery.threads.per.data.dir" Int = Some("2"), Valid::AtLeast(1), ClusterWide, High;

@@ -29,7 +29,7 @@ keys! {
     CONTROLLED_SHUTDOWN_ENABLE "controlled.shutdown.enable" Boolean = Some("true"), Valid::Any, ReadOnly, Medium;
     /// Java class that can reject new topics.
     CREATE_TOPIC_POLICY_CLASS_NAME "create.topic.policy.class.name" Class = None, Valid::Any, ReadOnly, Low;
-    /// Replication factor of topics that are created without one. CreateTopics uses the controller's value.
+    /// Replication factor of topics that are created without one. If it is not set, a topic gets 3 replicas, or one for each broker if there are fewer. CreateTopics uses the controller's value.
     DEFAULT_REPLICATION_FACTOR "default.replication.factor" Int = Some("1"), Valid::Any, ReadOnly, Medium;
     /// Number of requests between purges of completed delayed DeleteRecords requests.
     DELETE_RECORDS_PURGATORY_PURGE_INTERVAL_REQUESTS "delete.records.purgatory.purge.interval.requests" Int = Some("1"), Valid::Any, ReadOnly, Medium;

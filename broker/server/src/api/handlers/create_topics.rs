@@ -18,6 +18,7 @@ use milena_core::config::broker::server;
 use milena_core::config::effective::Values;
 use milena_core::config::topic;
 use milena_core::controller::{CreateTopics, CreatedTopic, ForClient, Rejection};
+use milena_core::metadata::{ConfigResource, ResourceType};
 use milena_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -140,7 +141,8 @@ fn configs(broker: &Broker, created: &CreatableTopic) -> Vec<CreatableTopicConfi
         .collect();
     let image = broker.image();
     let mut layers = image.layers(broker.node_id, None, &broker.config.properties);
-    layers.own = Some(&own);
+    // The controller may have added a `min.insync.replicas`.
+    layers.own = image.config(&ConfigResource::new(ResourceType::Topic, created.name.clone())).or(Some(&own));
     let mut keys: Vec<_> = topic::KEYS.iter().filter(|key| !key.internal).collect();
     keys.sort_by_key(|key| key.name);
     let entry = |key: &&&'static milena_core::config::Key| {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_core::config::effective::{ConfigEntry, Layers, Source, Values, client_metrics};
 use milena_core::config::{Importance, Key, Type, Update, Valid, broker, group, topic};
-use milena_core::controller::Rejection;
+use milena_core::controller::{Rejection, default_replicas};
 use milena_core::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 use milena_core::mirror;
 use milena_protocol::ErrorCode;
@@ -173,7 +173,7 @@ fn describe(
         ResourceType::ClientMetrics => {
             table_entries(milena_core::config::client_metrics::KEYS, |key| client_metrics(layers.own, key))
         }
-        ResourceType::Broker => broker_entries(broker, name, &layers)?,
+        ResourceType::Broker => broker_entries(broker, image, name, &layers)?,
         ResourceType::BrokerLogger => {
             check_broker(broker, name)?;
             return Ok(loggers().filter(|logger| is_requested(&logger.name)).collect());
@@ -199,7 +199,12 @@ fn table_entries(keys: &[&'static Key], found: impl Fn(&'static Key) -> Vec<Conf
     entries.filter(|entry| !entry.key.internal || is_set(entry)).collect()
 }
 
-fn broker_entries(broker: &Broker, name: &str, layers: &Layers<'_>) -> Result<Vec<Entry>, Rejection> {
+fn broker_entries(
+    broker: &Broker,
+    image: &MetadataImage,
+    name: &str,
+    layers: &Layers<'_>,
+) -> Result<Vec<Entry>, Rejection> {
     if name.is_empty() {
         let set =
             broker::keys().filter(|key| layers.cluster.is_some_and(|values| values.contains_key(key.name)));
@@ -216,7 +221,16 @@ fn broker_entries(broker: &Broker, name: &str, layers: &Layers<'_>) -> Result<Ve
             .collect());
     }
     check_broker(broker, name)?;
-    let entry = |key: &'static Key| Entry::new(key, !key.is_dynamic(), layers.broker(key));
+    let entry = |key: &'static Key| {
+        let mut found = layers.broker(key);
+        // Some tools create their topics with the reported value.
+        if *key == broker::server::DEFAULT_REPLICATION_FACTOR
+            && let [only] = &mut found[..]
+        {
+            only.value = Some(default_replicas(image, 0).to_string());
+        }
+        Entry::new(key, !key.is_dynamic(), found)
+    };
     let is_set = |entry: &Entry| entry.found.iter().any(|found| found.source != Source::Default);
     let visible = broker::keys().map(entry).filter(|entry| !entry.key.internal || is_set(entry));
     Ok(visible.chain(listener_entries(layers)).collect())
