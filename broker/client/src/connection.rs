@@ -249,7 +249,7 @@ impl Connection {
     /// Sends a request that has no response, such as Produce with `acks=0`.
     pub async fn tell<R: Request>(&self, newest: i16, request: &R) -> Result<(), ClientError> {
         let version = self.version::<R>(newest)?;
-        let frame = self.frame(version, request).1;
+        let frame = self.frame(version, request)?.1;
         self.inner.calls.send(Call { frame, reply: None }).await.map_err(|_| self.closed())
     }
 
@@ -271,11 +271,11 @@ impl Connection {
         request: &R,
     ) -> Result<Bytes, ClientError> {
         match timeout(max_wait, self.call(max_wait, version, request)).await {
-            Ok(Some(frame)) => {
+            Ok(Ok(frame)) => {
                 self.inner.may_need_login.store(false, Ordering::Relaxed);
                 Ok(frame)
             }
-            Ok(None) => Err(self.closed()),
+            Ok(Err(error)) => Err(error),
             Err(_) => {
                 self.inner.may_need_login.store(false, Ordering::Relaxed);
                 self.inner.end.finish(TIMED_OUT);
@@ -285,30 +285,38 @@ impl Connection {
         }
     }
 
-    /// Queues a request and waits for its response frame. Returns `None` if the connection is closed or has expired.
-    async fn call<R: Request>(&self, max_wait: Duration, version: i16, request: &R) -> Option<Bytes> {
+    /// Queues a request and waits for its response frame. Fails if the connection is closed or has expired.
+    async fn call<R: Request>(
+        &self,
+        max_wait: Duration,
+        version: i16,
+        request: &R,
+    ) -> Result<Bytes, ClientError> {
         let deadline = Instant::now().checked_add(max_wait);
-        let permit = self.inner.in_flight.clone().acquire_owned().await.ok()?;
+        let permit = self.inner.in_flight.clone().acquire_owned().await.map_err(|_| self.closed())?;
         if self.has_expired() {
-            return None;
+            return Err(self.closed());
         }
-        let (correlation_id, frame) = self.frame(version, request);
+        let (correlation_id, frame) = self.frame(version, request)?;
         let (sender, mut waiting) = oneshot::channel();
         let reply = Some(Reply { correlation_id, sender, deadline, _permit: permit });
-        self.inner.calls.send(Call { frame, reply }).await.ok()?;
-        tokio::select! {
+        self.inner.calls.send(Call { frame, reply }).await.map_err(|_| self.closed())?;
+        let response = tokio::select! {
             biased;
             response = &mut waiting => response.ok(),
             // A call that is queued at the moment when the I/O task ends stays in the channel, so its sender is never dropped.
             () = self.inner.calls.closed() => waiting.try_recv().ok(),
-        }
+        };
+        response.ok_or_else(|| self.closed())
     }
 
     /// Encodes a request. Returns its correlation id and its frame.
-    fn frame<R: Request>(&self, version: i16, request: &R) -> (i32, Vec<Segment>) {
+    fn frame<R: Request>(&self, version: i16, request: &R) -> Result<(i32, Vec<Segment>), ClientError> {
         let correlation_id = self.inner.correlation_id.fetch_add(1, Ordering::Relaxed);
         let client_id = Some(self.inner.options.client_id.clone());
-        (correlation_id, frames::request_frame(correlation_id, client_id, version, request).into_segments())
+        let encoder = frames::request_frame(correlation_id, client_id, version, request);
+        encoder.check().map_err(|reason| ClientError::Encode { api: R::NAME, reason })?;
+        Ok((correlation_id, encoder.into_segments()))
     }
 
     fn closed(&self) -> ClientError {

@@ -1,9 +1,9 @@
 //! The client's error types.
 
-use milena_protocol::{ByteString, DecodeError, ErrorCode};
+use milena_protocol::{ByteString, DecodeError, EncodeError, ErrorCode};
 
-/// Why a request failed. After `Dial` or `Version`, the request was not sent. After any other error, the broker may have executed
-/// the request.
+/// Why a request failed. After `Dial`, `Version` or `Encode`, the request was not sent. After any other error, the broker may
+/// have executed the request.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
     /// Name resolution, the TCP connect or the handshake failed.
@@ -39,6 +39,14 @@ pub enum ClientError {
         /// The API's name.
         api: &'static str,
     },
+    /// The request cannot be encoded.
+    #[error("cannot send {api}: {reason}")]
+    Encode {
+        /// The API's name.
+        api: &'static str,
+        /// The limit that the request exceeds.
+        reason: EncodeError,
+    },
     /// The response cannot be decoded.
     #[error("malformed response: {0}")]
     Decode(#[from] DecodeError),
@@ -53,7 +61,7 @@ impl ClientError {
         match self {
             Self::Dial { .. } | Self::Closed { .. } | Self::Timeout { .. } => true,
             Self::Refused(rejection) => rejection.code.retriable(),
-            Self::Version { .. } | Self::Decode(_) => false,
+            Self::Version { .. } | Self::Encode { .. } | Self::Decode(_) => false,
         }
     }
 }

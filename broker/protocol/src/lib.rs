@@ -27,7 +27,7 @@ pub use ids::{
 };
 pub use metadata_record::MetadataRecord;
 pub use primitives::{
-    DECODED_BYTES_PER_BYTE_MAX, DecodeError, DecodeReason, Decoder, Encoder, FileSlice, Records,
+    DECODED_BYTES_PER_BYTE_MAX, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, FileSlice, Records,
     STRING_BYTES_MAX, Segment,
 };
 pub use wire::{Message, Record, Request};

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::inspect::{Inspect, Value};
 use crate::messages::metadata_records::*;
-use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder};
+use crate::primitives::{DecodeError, DecodeReason, Decoder, EncodeError, Encoder};
 use crate::wire::{Message, Record};
 
 /// A record of a type that has no variant in [`MetadataRecord`]. Its bytes are preserved unchanged.
@@ -146,7 +146,15 @@ impl MetadataRecord {
         UnregisterControllerRecord::decode(&mut decoder, *version).ok().filter(|_| decoder.finish().is_ok())
     }
 
-    /// Encodes the record as a log record value, at [`MetadataRecord::version`].
+    /// Fails if the record cannot be encoded.
+    pub fn check(&self) -> Result<(), EncodeError> {
+        let mut encoder = Encoder::new();
+        self.encode_body(&mut encoder, self.version());
+        encoder.check()
+    }
+
+    /// Encodes the record as a log record value, at [`MetadataRecord::version`]. The value is empty if
+    /// [`MetadataRecord::check`] fails.
     pub fn to_bytes(&self) -> Bytes {
         self.to_bytes_at_level(i16::MAX)
     }
@@ -165,7 +173,7 @@ impl MetadataRecord {
         encoder.uvarint(self.key() as u32);
         encoder.uvarint(version as u32);
         self.encode_body(&mut encoder, version);
-        encoder.into_bytes().expect("a metadata record has no file slices")
+        encoder.into_bytes_or_empty()
     }
 
     /// Decodes the value of a metadata log record.

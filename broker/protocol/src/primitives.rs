@@ -9,7 +9,7 @@ mod encoder;
 mod records;
 
 pub use decoder::{DECODED_BYTES_PER_BYTE_MAX, DecodeError, DecodeReason, Decoder, STRING_BYTES_MAX};
-pub use encoder::{Encoder, FileSlice, Segment};
+pub use encoder::{EncodeError, Encoder, FileSlice, Segment};
 pub use records::Records;
 
 #[cfg(test)]

@@ -30,6 +30,12 @@
 //! On a top-level struct, `key` with `response` declares a request, and `key` alone declares a record. `Default` is also derived,
 //! with the schema's defaults. As in Kafka, a nullable field without `default = null` defaults to empty, not null. Writing null
 //! at a version that does not allow it writes the empty value. A field that does not exist in the version is not written.
+//!
+//! A string that is too long fails the whole message. Only the texts that explain an error are shortened instead, because they
+//! can quote a long name, and the client must still get the error code. These are the fields `*error_message` and
+//! `status_detail`.
+//!
+//! The functions that return plain bytes return none for a message that fails. The logs reject such a record.
 
 use std::ops::RangeInclusive;
 
@@ -40,7 +46,7 @@ use uuid::Uuid;
 pub use milena_protocol_derive::Message;
 
 use crate::ids::{Offset, PartitionIndex};
-use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder, Records};
+use crate::primitives::{DecodeError, DecodeReason, Decoder, Encoder, Records, STRING_BYTES_MAX};
 
 /// A value inside a message.
 pub trait Wire: Sized {
@@ -132,14 +138,15 @@ pub trait Message: Struct {
         Ok(message)
     }
 
-    /// Encodes the message into one buffer. Intended for messages without file slices.
+    /// Encodes the message into one buffer. Intended for messages without file slices. The buffer is empty if a string is
+    /// too long.
     ///
     /// # Panics
     /// Panics if the message has a file slice that cannot be read.
     fn to_bytes(&self, version: i16) -> Bytes {
         let mut encoder = Encoder::new();
         self.encode(&mut encoder, version);
-        encoder.into_bytes().expect("the message has no file slices")
+        encoder.into_bytes_or_empty()
     }
 }
 
@@ -167,7 +174,7 @@ fn prefixed_bytes<M: Message>(message: &M, prefix: i16, version: i16) -> Bytes {
     let mut encoder = Encoder::new();
     encoder.i16(prefix);
     message.encode(&mut encoder, version);
-    encoder.into_bytes().expect("the message has no file slices")
+    encoder.into_bytes_or_empty()
 }
 
 macro_rules! wire_as {
@@ -324,6 +331,18 @@ pub fn write_optional<T: Nullable>(value: &Option<T>, encoder: &mut Encoder, ver
         Some(value) => value.write(encoder, version),
         None => T::default().write(encoder, version),
     }
+}
+
+/// Shortens the explanation of an error to the limit of a string, and marks the omission. Called by derived code.
+#[doc(hidden)]
+pub fn shortened(text: &ByteString) -> ByteString {
+    const MARK: &str = "...";
+    if text.len() <= STRING_BYTES_MAX {
+        return text.clone();
+    }
+    let text: &str = text;
+    let start = &text[..text.floor_char_boundary(STRING_BYTES_MAX - MARK.len())];
+    ByteString::from(format!("{start}{MARK}"))
 }
 
 /// Whether a tagged field must be written. Called by derived code.

@@ -154,14 +154,21 @@ fn write(field: &Field) -> TokenStream {
     if name == "error_code" {
         return quote!(encoder.error_code(self.#name););
     }
+    let value = if name.to_string().ends_with("error_message") {
+        quote!(self.#name.as_ref().map(::milena_protocol::wire::shortened))
+    } else if name == "status_detail" {
+        quote!(::milena_protocol::wire::shortened(&self.#name))
+    } else {
+        quote!(self.#name)
+    };
     match nullable(field) {
         Some(_) if field.tag.is_some() => {
-            quote!(::milena_protocol::wire::Nullable::write_tagged(self.#name.as_ref(), encoder, version);)
+            quote!(::milena_protocol::wire::Nullable::write_tagged(#value.as_ref(), encoder, version);)
         }
         Some(nullable) => {
-            quote!(::milena_protocol::wire::write_optional(&self.#name, encoder, version, #nullable);)
+            quote!(::milena_protocol::wire::write_optional(&#value, encoder, version, #nullable);)
         }
-        None => quote!(::milena_protocol::wire::Wire::write(&self.#name, encoder, version);),
+        None => quote!(::milena_protocol::wire::Wire::write(&#value, encoder, version);),
     }
 }
 

@@ -18,6 +18,13 @@ const SPLICE_BYTES_MIN: usize = 1024;
 /// First size of an encoder's buffer, in bytes: most responses fit.
 const BUFFER_BYTES: usize = 256;
 
+/// A message cannot be encoded, because one of its strings is longer than [`STRING_BYTES_MAX`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a string of {bytes} bytes exceeds the protocol's limit of {STRING_BYTES_MAX} bytes")]
+pub struct EncodeError {
+    bytes: usize,
+}
+
 /// A byte range of a file, to be sent to a socket.
 #[derive(Debug, Clone)]
 pub struct FileSlice {
@@ -113,6 +120,7 @@ pub struct Encoder {
     flexible: bool,
     /// How many times each error code was written.
     errors: BTreeMap<i16, u32>,
+    failure: Option<EncodeError>,
 }
 
 macro_rules! fixed {
@@ -143,6 +151,11 @@ impl Encoder {
     /// Returns how many times each error code occurs in the message.
     pub fn errors(&self) -> &BTreeMap<i16, u32> {
         &self.errors
+    }
+
+    /// Fails if a value could not be written. The message must then be neither sent nor stored.
+    pub fn check(&self) -> Result<(), EncodeError> {
+        self.failure.map_or(Ok(()), Err)
     }
 
     /// Whether lengths are compact and structs carry tagged fields.
@@ -222,11 +235,13 @@ impl Encoder {
         self.buffer.put_u8(value as u8);
     }
 
-    /// Writes a nullable string. A string longer than [`STRING_BYTES_MAX`] is truncated at a character boundary, because decoders
-    /// would reject it.
+    /// Writes a nullable string. After a string that is longer than [`STRING_BYTES_MAX`], [`Encoder::check`] fails.
     pub fn string(&mut self, value: Option<&str>) {
         let Some(value) = value else { return self.string_length(None) };
-        let value = &value[..value.floor_char_boundary(STRING_BYTES_MAX)];
+        if value.len() > STRING_BYTES_MAX {
+            self.failure = Some(EncodeError { bytes: value.len() });
+            return;
+        }
         self.string_length(Some(value.len()));
         self.buffer.put_slice(value.as_bytes());
     }
@@ -310,7 +325,7 @@ impl Encoder {
         self.buffer[position..position + 4].copy_from_slice(&value.to_be_bytes());
     }
 
-    /// Returns the message as segments, in the order in which they must be written.
+    /// Returns the message as segments, in the order in which they must be written. Call [`Encoder::check`] first.
     pub fn into_segments(self) -> Vec<Segment> {
         let buffer = self.buffer.freeze();
         let mut segments = Vec::with_capacity(2 * self.splices.len() + 1);
@@ -328,8 +343,9 @@ impl Encoder {
         segments
     }
 
-    /// Returns the message as one buffer, reading any file slices.
+    /// Returns the message as one buffer, reading any file slices. Also fails if [`Encoder::check`] fails.
     pub fn into_bytes(self) -> io::Result<Bytes> {
+        self.check().map_err(io::Error::other)?;
         if self.splices.is_empty() {
             return Ok(self.buffer.freeze());
         }
@@ -338,5 +354,13 @@ impl Encoder {
             whole.put_slice(&segment.into_bytes()?);
         }
         Ok(whole.freeze())
+    }
+
+    /// Returns a message without file slices as one buffer, which is empty if [`Encoder::check`] fails.
+    pub(crate) fn into_bytes_or_empty(self) -> Bytes {
+        if self.failure.is_some() {
+            return Bytes::new();
+        }
+        self.into_bytes().expect("the message has no file slices")
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
+use crate::messages::FindCoordinatorResponse;
 use crate::{ByteString, Message};
 
 fn decoder(bytes: &[u8], flexible: bool) -> Decoder {
@@ -92,13 +93,27 @@ fn text_that_is_not_utf8_is_rejected() {
 }
 
 #[test]
-fn an_overlong_string_is_truncated_at_a_character_boundary() {
-    let long = "ä".repeat(20_000);
+fn string_above_the_limit_fails_the_message() {
+    let longest = "x".repeat(STRING_BYTES_MAX);
     for flexible in [false, true] {
-        let bytes = encode(flexible, |e| e.string(Some(&long)));
-        let read = decoder(&bytes, flexible).string().unwrap().unwrap();
-        assert_eq!((read.len(), long.starts_with(&*read)), (32_766, true));
+        let bytes = encode(flexible, |e| e.string(Some(&longest)));
+        assert_eq!(decoder(&bytes, flexible).string().unwrap().unwrap().len(), STRING_BYTES_MAX);
+        let mut encoder = Encoder::new();
+        encoder.set_flexible(flexible);
+        encoder.string(Some(&format!("{longest}x")));
+        encoder.string(Some("short"));
+        let error = encoder.into_bytes().unwrap_err().to_string();
+        assert_eq!(error, "a string of 32768 bytes exceeds the protocol's limit of 32767 bytes");
     }
+}
+
+#[test]
+fn only_the_explanation_of_an_error_is_shortened() {
+    let long = ByteString::from("ä".repeat(20_000));
+    let response = FindCoordinatorResponse { error_message: Some(long.clone()), ..Default::default() };
+    let read = FindCoordinatorResponse::from_bytes(response.to_bytes(3), 3).unwrap();
+    assert_eq!(read.error_message, Some(ByteString::from(format!("{}...", "ä".repeat(16_382)))));
+    assert!(FindCoordinatorResponse { host: long, ..Default::default() }.to_bytes(3).is_empty());
 }
 
 #[test]

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use milena_client::security::Mechanism;
 use milena_client::security::scram::{Hash, ITERATIONS_MIN};
+use milena_protocol::STRING_BYTES_MAX;
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 
 /// Maximum number of SCRAM iterations that a client has to compute.
@@ -27,6 +28,8 @@ pub(super) enum ScramError {
     InvalidComponent(String),
     #[error("You must supply 'name' to add-scram")]
     NoName,
+    #[error("The 'name' of add-scram may have at most {STRING_BYTES_MAX} bytes")]
+    LongName,
     #[error("Failed to decode given {field}: {text}")]
     InvalidBase64 { field: &'static str, text: String },
     #[error("Failed to parse iterations count: {0}")]
@@ -67,6 +70,9 @@ fn from_parts(
     mut parts: BTreeMap<&str, &str>,
 ) -> Result<UserScramCredentialRecord, ScramError> {
     let name = parts.remove("name").ok_or(ScramError::NoName)?;
+    if name.len() > STRING_BYTES_MAX {
+        return Err(ScramError::LongName);
+    }
     let decode = |field: &'static str, text: &str| {
         STANDARD.decode(text).map_err(|_| ScramError::InvalidBase64 { field, text: text.to_owned() })
     };
