@@ -35,6 +35,10 @@ impl Controller {
             token_id: self.random.topic_id().to_string().into(),
         };
         let record = MetadataRecord::from(token.clone());
+        if let Err(error) = record.check() {
+            let rejection = Rejection::new(ErrorCode::InvalidRequest, format!("Invalid principal: {error}"));
+            return (Vec::new(), ControllerReply::TokenCreated(Err(rejection)));
+        }
         if record.to_bytes().len() > RECORD_BYTES_MAX {
             let rejection = Rejection::new(ErrorCode::InvalidRequest, "The token has too many renewers");
             return (Vec::new(), ControllerReply::TokenCreated(Err(rejection)));

@@ -419,7 +419,13 @@ fn decode<R: Request>(frame: &RequestFrame) -> Result<R, Close> {
 
 fn respond<R: Message>(frame: &RequestFrame, reply: HandlerResult<R>) -> Result<Option<Encoder>, Close> {
     match reply {
-        HandlerResult::Send(response) => Ok(Some(frames::response_frame(frame, &response))),
+        HandlerResult::Send(response) => {
+            let encoder = frames::response_frame(frame, &response);
+            encoder
+                .check()
+                .map_err(|error| Close::with_reason(format!("cannot send {}: {error}", R::NAME)))?;
+            Ok(Some(encoder))
+        }
         HandlerResult::NoResponse => Ok(None),
         HandlerResult::Close(reason) => Err(Close::with_reason(reason)),
     }

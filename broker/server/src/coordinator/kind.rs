@@ -84,6 +84,14 @@ pub(super) fn push(batch: &mut BatchBuilder, now: Timestamp, key: &[u8], value: 
     batch.push(NewRecord { timestamp: now, key: Some(key), value, headers: &[] });
 }
 
+/// Returns true if a key or value could not be encoded, which leaves it empty. A tombstone has no value instead.
+pub(super) fn has_empty_field(batch: &RecordBatch) -> bool {
+    let is_empty = |field: &Option<Bytes>| field.as_ref().is_some_and(Bytes::is_empty);
+    batch.records().is_ok_and(|records| {
+        records.without_headers().flatten().any(|record| is_empty(&record.key) || is_empty(&record.value))
+    })
+}
+
 /// Puts records into as few batches as their size allows. It ignores [`Kind::may_split`], so that a large group can still change.
 /// The state machine must therefore tolerate a step of which only the first batches are appended.
 pub(super) fn in_batches(

@@ -309,6 +309,10 @@ impl<K: Kind, J: CoordinatorLog> ActiveCoordinator<K, J> {
             let (batched, rest) = records.split_at(count.min(records.len()));
             records = rest;
             debug_assert!(!batched.is_empty(), "each batch has records to replay");
+            if super::kind::has_empty_field(&batch) {
+                tracing::error!(topic = K::TOPIC, "cannot store a record with a string above 32767 bytes");
+                return Err(ErrorCode::UnknownServerError);
+            }
             match self.log.append(batch, origin).await {
                 Err(ErrorCode::MessageTooLarge) => Box::pin(self.append_halves(batched)).await?,
                 appended => {

@@ -323,6 +323,7 @@ impl MetadataLog {
         now: Timestamp,
     ) -> anyhow::Result<()> {
         debug_assert!(self.pending.is_empty() || self.pending_epoch == epoch, "a batch has one epoch");
+        records.iter().try_for_each(MetadataRecord::check)?;
         if self.pending.is_empty() {
             self.pending_since = now;
         }

@@ -178,7 +178,11 @@ impl ControllerChannel {
                 }
                 // After a timeout, the next request must not wait behind this one on a connection that may be dead.
                 Ok(Ok(_)) | Err(_) => {}
-                Ok(Err(error @ (ClientError::Version { .. } | ClientError::Decode(_)))) => return Err(error),
+                Ok(Err(
+                    error @ (ClientError::Version { .. }
+                    | ClientError::Encode { .. }
+                    | ClientError::Decode(_)),
+                )) => return Err(error),
                 Ok(Err(error)) => failure = error,
             }
             self.connection.lock().take_if(|dial| dial.result.peek().is_some());
