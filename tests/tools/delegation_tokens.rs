@@ -122,3 +122,16 @@ fn each_tool_works_with_the_broker_of_the_other() {
         );
     }
 }
+
+/// The name fits into the request, but not with its type into the record.
+#[test]
+fn token_with_an_overlong_principal_is_not_created() {
+    let fixture = Fixture::start(Flavor::Milena);
+    let alice =
+        fixture.config("alice", "PLAIN", "plain.PlainLoginModule required username=\"alice\" password=\"a\"");
+    let create =
+        format!("--create --max-life-time-period -1 --renewer-principal User:{}", "x".repeat(32_767));
+    assert!(fixture.tokens(Flavor::Milena, &alice, &create).is_err());
+    let described = fixture.tokens(Flavor::Milena, &alice, "--describe").unwrap();
+    assert!(described.contains("Total number of tokens : 0\n"), "{described}");
+}

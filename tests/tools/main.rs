@@ -1,5 +1,5 @@
 //! Compares Kafka's command-line tools with Milena's. Standard output, exit code and the resulting cluster state must be the
-//! same.
+//! same, except that Milena's tool exits with 1 where Kafka's prints an error and exits with 0.
 //!
 //! Each line of `calls.txt` runs with Apache Kafka's tool against one broker, and with Milena's tool against another broker in
 //! the same state.

@@ -230,7 +230,7 @@ fn lines_before_a_bad_line_are_stored() {
     let mut tool = Tool::start(&broker.bootstrap(), CONSOLE, "", Sink::File);
     tool.write(&format!("{rejected}1\n"));
     tool.child.0.stdin = None;
-    assert_eq!((tool.exit_code(), tool.stored()), (Some(0), numbers(2)), "the tool continues, as in Kafka");
+    assert_eq!((tool.exit_code(), tool.stored()), (Some(1), numbers(2)), "the tool continues, as in Kafka");
     tool.assert_prints("line 2: record not delivered");
 }
 

@@ -19,6 +19,7 @@ use tempfile::TempDir;
 mod backup;
 mod controllers;
 mod dump_log;
+mod failures;
 mod migrate;
 mod mirror;
 mod perf;

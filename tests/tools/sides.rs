@@ -70,6 +70,26 @@ const FILES: [(&str, &str); 15] = [
 /// Prefix of the lines that Apache Kafka prints in arbitrary order.
 const QUOTAS: &str = "Quota configs for ";
 
+/// The texts with which Kafka's tools report work that was not done, although they exit with 0.
+const NOT_DONE: [&str; 8] = [
+    "Error: ",
+    "\terror: ",
+    "` is invalid",
+    "Failed to delete internal topic",
+    "The topic 'missing' doesn't exist",
+    "There is no active reassignment",
+    "is not being moved from log dir",
+    "is not found in any live log dir",
+];
+/// This line precedes the state of an empty streams group, which is printed as requested.
+const HARMLESS_ERROR: &str = "Error: Streams group 'app' has no active members.";
+
+/// Returns the exit code that Milena's tool must have where Kafka's has this code and output.
+fn required_exit_code(code: i32, printed: &str) -> i32 {
+    let printed = printed.replace(HARMLESS_ERROR, "");
+    if code == 0 && NOT_DONE.iter().any(|text| printed.contains(text)) { 1 } else { code }
+}
+
 /// The exit code and output of a call.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
@@ -191,7 +211,7 @@ pub(crate) trait Side {
     fn run(&mut self, call: &Call) -> Outcome;
 }
 
-/// Apache Kafka's tools, in one process.
+/// Apache Kafka's tools, in one process. Their outcomes have the [`required_exit_code`].
 pub(crate) struct Kafka {
     environment: Environment,
     process: Child,
@@ -239,7 +259,8 @@ impl Side for Kafka {
             return self.environment.outcome(code, "");
         }
         let (code, printed) = response.trim().split_once(' ').unwrap_or((response.trim(), ""));
-        self.environment.outcome(code.parse().unwrap(), &String::from_utf8_lossy(&from_base64(printed)))
+        let printed = String::from_utf8_lossy(&from_base64(printed)).into_owned();
+        self.environment.outcome(required_exit_code(code.parse().unwrap(), &printed), &printed)
     }
 }
 

@@ -361,6 +361,7 @@ async fn remove(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
             ),
         };
         if !options.has("force") && !is_confirmed(&question, out)? {
+            print_error!("No ACL of this filter was removed. Add --force to remove them without a question.");
             continue;
         }
         let filter = |entry: Option<&Entry>| DeleteAclsFilter {
@@ -379,6 +380,9 @@ async fn remove(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
         let response = cluster.admin.connection().await?.send(&DeleteAclsRequest { filters }).await?;
         for result in response.filter_results {
             Refused::check(result.error_code, result.error_message.as_ref()).map_err(exception)?;
+            for acl in result.matching_acls {
+                Refused::check(acl.error_code, acl.error_message.as_ref()).map_err(exception)?;
+            }
         }
     }
     Ok(())

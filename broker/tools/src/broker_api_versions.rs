@@ -35,7 +35,7 @@ pub(crate) async fn print(cluster: &Cluster, out: &mut Out) -> Result<(), Failur
         write!(out, "{}:{} (id: {} rack: {rack} isFenced: false) -> ", node.host, node.port, node.broker_id)?;
         match versions(cluster, node).await {
             Ok(lines) => writeln!(out, "(\n\t{}\n)", lines.join(",\n\t"))?,
-            Err(failure) => writeln!(out, "ERROR: {}", failure.message())?,
+            Err(failure) => write_error!(out, "ERROR: {}", failure.message())?,
         }
     }
     Ok(())

@@ -47,7 +47,10 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
                 Ok(()) => writeln!(out, "Controller {id} is no longer registered.")?,
                 Err(error) if is_unsupported(&error) => {
                     eprintln!("{error}");
-                    writeln!(out, "The target cluster does not support the controller unregistration API.")?;
+                    write_error!(
+                        out,
+                        "The target cluster does not support the controller unregistration API."
+                    )?;
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -15,7 +15,7 @@ use milena_protocol::{ErrorCode, NodeId};
 
 use crate::Out;
 use crate::connect::{self, Cluster};
-use crate::failure::Failure;
+use crate::failure::{Failure, set_incomplete};
 use crate::options::{self, Options, Spec, Takes};
 
 mod quotas;
@@ -332,6 +332,10 @@ async fn describe(
     let is_all = options.has("all");
     let names = match &entity.name {
         Some(name) if !is_all && !name.is_empty() && !existing.contains(name) => {
+            // A group or a client subscription needs no creation, so it only lacks configs.
+            if entity.kind == "topics" || entity.kind.starts_with("broker") {
+                set_incomplete();
+            }
             let kind = entity.singular();
             return Ok(writeln!(out, "The {kind} '{name}' doesn't exist and doesn't have dynamic config.")?);
         }

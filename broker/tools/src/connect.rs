@@ -16,6 +16,7 @@ use milena_protocol::{ErrorCode, NodeId};
 use crate::failure::Failure;
 use crate::options::Options;
 
+mod offsets;
 mod pod;
 mod warnings;
 

@@ -62,7 +62,6 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     let format = LineFormat::new(&format)?;
     let cluster = Cluster::new(options.required("bootstrap-server")?, &properties, "console-producer")?;
     let mut settings = client_options::producer(&properties)?;
-    // As in Apache Kafka, a record that is not delivered changes the exit code only with `--sync`.
     let mode = if options.has("sync") { Mode::Synchronous } else { Mode::Continue };
     if mode == Mode::Synchronous {
         // No second record can join a batch.

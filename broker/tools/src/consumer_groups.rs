@@ -1,6 +1,4 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups, and resets their offsets.
-//!
-//! As in Apache Kafka, if a group does not exist, the tool prints `Error:` but exits with code 0.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -11,7 +9,7 @@ use milena_core::group::compile_pattern;
 use milena_protocol::{ErrorCode, PartitionIndex};
 
 use crate::connect::Cluster;
-use crate::failure::Failure;
+use crate::failure::{Failure, set_incomplete};
 use crate::options::{self, Options, Spec, Takes};
 use crate::{Out, java};
 
@@ -86,7 +84,7 @@ fn cluster(options: &Options, tool: &str) -> Result<Cluster, Failure> {
 fn report_failure(kind: &str, done: Result<(), Failure>, out: &mut Out) -> Result<(), Failure> {
     match done {
         Err(Failure::Failed(message)) => {
-            Ok(writeln!(out, "\nError: Executing {kind} group command failed due to {message}")?)
+            Ok(write_error!(out, "\nError: Executing {kind} group command failed due to {message}")?)
         }
         done => done,
     }
@@ -119,7 +117,10 @@ fn check(options: &Options, action: &str) -> Result<(), Failure> {
 fn validate(pattern: &str, out: &mut Out) -> Result<(), Failure> {
     let verdict = match compile_pattern(pattern) {
         Ok(_) => "valid".to_owned(),
-        Err(reason) => format!("invalid: {reason}"),
+        Err(reason) => {
+            set_incomplete();
+            format!("invalid: {reason}")
+        }
     };
     Ok(writeln!(out, "The regular expression `{pattern}` is {verdict}.")?)
 }
@@ -227,7 +228,7 @@ fn print_deleted(
     if failed.is_empty() {
         return Ok(writeln!(out, "Deletion of requested {kind} groups ({deleted}) was successful.")?);
     }
-    writeln!(out, "\nError: Deletion of some {kind} groups failed:")?;
+    write_error!(out, "\nError: Deletion of some {kind} groups failed:")?;
     for (group, reason) in failed {
         writeln!(out, "* Group '{group}' could not be deleted due to: {reason}")?;
     }
@@ -299,7 +300,7 @@ async fn delete_offsets_of(
     let deleted = match deleted {
         Ok(deleted) => deleted,
         Err(ClientError::Refused(rejection)) => {
-            writeln!(out, "\nError: {}", java::message(&rejection))?;
+            write_error!(out, "\nError: {}", java::message(&rejection))?;
             results.extend(partitions.iter().map(|partition| (partition.clone(), Err(rejection.clone()))));
             return print_results(&results, out);
         }
@@ -322,6 +323,9 @@ async fn delete_offsets_of(
 }
 
 fn print_results(results: &PerItem<TopicPartition, ()>, out: &mut Out) -> Result<(), Failure> {
+    if results.values().any(Result::is_err) {
+        set_incomplete();
+    }
     let width = results.keys().map(|(topic, _)| topic.chars().count()).max().unwrap_or(0).max(15);
     write!(out, "\n{:<width$} {:<10} {:<15}", "TOPIC", "PARTITION", "STATUS")?;
     for ((topic, index), result) in results {

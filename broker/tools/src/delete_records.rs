@@ -38,7 +38,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         match result {
             Ok(start) => writeln!(out, "partition: {topic}-{index}\tlow_watermark: {start}")?,
             Err(rejection) => {
-                writeln!(out, "partition: {topic}-{index}\terror: {}", java::exception(&rejection))?;
+                write_error!(out, "partition: {topic}-{index}\terror: {}", java::exception(&rejection))?;
             }
         }
     }

@@ -96,6 +96,9 @@ fn dump_batches(
     writeln!(out, "{}", title(path))?;
     let mut position = 0;
     while position < file_bytes.min(max_bytes) {
+        if out.get_ref().is_closed {
+            return Err(Failure::Closed);
+        }
         let Some(batch) = next_batch(reader, file_bytes - position)? else { break };
         let size = batch.size_bytes() as u64;
         if position + size > max_bytes {

@@ -1,12 +1,28 @@
 //! The errors of the tools, and their exit codes.
+//!
+//! A tool that stops returns a [`Failure`]. A tool that reports a failed item and continues calls [`set_incomplete`], usually
+//! through `write_error!` or `print_error!`. Both exit with code 1, also where Kafka's tool exits with 0.
 
 use std::io;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_client::{ClientError, Refused};
 
 use crate::java;
 use crate::options::{Help, usage};
+
+static IS_INCOMPLETE: AtomicBool = AtomicBool::new(false);
+
+/// Records that a part of the requested work was not done.
+pub(crate) fn set_incomplete() {
+    IS_INCOMPLETE.store(true, Ordering::Relaxed);
+}
+
+/// Returns the exit code of a tool that has run to its end.
+pub(crate) fn exit_code() -> ExitCode {
+    if IS_INCOMPLETE.load(Ordering::Relaxed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
 
 #[derive(Debug)]
 pub(crate) enum Failure {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use milena_client::{ClientError, Refused};
+use milena_protocol::NodeId;
 use milena_protocol::messages::UpdateFeaturesRequest;
 use milena_protocol::messages::update_features::FeatureUpdateKey;
-use milena_protocol::{ErrorCode, NodeId};
 
 use crate::connect::{self, Cluster};
 use crate::failure::Failure;
@@ -56,6 +56,7 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
         connection.send(&connect::api_versions()).await
     });
     let response = response.await?;
+    Refused::check(response.error_code, None)?;
     let finalized: BTreeMap<_, _> =
         response.finalized_features.iter().map(|it| (&it.name, it.max_version_level)).collect();
     let mut supported = response.supported_features;
@@ -133,10 +134,15 @@ async fn update(
     };
     let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await;
     let rejection = match response {
-        Ok(response) => match ErrorCode::from(response.error_code) {
-            ErrorCode::None => None,
-            code => Some(Refused { code, message: response.error_message.map(|text| text.to_string()) }),
-        },
+        // Before version 2, each feature has an error of its own.
+        Ok(response) => {
+            Refused::check(response.error_code, response.error_message.as_ref()).err().or_else(|| {
+                response
+                    .results
+                    .iter()
+                    .find_map(|it| Refused::check(it.error_code, it.error_message.as_ref()).err())
+            })
+        }
         Err(ClientError::Refused(rejection)) => Some(rejection),
         Err(error) => return Err(error.into()),
     };

@@ -1,6 +1,5 @@
 //! `kafka-get-offsets`: prints an offset for each partition, as `topic:partition:offset`.
 
-use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use milena_client::admin::{OffsetSpec, TopicPartition};
@@ -37,17 +36,18 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         rules.iter().any(|rule| rule.matches(topic, *index))
             && !(options.has("exclude-internal-topics") && java::is_internal(topic))
     };
-    let partitions = topics.into_values().filter_map(Result::ok).flat_map(|topic| {
-        let name = topic.name;
-        topic.partitions.into_iter().map(move |partition| (name.clone(), partition.index))
-    });
-    let requested: BTreeMap<_, _> =
-        partitions.filter(is_selected).map(|partition| (partition, spec)).collect();
+    let mut requested: Vec<TopicPartition> = Vec::new();
+    for (name, topic) in topics {
+        if rules.iter().any(|rule| rule.topic.matches(&name)) {
+            requested.extend(topic?.partitions.iter().map(|partition| (name.clone(), partition.index)));
+        }
+    }
+    requested.retain(is_selected);
     if requested.is_empty() {
         let message = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::Failed(message.to_owned()));
     }
-    let found = cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await?;
+    let found = cluster.list_offsets(requested, spec).await?;
     let mut lines: Vec<(String, String)> = Vec::new();
     for ((topic, index), found) in found {
         match found {
@@ -57,7 +57,9 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
             Ok(_) => {}
             Err(rejection) => {
                 let reason = java::exception(&rejection);
-                eprintln!("Skip getting offsets for topic-partition {topic}-{index} due to error: {reason}");
+                print_error!(
+                    "Skip getting offsets for topic-partition {topic}-{index} due to error: {reason}"
+                );
             }
         }
     }

@@ -50,6 +50,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
     for broker in &brokers {
         let request = DescribeLogDirsRequest { topics: None };
         let response = cluster.admin.broker(NodeId(*broker)).await?.send(&request).await?;
+        Refused::check(response.error_code, None)?;
         let dirs: Vec<Value> = response.results.into_iter().map(|dir| directory(dir, &topics)).collect();
         results.push(json!({"broker": broker, "logDirs": dirs}));
     }

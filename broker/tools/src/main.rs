@@ -1,7 +1,8 @@
 //! Kafka's command-line tools and the broker in one program. The name of the executable, with or without `.sh`, selects the tool.
 //! `milena kafka-topics ...` also works. `milena topic ...` and similar commands are Milena's own.
 //!
-//! Options, output and exit codes match Kafka's. Only results go to standard output, and everything else goes to standard error.
+//! Options and output match Kafka's. Only results go to standard output, and everything else goes to standard error. Unlike in
+//! Kafka, the exit code is 1 whenever a part of the work was not done.
 //! Java's environment variables, such as `KAFKA_HEAP_OPTS`, have no effect.
 
 use std::io::{self, BufWriter, Write as _};
@@ -54,7 +55,7 @@ use failure::Failure;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Buffered standard output, for results.
-type Out = BufWriter<io::Stdout>;
+type Out = BufWriter<output::Stdout>;
 
 /// Executable names that start the broker.
 const BROKERS: [&str; 2] = ["milena-broker", "kafka-server-start"];
@@ -113,14 +114,14 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut out = BufWriter::new(io::stdout());
+    let mut out = BufWriter::new(output::Stdout::default());
     let result = runtime.block_on(run(&name, arguments, &mut out));
     // Do not wait for a blocked name lookup or read of standard input.
     runtime.shutdown_background();
     let written = out.flush().map_err(Failure::from);
     match result.and(written) {
         // A closed pipe is not an error: the reader needs no more output.
-        Ok(()) | Err(Failure::Closed) => ExitCode::SUCCESS,
+        Ok(()) | Err(Failure::Closed) => failure::exit_code(),
         Err(failure) => failure.report(&name),
     }
 }

@@ -247,8 +247,7 @@ async fn remove_controller(cluster: &Cluster, options: &Options, out: &mut Out) 
         }
     }
     let done = if is_dry { "DRY RUN of removing" } else { "Removed" };
-    // A closed output must not skip the second change.
-    let printed = writeln!(out, "{done} KRaft controller {id} with directory id {text}");
+    writeln!(out, "{done} KRaft controller {id} with directory id {text}")?;
     if unregisters {
         if !is_dry {
             unregister_controller(cluster, id)
@@ -258,5 +257,5 @@ async fn remove_controller(cluster: &Cluster, options: &Options, out: &mut Out) 
         let done = if is_dry { "DRY RUN of unregistering" } else { "Unregistered" };
         writeln!(out, "{done} KRaft controller {id}")?;
     }
-    Ok(printed?)
+    Ok(())
 }

@@ -1,10 +1,10 @@
-//! Standard output and standard error of the tools that consume or produce records.
+//! Standard output of all tools, and the [`Output`] of the tools that consume or produce records.
 //!
-//! Threads do the writes, so a full pipe stops neither heartbeats nor signal handling. The writes are not buffered, so the caller
-//! knows which records the operating system has accepted, and commits only those.
+//! In an [`Output`], threads do the writes, so a full pipe stops neither heartbeats nor signal handling. The writes are not
+//! buffered, so the caller knows which records the operating system has accepted, and commits only those.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -25,6 +25,35 @@ const WRITE_BYTES_MAX: usize = 4096;
 const WRITE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// How long a commit may continue after a signal.
 const COMMIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+/// Standard output that discards its text after the reader has closed it. A command therefore still makes the changes that
+/// follow its first lines, and its exit code reports them.
+#[derive(Debug, Default)]
+pub(crate) struct Stdout {
+    pub(crate) is_closed: bool,
+}
+
+impl Stdout {
+    fn ignore_closed<T>(&mut self, result: io::Result<T>, discarded: T) -> io::Result<T> {
+        match result {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                self.is_closed = true;
+                Ok(discarded)
+            }
+            result => result,
+        }
+    }
+}
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.ignore_closed(io::stdout().write(bytes), bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.ignore_closed(io::stdout().flush(), ())
+    }
+}
 
 /// Text to print, with one entry for each record.
 #[derive(Default)]

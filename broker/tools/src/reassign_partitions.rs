@@ -162,7 +162,7 @@ async fn verify(cluster: &Cluster, options: &Options, out: &mut Out) -> Result<(
             writeln!(out, "Reassignment of partition {name} is completed.")?;
         } else {
             let (now, requested) = (ids(now), ids(replicas));
-            writeln!(
+            write_error!(
                 out,
                 "There is no active reassignment of partition {name}, but replica set is {now} rather than {requested}."
             )?;

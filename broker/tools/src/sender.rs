@@ -13,7 +13,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::Out;
-use crate::failure::Failure;
+use crate::failure::{Failure, set_incomplete};
 use crate::output::Output;
 use crate::signals::Signals;
 
@@ -149,6 +149,7 @@ async fn count_deliveries(
 
 /// Reports a failed record. Only one is reported after a signal, because each write to a full pipe delays the exit.
 pub(crate) async fn note_failure(output: &mut Output, message: &str) {
+    set_incomplete();
     if output.signals.received().is_none() {
         output.note(message).await;
     }

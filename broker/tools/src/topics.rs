@@ -203,11 +203,12 @@ fn assignment(options: &Options) -> Result<Vec<Vec<i32>>, Failure> {
 async fn selected(options: &Options, cluster: &Cluster) -> Result<Vec<TopicDescription>, Failure> {
     let pattern = options.value("topic").map(TopicPattern::new).transpose()?;
     let topics = cluster.retry(async || cluster.admin.list_topics().await).await?;
-    let is_selected = |topic: &TopicDescription| {
-        pattern.as_ref().is_none_or(|pattern| pattern.matches(&topic.name))
-            && !(options.has("exclude-internal") && java::is_internal(&topic.name))
+    let is_selected = |name: &str| {
+        pattern.as_ref().is_none_or(|pattern| pattern.matches(name))
+            && !(options.has("exclude-internal") && java::is_internal(name))
     };
-    Ok(topics.into_values().filter_map(Result::ok).filter(is_selected).collect())
+    let selected = topics.into_iter().filter(|(name, _)| is_selected(name));
+    selected.map(|(_, topic)| topic.map_err(Failure::from)).collect()
 }
 
 fn check_existence(options: &Options, topics: &[TopicDescription]) -> Result<(), Failure> {
@@ -283,14 +284,14 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
         return Ok(());
     }
     let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
-    let configs = cluster.admin.describe_configs(&resources).await?;
+    let mut configs = cluster.admin.describe_configs(&resources).await?;
     let moving = cluster.admin.list_reassignments().await?;
     let brokers = cluster.admin.describe_cluster().await?.brokers;
     let live: BTreeSet<NodeId> = brokers.iter().filter(|broker| !broker.fenced).map(|it| it.id).collect();
     let eligible = eligible(options, cluster, &topics).await?;
     for topic in &topics {
-        let configs = configs.get(&ConfigResource::topic(&topic.name));
-        let configs = configs.and_then(|configs| configs.as_ref().ok()).cloned().unwrap_or_default();
+        let missing = || Failure::Failed(format!("The broker returned no configs for topic {}", topic.name));
+        let configs = configs.remove(&ConfigResource::topic(&topic.name)).ok_or_else(missing)??;
         let view =
             View { options, topic, configs, moving: &moving, live: &live, eligible: eligible.as_ref() };
         view.print(out)?;

@@ -85,8 +85,8 @@ fn damaged_indexes_and_records_are_reported() {
                 1,
                 "out of order",
             ),
-            (changed, "verify-index-only", 0, mismatch),
-            (vec![0xff; 24], "verify-index-only", 0, "is corrupt"),
+            (changed, "verify-index-only", 1, mismatch),
+            (vec![0xff; 24], "verify-index-only", 1, "is corrupt"),
             ([intact.clone(), vec![0; 24]].concat(), "index-sanity-check", 0, ""),
         ] {
             fs::write(&file, bytes).unwrap();
@@ -94,7 +94,7 @@ fn damaged_indexes_and_records_are_reported() {
         }
     }
     for decoder in ["cluster-metadata-decoder", "offsets-decoder"] {
-        assert_eq!(shell.check(&line(decoder, &log), 0, "").matches("skipping").count(), 3);
+        assert_eq!(shell.check(&line(decoder, &log), 1, "").matches("skipping").count(), 3);
     }
     fs::remove_file(&log).unwrap();
     shell.check(&line("verify-index-only", &log.with_extension("index")), 1, "cannot verify");

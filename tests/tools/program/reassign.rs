@@ -1,6 +1,7 @@
 //! Tests `kafka-reassign-partitions` in the cases where it differs from Kafka's tool.
 
-use milena_tests::{TestCluster, eventually, request};
+use milena_tests::{TestBroker, TestCluster, eventually, request};
+use serde_json::{Value, json};
 
 use super::{Shell, TIMEOUT};
 
@@ -24,7 +25,8 @@ fn throttled_reassignment_replaces_a_dead_broker() {
     let printed = shell.check(&format!("{tool} --execute --throttle 50000"), 0, "Broker 3 is not running");
     assert!(printed.contains("limit was set to 50000"), "{printed}");
     eventually("the end of the reassignment", TIMEOUT, || {
-        shell.check(&format!("{tool} --verify"), 0, "").contains("t-0 is completed").then_some(())
+        let printed = shell.run(&format!("{tool} --verify"));
+        (printed.code == Some(0) && printed.out.contains("t-0 is completed")).then_some(())
     });
 }
 
@@ -41,4 +43,30 @@ fn spare_brace_after_the_json_causes_a_warning() {
         shell.write("file.json", &format!("{text}\n}}\n"));
         shell.check(&format!("{tool} {arguments} file.json"), 0, "after the first JSON value is ignored");
     }
+}
+
+/// The list of these replicas is longer than a config value may be.
+#[test]
+fn throttle_covers_thousands_of_partitions_also_with_a_closed_output() {
+    const PARTITIONS: usize = 4_900;
+    let (shell, broker) = (Shell::new(), TestBroker::start().unwrap());
+    let server = format!("--bootstrap-server {}", broker.bootstrap());
+    shell.check(&format!("topic create t --partitions {PARTITIONS} {server}"), 0, "");
+    let moves = (0..PARTITIONS).map(|index| json!({"topic": "t", "partition": index, "replicas": [1]}));
+    shell.write("plan.json", &json!({"partitions": Vec::from_iter(moves)}).to_string());
+    let tool = format!("kafka-reassign-partitions {server} --reassignment-json-file plan.json");
+    let throttled = || {
+        let printed = shell.check(&format!("topic config t -o json {server}"), 0, "");
+        let rows: Vec<Value> = serde_json::from_str(&printed).unwrap();
+        let row = rows.iter().find(|row| row["key"] == "leader.replication.throttled.replicas").unwrap();
+        row["value"].as_str().unwrap().to_owned()
+    };
+    let execute = format!("{tool} --execute --throttle 50000");
+    shell.check(&execute, 0, "");
+    let list = throttled();
+    assert!(list == "*", "{} of {PARTITIONS} replicas are throttled", list.split(',').count());
+    shell.check(&format!("{tool} --verify"), 0, "");
+    assert_eq!(throttled(), "");
+    assert!(shell.command(&execute).stdout(std::io::pipe().unwrap().1).status().unwrap().success());
+    assert_eq!(throttled(), "*");
 }

@@ -111,12 +111,12 @@ fn internal_topics_are_deleted_only_after_a_successful_change() {
     let app = Application::start(&["a"], 2);
     let reset = |rest: &str| format!("--reset-offsets --group app --to-latest {rest}");
     let (all, before) = ("--delete-all-internal-topics", state::for_broker(&app.broker));
-    app.assert_prints(&format!("--delete --group app {all}"), 0, "is not EMPTY");
-    app.assert_prints(&reset(&format!("--all-input-topics --execute {all}")), 0, "state is Stable");
+    app.assert_prints(&format!("--delete --group app {all}"), 1, "is not EMPTY");
+    app.assert_prints(&reset(&format!("--all-input-topics --execute {all}")), 1, "state is Stable");
     leave(&app.broker.bootstrap(), &["a"]);
     app.tool(&format!("--delete --group app --dry-run {all}"), 1);
     app.tool(&reset(&format!("--all-input-topics --dry-run {all}")), 1);
-    app.assert_prints(&reset(&format!("--input-topic extra --execute {all}")), 0, "not part of the group");
+    app.assert_prints(&reset(&format!("--input-topic extra --execute {all}")), 1, "not part of the group");
     assert_eq!(app.tool(&reset("--all-input-topics --dry-run --export"), 0), "lines,0,3 lines,1,0");
     let export = "--reset-offsets --all-groups --all-input-topics --to-latest --dry-run --export";
     assert_eq!(app.tool(export, 0), "app,lines,0,3 app,lines,1,0");
@@ -127,7 +127,7 @@ fn internal_topics_are_deleted_only_after_a_successful_change() {
     app.tool("--delete-offsets --group app --all-input-topics", 0);
     assert_eq!(app.column("group describe app", "committed"), json!([0, 0]));
     let failure = "Failed to delete internal topic: app-counts-changelog";
-    app.assert_prints(&format!("--delete --group app {all}"), 0, failure);
+    app.assert_prints(&format!("--delete --group app {all}"), 1, failure);
     assert_eq!(app.tool("--list", 0), "");
     assert_eq!(app.column("topic list", "topic"), json!(["audit", "extra", "lines"]));
 }
@@ -140,7 +140,7 @@ fn reset_of_a_classic_group_warns_that_it_deletes_no_topics() {
     let reset = "--reset-offsets --group old --input-topic lines --to-earliest --execute";
     for option in ["--delete-all-internal-topics", "--delete-internal-topic audit"] {
         let line = format!("kafka-streams-groups --bootstrap-server {bootstrap} {reset} {option}");
-        shell.check(&line, 0, "No internal topics were deleted");
+        shell.check(&line, 1, "No internal topics were deleted");
     }
 }
 
@@ -175,8 +175,8 @@ fn deletion_of_offsets_reports_missing_topics_and_denials() {
     let app = Application::start_with(&settings, &["a"], 2);
     let bootstrap = app.broker.bootstrap();
     leave(&bootstrap, &["a"]);
-    let delete = |topics: &str| app.tool(&format!("--delete-offsets --group app {topics}"), 0);
-    let printed = delete("--input-topic missing --input-topic lines");
+    let delete = "--delete-offsets --group app";
+    let printed = app.tool(&format!("{delete} --input-topic missing --input-topic lines"), 1);
     assert!(printed.contains("lines 1 Successful missing - Error:"), "{printed}");
     assert_eq!(app.column("group describe app", "committed"), json!([0, 0]));
 
@@ -186,8 +186,10 @@ fn deletion_of_offsets_reports_missing_topics_and_denials() {
         ("--group app", "--all-input-topics", "Group authorization failed"),
     ] {
         app.shell.check(&format!("kafka-acls --bootstrap-server {bootstrap} {allow} {resource}"), 0, "");
-        let printed = eventually(error, TIMEOUT, || Some(delete(topics)).filter(|it| it.contains(error)));
-        assert!(!printed.contains("succeeded"), "{printed}");
+        let line = format!("kafka-streams-groups --bootstrap-server {bootstrap} {delete} {topics}");
+        let printed =
+            eventually(error, TIMEOUT, || Some(app.shell.run(&line)).filter(|it| it.out.contains(error)));
+        assert!(printed.code == Some(1) && !printed.out.contains("succeeded"), "{printed:?}");
     }
 }
 

@@ -1,9 +1,11 @@
 //! `milena group`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
 
 use clap::Subcommand;
 use milena_client::admin::{OffsetSpec, TopicPartition};
+use milena_protocol::ErrorCode;
 use serde_json::Value;
 
 use super::confirm::ConfirmArgs;
@@ -68,11 +70,8 @@ pub(super) async fn run(
             for ((topic, index), offset) in &requested {
                 table.row([topic.clone().into(), index.0.into(), (*offset).into()]);
             }
-            match table.print(format, out).and_then(|()| Ok(std::io::Write::flush(out)?)) {
-                // A closed pipe would end the program with success before the reset.
-                Ok(()) | Err(Failure::Closed) => {}
-                Err(failure) => return Err(failure),
-            }
+            table.print(format, out)?;
+            out.flush()?;
             if !consent.confirm(&format!("set these offsets of {group}"))? {
                 return Ok(());
             }
@@ -93,17 +92,7 @@ pub(super) async fn run(
     }
 }
 
-async fn offsets(
-    cluster: &Cluster,
-    partitions: impl Iterator<Item = TopicPartition>,
-    spec: OffsetSpec,
-) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-    let requested: BTreeMap<_, _> = partitions.map(|partition| (partition, spec)).collect();
-    let found = cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await?;
-    Ok(found.into_iter().filter_map(|(partition, found)| Some((partition, found.ok()?.offset.0))).collect())
-}
-
-/// Like [`offsets`], but fails unless every partition responds.
+/// Looks up an offset in each partition. Fails unless every partition responds.
 async fn all_offsets(
     cluster: &Cluster,
     partitions: &[TopicPartition],
@@ -135,7 +124,7 @@ async fn describe(cluster: &Cluster, group: &str, format: Format, out: &mut Out)
     }
     let partitions: BTreeSet<TopicPartition> =
         committed.keys().chain(read.keys().copied()).cloned().collect();
-    let ends = offsets(cluster, partitions.iter().cloned(), OffsetSpec::Latest).await?;
+    let ends = cluster.known_offsets(partitions.iter().cloned(), OffsetSpec::Latest).await?;
     let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "member"]);
     for partition in partitions {
         let (at, end) = (committed.get(&partition).map(|at| at.offset.0), ends.get(&partition).copied());
@@ -177,9 +166,13 @@ async fn reset(
         Some(topic) => {
             let topics = [topic.clone()];
             let described = cluster.retry(async || cluster.admin.describe_topics(&topics).await).await?;
-            let described = described.into_values().next().and_then(Result::ok);
-            let described =
-                described.ok_or_else(|| Failure::Failed(format!("topic {topic} does not exist")))?;
+            let described = match described.into_values().next() {
+                Some(Ok(described)) => described,
+                Some(Err(rejection)) if rejection.code != ErrorCode::UnknownTopicOrPartition => {
+                    return Err(rejection.into());
+                }
+                _ => return Err(Failure::Failed(format!("topic {topic} does not exist"))),
+            };
             described.partitions.iter().map(|partition| (topic.clone(), partition.index)).collect()
         }
         None => {

@@ -136,26 +136,15 @@ async fn describe(
         return Err(Failure::Failed(format!("topic {missing} does not exist")));
     }
     topics.retain(|topic| if names.is_empty() { !topic.internal } else { names.contains(&topic.name) });
-    let partitions = || {
-        topics
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.clone(), partition.index)))
-    };
-    let offsets = async |spec: OffsetSpec| {
-        let requested: BTreeMap<_, _> = partitions().map(|partition| (partition, spec)).collect();
-        cluster.retry(async || cluster.admin.list_offsets(&requested, false).await).await
-    };
-    let (starts, ends) = (offsets(OffsetSpec::Earliest).await?, offsets(OffsetSpec::Latest).await?);
+    let partitions = topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.clone(), partition.index)));
+    let starts = cluster.known_offsets(partitions, OffsetSpec::Earliest).await?;
+    let ends = cluster.known_offsets(starts.keys().cloned(), OffsetSpec::Latest).await?;
     let mut table = Table::new(["topic", "partition", "leader", "replicas", "in_sync", "start", "end"]);
     for topic in &topics {
         for partition in &topic.partitions {
             let key = (topic.name.clone(), partition.index);
-            let offset = |offsets: &BTreeMap<_, Result<milena_client::admin::FoundOffset, _>>| -> Value {
-                offsets
-                    .get(&key)
-                    .and_then(|found| found.as_ref().ok())
-                    .map_or(Value::Null, |found| found.offset.0.into())
-            };
             let ids = |nodes: &[milena_protocol::NodeId]| {
                 json!(nodes.iter().map(|node| node.0).collect::<Vec<_>>())
             };
@@ -165,8 +154,8 @@ async fn describe(
                 partition.leader.map_or(Value::Null, |leader| leader.0.into()),
                 ids(&partition.replicas),
                 ids(&partition.isr),
-                offset(&starts),
-                offset(&ends),
+                starts.get(&key).copied().into(),
+                ends.get(&key).copied().into(),
             ]);
         }
     }

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use milena_client::Refused;
 use milena_client::security::Mechanism;
 use milena_client::security::scram::ITERATIONS_MIN;
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_user_scram_credentials::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -76,7 +77,9 @@ pub(super) async fn describe(cluster: &Cluster, user: Option<&str>, out: &mut Ou
     let request = DescribeUserScramCredentialsRequest { users };
     let response = cluster.retry(async || cluster.admin.connection().await?.send(&request).await).await?;
     Refused::check(response.error_code, response.error_message.as_ref())?;
-    for result in response.results.iter().filter(|result| result.error_code == 0) {
+    // A user may have quotas but no credentials.
+    for result in response.results.iter().filter(|it| it.error_code != ErrorCode::ResourceNotFound.code()) {
+        Refused::check(result.error_code, result.error_message.as_ref())?;
         let formatted = result.credential_infos.iter().filter_map(|info| {
             let has_code =
                 |it: &Mechanism| matches!(it, Mechanism::Scram(hash) if *hash as i8 == info.mechanism);

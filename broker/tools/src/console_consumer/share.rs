@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use super::{Format, Limits, Outcome, Printer, properties};
 use crate::Out;
 use crate::connect::Cluster;
-use crate::failure::Failure;
+use crate::failure::{Failure, set_incomplete};
 use crate::options::{Options, Spec, Takes};
 use crate::output::Output;
 use crate::signals::Signals;
@@ -83,6 +83,7 @@ async fn print(
                 break;
             }
             if let Err(failure) = printer.output.commit(member.acknowledge(acquired, &types)).await {
+                set_incomplete();
                 printer.output.note(failure.message()).await;
             }
             last = Instant::now();

@@ -36,7 +36,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
 fn check_state(group: &str, description: &GroupDescription, out: &mut Out) -> Result<bool, Failure> {
     match &*description.state {
         "Dead" => {
-            writeln!(out, "\nError: Consumer group '{group}' does not exist.")?;
+            write_error!(out, "\nError: Consumer group '{group}' does not exist.")?;
             return Ok(false);
         }
         "Empty" => eprintln!("\nConsumer group '{group}' has no active members."),
@@ -77,15 +77,11 @@ async fn offsets(
     });
     let others = committed.keys().filter(|partition| !read.contains(partition)).map(|it| (it, no_member()));
     let partitions: Vec<_> = assigned.chain(others).collect();
-    let latest: BTreeMap<_, _> =
-        partitions.iter().map(|(partition, _)| ((*partition).clone(), OffsetSpec::Latest)).collect();
-    let ends = cluster
-        .retry(async || cluster.admin.list_offsets(&latest, false).await)
-        .await
-        .map_err(java_failure)?;
+    let keys = partitions.iter().map(|(partition, _)| (*partition).clone());
+    let ends = cluster.known_offsets(keys, OffsetSpec::Latest).await.map_err(java_failure)?;
     let row = |(partition, member): (&TopicPartition, [String; 3])| {
         let at = committed.get(partition);
-        let end = ends.get(partition).and_then(|found| Some(found.as_ref().ok()?.offset.0));
+        let end = ends.get(partition).copied();
         let offset = at.map(|at| at.offset.0);
         Row {
             partition: partition.clone(),

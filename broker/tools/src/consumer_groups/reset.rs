@@ -66,7 +66,7 @@ pub(super) fn target(options: &Options) -> Result<&'static str, Failure> {
 }
 
 pub(super) fn print_active(group: &str, state: &str, out: &mut Out) -> Result<(), Failure> {
-    Ok(writeln!(
+    Ok(write_error!(
         out,
         "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
     )?)
@@ -266,7 +266,7 @@ pub(super) async fn planned_offsets(
     out: &mut Out,
 ) -> Result<Offsets, Failure> {
     let Some(planned) = plan.get(group) else {
-        writeln!(out, "\nError: No reset plan for group {group} found.")?;
+        write_error!(out, "\nError: No reset plan for group {group} found.")?;
         return Ok(Offsets::new());
     };
     clamp_to_logs(cluster, planned.clone()).await

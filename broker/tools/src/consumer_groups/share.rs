@@ -14,7 +14,7 @@ use super::{
     ACTIONS, DeleteError, check, cluster, java_failure, partitions, print_deleted, report_failure, reset,
 };
 use crate::connect::Cluster;
-use crate::failure::Failure;
+use crate::failure::{Failure, set_incomplete};
 use crate::options::Options;
 use crate::{Out, java};
 
@@ -192,7 +192,7 @@ async fn new_offsets(
         starts.retain(|(topic, index), start| {
             if let Err(rejection) = start {
                 let reason = java::message(rejection);
-                eprintln!("WARN: Skipping {topic}-{index}: cannot read its start offset: {reason}");
+                print_error!("WARN: Skipping {topic}-{index}: cannot read its start offset: {reason}");
             }
             start.is_ok()
         });
@@ -217,14 +217,17 @@ async fn delete_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> 
     let results =
         match cluster.retry(async || cluster.admin.delete_share_group_offsets(group, &topics).await).await {
             Err(ClientError::Refused(rejection)) => {
-                writeln!(out, "\nError: {}", java::message(&rejection))?;
+                write_error!(out, "\nError: {}", java::message(&rejection))?;
                 topics.iter().map(|topic| ((*topic).to_owned(), Err(rejection.clone()))).collect()
             }
             results => results.map_err(java_failure)?,
         };
     let rows = results.into_iter().map(|(topic, result)| match result {
         Ok(()) => [topic, "Successful".to_owned()],
-        Err(rejection) => [topic, format!("Error: {}", java::message(&rejection))],
+        Err(rejection) => {
+            set_incomplete();
+            [topic, format!("Error: {}", java::message(&rejection))]
+        }
     });
     Ok(write!(out, "\n{}", table(options, [("TOPIC", 15), ("STATUS", 0)], rows))?)
 }

@@ -1,6 +1,4 @@
 //! `kafka-streams-groups`: lists, describes and deletes streams groups, and resets their offsets.
-//!
-//! As in Apache Kafka, the exit code is 1 if the command fails, but 0 if only the change of a group or topic is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -52,7 +50,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
         "reset-offsets" => reset::run(&options, &cluster, out).await,
         _ => delete_offsets(&options, &cluster, out).await,
     };
-    done.or_else(|failure| report_failure("streams", Err(failure), out).and(Err(Failure::Reported)))
+    report_failure("streams", done, out)
 }
 
 fn check(options: &Options, action: &str) -> Result<(), Failure> {
@@ -135,7 +133,7 @@ async fn delete(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(
         results.push((id, result.map(drop)));
     }
     for topic in topic_results.values().flat_map(BTreeMap::keys) {
-        writeln!(out, "Failed to delete internal topic: {topic}")?;
+        write_error!(out, "Failed to delete internal topic: {topic}")?;
     }
     print_deleted("streams", results, out)?;
     internal_topics::print_deleted(&topic_results, out)

@@ -10,6 +10,7 @@ use milena_protocol::messages::{control_records, group_records, kafka_4_4, share
 use milena_protocol::records::{ControlRecordType, Record};
 use milena_protocol::{DecodeError, Decoder, Message, MetadataRecord, ids};
 
+use crate::failure::set_incomplete;
 use crate::java;
 
 /// The format of the records in a log.
@@ -118,10 +119,12 @@ impl Contents {
             Self::Text => [&record.key, &record.value]
                 .map(|part| part.as_deref().map(|part| String::from_utf8_lossy(part).into_owned())),
             Self::Metadata => {
-                let text = metadata(record.value.clone().unwrap_or_default());
+                let text =
+                    metadata(record.value.clone().unwrap_or_default()).inspect_err(|_| set_incomplete());
                 [None, Some(text.unwrap_or_else(|error| format!("Error at {offset}, skipping. {error}")))]
             }
             Self::Coordinator(types) => coordinator(types, record)
+                .inspect_err(|_| set_incomplete())
                 .unwrap_or_else(|error| [Some(format!("Error at offset {offset}, skipping. {error}")), None]),
         }
     }

@@ -1,7 +1,7 @@
 //! Prints offset indexes and time indexes, and compares their entries with the segment.
 //!
-//! As in Kafka, a failed sanity check ends the tool with an error, and a mismatch is only reported on standard error. Unlike in
-//! Kafka, the sanity check covers the order of all entries, and preallocated space at the end is not an error.
+//! As in Kafka, a failed sanity check ends the tool, and a mismatch is reported on standard error. Unlike in Kafka, a mismatch
+//! fails the tool too, the sanity check covers the order of all entries, and preallocated space at the end is not an error.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -40,7 +40,7 @@ pub(super) fn dump(path: &Path, options: &Options, out: &mut Out) -> Result<(), 
     let is_sanity_check = options.has("index-sanity-check");
     match damage.map(|damage| format!("{name} is corrupt: {damage}")) {
         Some(message) if is_sanity_check => return Err(Failure::Failed(message)),
-        Some(message) => eprintln!("{message}"),
+        Some(message) => print_error!("{message}"),
         None if entries.is_empty() && !is_time => return Ok(writeln!(out, "{name} is empty.")?),
         None if is_sanity_check => return Ok(writeln!(out, "{name} passed sanity check.")?),
         None => {}
@@ -129,6 +129,6 @@ fn verify_times(path: &Path, mut entries: Vec<Entry>, log: &File) -> std::io::Re
 
 fn report(title: &str, path: &Path, lines: &[String]) {
     if !lines.is_empty() {
-        eprintln!("{title} :{}\n{}", path.display(), lines.join("\n"));
+        print_error!("{title} :{}\n{}", path.display(), lines.join("\n"));
     }
 }

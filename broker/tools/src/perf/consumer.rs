@@ -10,7 +10,7 @@ use super::MB;
 use crate::Out;
 use crate::client_options;
 use crate::connect::{self, Cluster};
-use crate::failure::Failure;
+use crate::failure::{Failure, set_incomplete};
 use crate::java::TopicPattern;
 use crate::options::{self, Options, Spec, Takes};
 use crate::output::{Entries, Output};
@@ -120,6 +120,7 @@ async fn measure(test: Test, reader: &mut Reader, output: &mut Output) -> Result
         }
     }
     if all.records < record_count && output.signals.received().is_none() {
+        set_incomplete();
         let ms = timeout.as_millis();
         let warning = format!(
             "WARNING: Exiting before consuming the expected number of records: timeout ({ms} ms) exceeded. You can use the \

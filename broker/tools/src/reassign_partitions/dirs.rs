@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::time::Duration;
 
+use milena_client::Refused;
 use milena_client::admin::TopicPartition;
 use milena_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use milena_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
@@ -42,7 +43,9 @@ async fn describe_replica_dirs(
     let mut locations: BTreeMap<Replica, ReplicaDirs> = BTreeMap::new();
     for node in nodes.intersection(&brokers) {
         let request = DescribeLogDirsRequest { topics: None };
-        for dir in cluster.admin.broker(*node).await?.send(&request).await?.results {
+        let response = cluster.admin.broker(*node).await?.send(&request).await?;
+        Refused::check(response.error_code, None)?;
+        for dir in response.results {
             for topic in &dir.topics {
                 for partition in &topic.partitions {
                     let key: TopicPartition =
@@ -72,7 +75,7 @@ pub(super) async fn verify(cluster: &Cluster, requested: &Dirs, out: &mut Out) -
         let ((partition, node), location) = (replica, locations.remove(replica).unwrap_or_default());
         let name = name(partition);
         match (location.current, location.future) {
-            (None, _) => writeln!(
+            (None, _) => write_error!(
                 out,
                 "Partition {name} is not found in any live log dir on broker {node}. There is likely an offline log directory on \
                  the broker."
@@ -83,7 +86,7 @@ pub(super) async fn verify(cluster: &Cluster, requested: &Dirs, out: &mut Out) -
             }
             (_, Some(future)) => {
                 is_in_progress = true;
-                writeln!(
+                write_error!(
                     out,
                     "Partition {name} on broker {node} is being moved to log dir {future} instead of {target}."
                 )?;
@@ -92,7 +95,7 @@ pub(super) async fn verify(cluster: &Cluster, requested: &Dirs, out: &mut Out) -
                 writeln!(out, "Reassignment of replica {} completed successfully.", replica_name(replica))?;
             }
             (Some(current), None) => {
-                writeln!(
+                write_error!(
                     out,
                     "Partition {name} on broker {node} is not being moved from log dir {current} to {target}."
                 )?;
@@ -177,8 +180,9 @@ async fn request_moves(cluster: &Cluster, pending: &Dirs) -> Result<Vec<Replica>
                     ErrorCode::None => begun.push(replica),
                     // The replica has not been created on this broker yet.
                     ErrorCode::ReplicaNotAvailable => {}
-                    _ => {
-                        let message = format!("Error: Failed to alter dir for {}", replica_name(&replica));
+                    code => {
+                        let name = replica_name(&replica);
+                        let message = format!("Error: Failed to alter dir for {name}: {}", code.name());
                         return Err(Failure::Failed(message));
                     }
                 }

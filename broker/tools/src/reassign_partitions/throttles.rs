@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use milena_client::ClientError;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment, TopicPartition};
-use milena_protocol::NodeId;
+use milena_protocol::{NodeId, STRING_BYTES_MAX};
 
 use super::file::ReassignmentPlan;
 use super::{Assignment, plural};
@@ -78,11 +78,25 @@ fn moves(
         }
     }
     let changes = lists.into_iter().map(|(topic, lists)| {
-        let set = |list: BTreeSet<String>| ConfigChange::Set(list.into_iter().collect::<Vec<_>>().join(","));
-        let keys = REPLICAS.into_iter().zip(lists).map(|(key, list)| (key.to_owned(), set(list)));
+        let keys = REPLICAS
+            .into_iter()
+            .zip(lists)
+            .map(|(key, list)| (key.to_owned(), replica_list(topic, key, list)));
         (ConfigResource::topic(topic), keys.collect())
     });
     (changes.collect(), brokers)
+}
+
+/// Sets a list of throttled replicas. A list that is too long for a config value becomes `*`, which includes all of them.
+fn replica_list(topic: &str, key: &str, replicas: BTreeSet<String>) -> ConfigChange {
+    let list = Vec::from_iter(replicas).join(",");
+    if list.len() <= STRING_BYTES_MAX {
+        return ConfigChange::Set(list);
+    }
+    eprintln!(
+        "Warning: Setting {key}=* on topic {topic}, because the list exceeds {STRING_BYTES_MAX} bytes."
+    );
+    ConfigChange::Set("*".to_owned())
 }
 
 /// Removes the throttles from all brokers and from the topics in the reassignment file.

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::ClientError;
-use milena_protocol::NodeId;
-use milena_protocol::Timestamp;
+use milena_client::{ClientError, Refused};
 use milena_protocol::messages::describe_producers::ProducerState;
 use milena_protocol::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
+use milena_protocol::{ErrorCode, NodeId, Timestamp};
 
 use super::{coordinator, failed, list_transactions, producers};
 use crate::connect::Cluster;
@@ -133,6 +132,10 @@ async fn without_coordinator(
         let (_, connection) = coordinator(cluster, &id).await?;
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
         let states = connection.send(&request).await?.transaction_states;
+        // An id that has expired since the listing has no transaction.
+        for state in states.iter().filter(|it| it.error_code != ErrorCode::TransactionalIdNotFound.code()) {
+            Refused::check(state.error_code, None)?;
+        }
         for topic in states.into_iter().flat_map(|state| state.topics) {
             let partitions = topic.partitions.into_iter();
             known.extend(partitions.map(|partition| (producer, topic.topic.to_string(), partition)));

@@ -40,7 +40,7 @@ pub(super) fn select(
         if has_generated_name(id, topic) {
             selected.push(topic.clone());
         } else {
-            writeln!(
+            write_error!(
                 out,
                 "\nError: The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the \
                  group '{id}'."

@@ -41,7 +41,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             let partitions = input_partitions(options, cluster, id).await?;
             let current = committed(cluster, id).await?;
             if !partitions.iter().all(|partition| current.contains_key(partition)) {
-                writeln!(out, "\nError: One or more topics are not part of the group '{id}'.")?;
+                write_error!(out, "\nError: One or more topics are not part of the group '{id}'.")?;
                 continue;
             }
             target_offsets(options, cluster, target, partitions, current, out).await?
@@ -51,7 +51,7 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             if let Some(group) = &group {
                 delete_topics(options, cluster, id, group, out).await?;
             } else if options.has("delete-all-internal-topics") || options.has("delete-internal-topic") {
-                eprintln!("WARN: No internal topics were deleted, because '{id}' is not a streams group.");
+                print_error!("WARN: No internal topics were deleted, because '{id}' is not a streams group.");
             }
         }
         resets.insert(id.as_str(), offsets);
@@ -83,7 +83,7 @@ async fn delete_topics(
         None if errors.is_empty() => return Ok(()),
         None => "because the topics do not exist.".to_owned(),
     };
-    Ok(writeln!(out, "\nError: Deleting internal topics for group '{id}' failed {reason}")?)
+    Ok(write_error!(out, "\nError: Deleting internal topics for group '{id}' failed {reason}")?)
 }
 
 fn print(resets: &BTreeMap<&str, Offsets>, out: &mut Out) -> Result<(), Failure> {
