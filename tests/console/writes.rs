@@ -76,3 +76,16 @@ async fn deleted_user_keeps_no_password() {
     console.change("delete-user", &json!({"name": "alice"}));
     console.wait_for_data("users", |page| page["users"] == json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn uncommitted_record_is_replayed_only_on_request() {
+    let fixture = Fixture::open(1, &[WRITES]);
+    fixture.topic("orders", 1, 1).await;
+    fixture.topic("copies", 1, 1).await;
+    fixture.begin("payer", "orders");
+    let mut fields = json!({"topic": "orders", "partition": 0, "offset": 0, "to": "copies"});
+    let response = fixture.console.post("replay", &fields);
+    assert!(response.status == 404 && response.body.contains("no committed record"), "{response:?}");
+    fields["uncommitted"] = json!("on");
+    assert_eq!(fixture.console.change("replay", &fields)["offset"], 0);
+}

@@ -15,6 +15,11 @@ const READ_ALL: &str = "consume events --offset start --exit-at-end";
 
 /// Writes the value `10` in a transaction, and aborts the transaction.
 fn abort_record(fixture: &Fixture) {
+    abort_record_after(fixture, || {});
+}
+
+/// Like [`abort_record`], and calls `while_open` before the abort.
+fn abort_record_after(fixture: &Fixture, while_open: impl FnOnce()) {
     let mut stream = frame::connect(&fixture.broker.bootstrap()).unwrap();
     let find = request::find_coordinator(1, "id");
     let producer = eventually("a producer id", TIMEOUT, || {
@@ -24,6 +29,7 @@ fn abort_record(fixture: &Fixture) {
             .then_some((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
     });
     frame::exchange(&mut stream, 12, &transactional::produce("id", TOPIC, producer, 0)).unwrap();
+    while_open();
     assert_eq!(
         frame::exchange(&mut stream, 5, &transactional::end("id", producer, false)).unwrap().error_code,
         0
@@ -56,7 +62,9 @@ fn consume_selects_records_by_group_isolation_and_offset() {
     assert_eq!(fixture.committed("readers"), 2);
     abort_record(&fixture);
     fixture.produce(0, &["three"]);
-    assert_eq!(fixture.run(READ_ALL), "one\ntwo\n10\nthree\n");
+    eventually("the abort marker", TIMEOUT, || fixture.run(READ_ALL).contains("three").then_some(()));
+    assert_eq!(fixture.run(READ_ALL), "one\ntwo\nthree\n");
+    assert_eq!(fixture.run(&format!("{READ_ALL} --read-uncommitted")), "one\ntwo\n10\nthree\n");
     assert_eq!(fixture.run("consume events --offset start --read-committed -n 3"), "one\ntwo\nthree\n");
     let before = BTreeMap::from([((TOPIC.to_owned(), PartitionIndex(0)), Offset(1))]);
     fixture.runtime.block_on(fixture.admin.delete_records(&before)).unwrap();
@@ -65,6 +73,21 @@ fn consume_selects_records_by_group_isolation_and_offset() {
         let output = fixture.command(&format!("consume events --exit-at-end {options}")).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{options}");
     }
+}
+
+#[test]
+fn copy_has_no_record_of_an_open_or_aborted_transaction() {
+    let fixture = Fixture::new(&["one"]);
+    abort_record_after(&fixture, || {
+        fixture.produce(0, &["two"]);
+        let output = fixture.command(READ_ALL).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "one\n");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("events-0 from offset 1 on"), "{output:?}");
+    });
+    eventually("the abort marker", TIMEOUT, || fixture.run(READ_ALL).contains("two").then_some(()));
+    fixture.run("topic create copy --partitions 1");
+    fixture.run(&format!("{READ_ALL} -o json | \"$0\" produce copy --json"));
+    assert_eq!(fixture.run("consume copy --offset start --exit-at-end"), "one\ntwo\n");
 }
 
 #[test]

@@ -34,15 +34,15 @@ pub(crate) struct Record {
 }
 
 /// Reads the record identified by the `topic`, `partition` and `offset` fields.
-pub(super) async fn read(user: &ConsoleUser, reads_all_bytes: bool) -> Result<Excerpt, Failure> {
+pub(super) async fn read(user: &ConsoleUser, mode: Mode) -> Result<Excerpt, Failure> {
     let topic = user.topic("topic", Operation::Read)?;
     let (index, offset) =
         (PartitionIndex(user.fields.required("partition")?), user.fields.required::<i64>("offset")?);
     let missing = || {
-        Failure::not_found(format!("Partition {index} of {} has no record with offset {offset}.", topic.name))
+        let kind = if mode.read_committed { "committed record" } else { "record" };
+        Failure::not_found(format!("Partition {index} of {} has no {kind} with offset {offset}.", topic.name))
     };
     topic.partition(index).ok_or_else(missing)?;
-    let mode = Mode { read_committed: false, reads_all_bytes };
     let mut reader =
         Reader::new(user, (topic.name.to_string(), index), offset..offset.saturating_add(1), mode);
     reader.next().await?.ok_or_else(missing)
@@ -50,7 +50,7 @@ pub(super) async fn read(user: &ConsoleUser, reads_all_bytes: bool) -> Result<Ex
 
 pub(crate) async fn show(user: ConsoleUser) -> Result<Record, Failure> {
     let _permit = user.console.permits.page().await?;
-    let record = read(&user, false).await?;
+    let record = read(&user, Mode { read_committed: false, reads_all_bytes: false }).await?;
     let [key, value] = Decoder::from_request(&user, BYTES_MAX)?.record(&record).await;
     let headers = record.headers.iter().take(HEADERS_MAX);
     let headers = headers.map(|(name, value)| {
@@ -71,7 +71,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Record, Failure> {
 pub(crate) async fn download(user: ConsoleUser) -> Result<Response, Failure> {
     let part = user.fields.choice("part", &["value", "key"])?;
     let permit = user.console.permits.download().await?;
-    let record = read(&user, true).await?;
+    let record = read(&user, Mode { read_committed: false, reads_all_bytes: true }).await?;
     let name = format!(
         "{}-{}-{}-{part}.bin",
         user.fields.text("topic"),
@@ -102,8 +102,11 @@ impl Page for Record {
     fn body(&self, forms: &Forms) -> Markup {
         let headers = html! { @for [name, value] in &self.headers { tr { td { (name) } td { (value) } } } };
         let replay = record_link("replay", &self.topic, self.partition, self.offset);
-        let replay =
-            forms.post(&replay, "Replay", &forms.input("Write it again to the topic", "to", &self.topic));
+        let controls = html! {
+            (forms.input("Write it again to the topic", "to", &self.topic))
+            (forms.checkbox("Also from an open or aborted transaction", "uncommitted"))
+        };
+        let replay = forms.post(&replay, "Replay", &controls);
         html! {
             (crate::topic::tabs(&self.topic, "records"))
             div class="toolbar" {

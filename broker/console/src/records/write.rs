@@ -9,6 +9,7 @@ use milena_core::metadata::TopicImage;
 use milena_protocol::{Bytes, PartitionIndex};
 use serde::Serialize;
 
+use super::reader::Mode;
 use super::{lines, one, record_link};
 use crate::failure::Failure;
 use crate::form::{Forms, panel};
@@ -60,9 +61,10 @@ pub(crate) async fn produce(user: ConsoleUser) -> Result<Done, Failure> {
 /// partitioner.
 pub(crate) async fn replay(user: ConsoleUser) -> Result<Done, Failure> {
     let fields = &user.fields;
-    fields.reject_unknown(&["topic", "partition", "offset", "to", "partitioner"])?;
+    fields.reject_unknown(&["topic", "partition", "offset", "to", "partitioner", "uncommitted"])?;
     let target = user.topic(if fields.text("to").is_empty() { "topic" } else { "to" }, Operation::Write)?;
-    let original = one::read(&user, true).await?;
+    let mode = Mode { read_committed: !fields.is_on("uncommitted"), reads_all_bytes: true };
+    let original = one::read(&user, mode).await?;
     let headers = lines::all_headers(&original)?
         .map(|(name, value)| (name, value.map(|it| it.bytes.clone())))
         .collect();

@@ -38,9 +38,12 @@ pub(super) struct Arguments {
     /// --offset (start or end) applies where the group has no offset
     #[arg(short, long, conflicts_with_all = ["partition", "grep"])]
     group: Option<String>,
-    /// Leave out the records of open and aborted transactions
-    #[arg(long)]
-    read_committed: bool,
+    /// Leave out the records of open and aborted transactions [the default]
+    #[arg(long = "read-committed", id = "read_committed")]
+    _read_committed: bool,
+    /// Also print the records of open and aborted transactions
+    #[arg(long, conflicts_with = "read_committed")]
+    read_uncommitted: bool,
     /// Read only this partition
     #[arg(long)]
     partition: Option<i32>,
@@ -123,12 +126,15 @@ pub(super) async fn run(
     };
     let partitions = partitions(cluster, &arguments).await?;
     let ends = offsets(cluster, &arguments, &partitions, OffsetSpec::Latest).await?;
+    if arguments.exit_at_end && !arguments.read_uncommitted {
+        note_open_transactions(cluster, &arguments, &partitions).await?;
+    }
     let source = match arguments.group {
         Some(_) => Source::Topic(arguments.topic.clone()),
         None => Source::Partitions(positions(cluster, &arguments, &ends).await?),
     };
     let options =
-        ConsumerOptions { read_committed: arguments.read_committed, reset, ..ConsumerOptions::default() };
+        ConsumerOptions { read_committed: !arguments.read_uncommitted, reset, ..ConsumerOptions::default() };
     let mut reader =
         Reader::new(&cluster.admin, source, options, arguments.group.clone().map(GroupOptions::new));
     let mut output = Output::new(out)?;
@@ -136,6 +142,25 @@ pub(super) async fn run(
     let closed = output.commit(reader.close()).await;
     output.report([result, closed]).await?;
     output.signals.exit_if_received();
+    Ok(())
+}
+
+/// Names the partitions whose last records are left out, because they follow the start of an open transaction.
+async fn note_open_transactions(
+    cluster: &Cluster,
+    arguments: &Arguments,
+    partitions: &[TopicPartition],
+) -> Result<(), ClientError> {
+    // The high watermarks are read first, so that a new record does not look like an open transaction.
+    let high = cluster.known_offsets(partitions.iter().cloned(), OffsetSpec::Latest).await?;
+    for (partition, stable) in offsets(cluster, arguments, partitions, OffsetSpec::Latest).await? {
+        if high.get(&partition).is_some_and(|high| *high > stable) {
+            let (topic, index) = partition;
+            eprintln!(
+                "warning: an open transaction hides the records of {topic}-{index} from offset {stable} on"
+            );
+        }
+    }
     Ok(())
 }
 
@@ -213,7 +238,7 @@ async fn offsets(
     let requested: BTreeMap<_, _> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
     let found = cluster.retry(async || {
         let mut offsets = Offsets::new();
-        for (partition, found) in cluster.admin.list_offsets(&requested, arguments.read_committed).await? {
+        for (partition, found) in cluster.admin.list_offsets(&requested, !arguments.read_uncommitted).await? {
             offsets.insert(partition, found?.offset.0);
         }
         Ok(offsets)
