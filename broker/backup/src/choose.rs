@@ -5,7 +5,7 @@
 //! |---|---|
 //! | has no journals, and overlaps an older timeline | skipped: it is from an abandoned attempt to restore |
 //! | has journals, and overlaps an older timeline | error: two clusters shared the URL |
-//! | has over a minute of journals after its last point, or in total if it has no point | error: too many records would be lost |
+//! | has too many journals after its last point, or in total if it has no point | error: see `discarded` |
 //! | has a journal dated before its last point but written after it | error without `restore.time`: a clock was set back |
 //! | was written by two copies of a cluster | error without `restore.time` |
 //! | has a point | its newest point is restored |
@@ -25,11 +25,10 @@ use milena_core::remote::{MARGIN_MS_MAX, Plan, Point, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
 
 use super::ancestry::{Activity, Ancestry};
+use super::discarded::check_discarded;
 use super::plausibility::{check_clock, check_journals_exist};
-use super::search::{DISCARDED_MS_MAX, Search};
-use super::{
-    Backup, BackupError, EARLIEST, READERS_MAX, RestoreSettings, concurrently, format_time, partial,
-};
+use super::search::Search;
+use super::{Backup, BackupError, READERS_MAX, RestoreSettings, concurrently, format_time, partial};
 
 /// Returns the plan and the metadata of the restore, or `None` if no timeline has a backup. `backups` are the timelines of
 /// `bucket`, oldest first. The caller must raise the plan's leader epoch and producer id, because clients may know higher ones.
@@ -77,7 +76,7 @@ pub(super) async fn choose(
             (Some(_), None) => continue,
             (None, _) => {}
         }
-        if let Some(restore) = own_plan(&mut search, origin.as_ref(), settings.is_partial).await? {
+        if let Some(restore) = own_plan(&mut search, origin.as_ref(), settings).await? {
             if settings.time.is_none() {
                 check_no_conflict(&backup).await?;
                 check_clock(&backup, &restore.0.point).await?;
@@ -128,11 +127,12 @@ async fn open(
 async fn own_plan(
     search: &mut Search,
     origin: Option<&Plan>,
-    is_partial: bool,
+    settings: &RestoreSettings,
 ) -> Result<Option<(Plan, MetadataImage)>, BackupError> {
+    let is_partial = settings.is_partial;
     let point = if is_partial { partial_point(search, origin).await? } else { search.last_point().await? };
     if point.is_none() || !is_partial {
-        check_discarded(search, point.as_ref(), is_partial).await?;
+        check_discarded(search, point.as_ref(), origin, settings).await?;
     }
     let Some(point) = point else { return Ok(None) };
     let image = search.image(point.metadata).await?;
@@ -155,30 +155,6 @@ async fn partial_point(search: &mut Search, origin: Option<&Plan>) -> Result<Opt
         return Ok(None);
     }
     Ok(Some(point))
-}
-
-async fn check_discarded(
-    search: &mut Search,
-    point: Option<&Point>,
-    is_partial: bool,
-) -> Result<(), BackupError> {
-    let from = point.map_or(search.horizon.unwrap_or(EARLIEST), |point| point.time.plus_ms(1));
-    let (Some(first), Some(last)) = (search.oldest(from).await?, search.newest().await?) else {
-        return Ok(());
-    };
-    if last.ms_since(first) <= DISCARDED_MS_MAX {
-        return Ok(());
-    }
-    let reason = search.reason.clone();
-    let choice = match point {
-        Some(point) => format!("restore.time={}", format_time(search.restore_time(point.time).await?)),
-        None => "restore.timeline to an older timeline".to_owned(),
-    };
-    let alternative = if is_partial { "" } else { ", or restore.partial=true to restore all that exist" };
-    let (first, last) = (format_time(first), format_time(last));
-    Err(search.backup.rejected(format!(
-        "has no complete backup from {first} to {last} ({reason}); set {choice} to discard these records{alternative}"
-    )))
 }
 
 /// Fails if the timeline has a horizon or a finished import, which shows that a cluster has used it. Called when no point was

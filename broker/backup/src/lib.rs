@@ -7,6 +7,7 @@ mod ancestry;
 mod choices;
 mod choose;
 mod delete;
+mod discarded;
 mod index;
 mod liveness;
 mod partial;

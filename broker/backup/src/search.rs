@@ -18,7 +18,7 @@ use milena_protocol::{NodeId, Timestamp};
 use super::index::{Index, Order};
 use super::{Backup, BackupError, EARLIEST, LATEST, READERS_MAX, concurrently, format_time};
 
-/// A restore discards the journals after its point. If they span more than this time, the user must choose that explicitly.
+/// A restore discards the journals after its point. If they span more than this time, the user must always choose that.
 pub(super) const DISCARDED_MS_MAX: i64 = 60_000;
 const TIMES_PER_PROBE: usize = 8;
 const FIRST_DISTANCE_MS: i64 = 1000;

@@ -257,6 +257,48 @@ async fn point_before_a_long_outage_is_found_by_samples_and_needs_consent() {
     assert_eq!(restore(&memory, 4000, until(taken_at(699))).await.unwrap().unwrap().point.time, at(699));
 }
 
+/// Stores a journal of node 0 that has the offsets below 40 of its partition. It replaces the empty journal of `second`.
+async fn put_records(backup: &Backup, second: i64) {
+    let name = JournalName { node: NodeId(0), time: at(second), run: 1, sequence: second.unsigned_abs() };
+    let full = mk_journal(JournalName { sequence: 0, ..name });
+    let entries = full.entries.into_iter().map(|entry| Entry { end: Offset(40), ..entry }).collect();
+    put_journal(backup, Journal { entries, ..mk_journal(name) }).await;
+}
+
+#[tokio::test]
+async fn records_after_the_point_need_a_choice_unless_they_are_from_the_last_seconds() {
+    let memory = MemoryBucket::new(0);
+    put_records(&mk_filled(&memory, [0..9, 0..6]).await, 7).await;
+    assert_eq!(restore(&memory, 100, latest()).await.unwrap().unwrap().point.time, at(5));
+
+    let memory = MemoryBucket::new(0);
+    put_records(&mk_filled(&memory, [0..19, 0..6]).await, 7).await;
+    let message =
+        format!("offsets 0 to 39 of orders-0; set restore.time={} to discard", format_time(taken_at(5)));
+    for settings in [latest(), until(taken_at(15))] {
+        assert_fails(restore(&memory, 100, settings).await, &message);
+    }
+    let choices = [
+        (100, until(taken_at(5)), 0),
+        (200, RestoreSettings { discard_ms_max: 20_000, ..latest() }, 0),
+        (300, RestoreSettings { is_partial: true, ..latest() }, 40),
+    ];
+    for (second, settings, end) in choices {
+        let memory = memory.snapshot();
+        let plan = restore(&memory, second, settings).await.unwrap().unwrap();
+        assert_eq!(plan.point.partitions[&key(0)].end, Offset(end));
+    }
+}
+
+#[tokio::test]
+async fn records_from_before_the_first_point_are_not_replaced_by_an_empty_cluster() {
+    let memory = MemoryBucket::new(0);
+    let backup = mk_filled(&memory, [0..19, 0..0]).await;
+    assert_eq!(restore(&memory, 100, latest()).await, Ok(None));
+    put_chunk(&backup, Offset::ZERO, Offset(40)).await;
+    assert_fails(restore(&memory, 100, latest()).await, "offsets 0 to 39 of orders-1; set restore.timeline");
+}
+
 /// Stores a chunk of partition 1.
 async fn put_chunk(backup: &Backup, base: Offset, end: Offset) {
     let (Key { topic_id, partition }, epoch) = (key(1), LeaderEpoch(8));

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use milena_protocol::ErrorCode;
 use milena_tests::{ObjectStorage, eventually};
 
-use super::fixture::{BACKUP, backup_tool, damage, directory, start, url};
+use super::fixture::{BACKUP, assert_tool_fails, backup_tool, damage, directory, start, url};
 use crate::TIMEOUT;
 use crate::requests::create;
 use crate::retried::retry;
@@ -46,7 +46,7 @@ pub(super) fn clone_before_a_deletion(source: ObjectStorage, target: ObjectStora
 }
 
 #[test]
-fn partial_restore_on_fewer_brokers_has_the_records_after_a_partition_went_offline() {
+fn restore_waits_for_a_choice_about_the_records_after_a_partition_went_offline() {
     let mut original = start(directory(), 3, &[]);
     assert_eq!(create(original.cluster.node(1), "single", 1, 1), ErrorCode::None);
     original.create_with(TOPIC, 1, &[]);
@@ -57,19 +57,23 @@ fn partial_restore_on_fewer_brokers_has_the_records_after_a_partition_went_offli
     original.cluster.kill(only_replica);
     original.await_status("a backup that is behind", |status| status["lagSeconds"].as_f64() > Some(1.0));
     original.append(PARTITION, 10..20, recent);
-    for (arguments, end) in [(["describe", "--partial"].as_slice(), 20), (["describe"].as_slice(), 10)] {
-        retry(&format!("see the end {end}"), async || {
-            let rows = backup_tool(&original.storage, arguments)?;
-            ensure!(
-                rows.iter().any(|row| row["topic"] == TOPIC && row["end"].as_i64() == Some(end)),
-                "{rows:?}"
-            );
-            Ok(())
-        });
-    }
+    // This is twice the default of `restore.discard.max.ms`.
+    original.await_status("a longer lag", |status| status["lagSeconds"].as_f64() > Some(6.0));
+    retry("see the uploaded records", async || {
+        let rows = backup_tool(&original.storage, &["describe", "--partial"])?;
+        ensure!(rows.iter().any(|row| row["topic"] == TOPIC && row["end"].as_i64() == Some(20)), "{rows:?}");
+        Ok(())
+    });
     original.lose_disks();
+    let left_out = format!("offsets 10 to 19 of {TOPIC}-0; set restore.time=");
+    assert_tool_fails(&original.storage, &["describe"], &left_out);
 
-    let restored = start(original.storage, 1, &[("restore.brokers", "1"), ("restore.partial", "true")]);
+    let mut restored = Tiered::prepare(original.storage, 1, &[BACKUP, &[("restore.brokers", "1")]].concat());
+    restored.cluster.launch(1).unwrap();
+    restored.await_blocked_restore(&left_out);
+    restored.cluster.kill(1);
+    restored.cluster.configure(1, &[("restore.partial", "true")]).unwrap();
+    restored.restart(1);
     restored.assert_reads(("single", 0), 0..10);
     restored.append(PARTITION, 20..30, recent);
     restored.assert_reads(PARTITION, 0..30);

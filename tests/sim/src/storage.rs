@@ -31,7 +31,7 @@ pub(crate) use fetched::{delivered_batches, is_abort};
 pub(crate) use model::Model;
 use producer::{Mode, Producer};
 pub(crate) use reader::earliest_offset;
-pub(crate) use tier::{BackupSettings, SMALL_SKEW_MS_MAX, Tier};
+pub(crate) use tier::{BackupSettings, DISCARD_MS_MAX, SMALL_SKEW_MS_MAX, Tier};
 pub(crate) use topic::{TOPIC_PREFIX, Topic};
 pub(crate) use verify::{check_hosted, leader_of, verify, write_after_failover};
 

@@ -224,6 +224,7 @@ const SUPPORTED: &[&str] = &[
     "replication.quota.window.size.seconds",
     "request.timeout.ms",
     "restore.brokers",
+    "restore.discard.max.ms",
     "restore.enable",
     "restore.from",
     "restore.partial",

@@ -217,8 +217,12 @@ impl Location {
 impl Selection {
     async fn plan(&self, bucket: &Arc<dyn Bucket>) -> Result<(Plan, MetadataImage), Failure> {
         let time = self.time.map(|time| Timestamp(time.as_millisecond()));
-        let settings =
-            RestoreSettings { from: None, timeline: self.timeline.clone(), time, is_partial: self.partial };
+        let settings = RestoreSettings {
+            timeline: self.timeline.clone(),
+            time,
+            is_partial: self.partial,
+            ..RestoreSettings::default()
+        };
         let restore = plan_restore(bucket, &self.location.opener(), &settings).await?;
         restore.ok_or_else(|| Failure::Failed(format!("{} has no backup", self.location.url)))
     }

@@ -28,7 +28,7 @@ use crate::clock;
 use crate::counters::{count, counted};
 use crate::faults::Faults;
 use crate::node::{Node, OneThread};
-use crate::storage::{SMALL_SKEW_MS_MAX, Tier, Workload};
+use crate::storage::{DISCARD_MS_MAX, SMALL_SKEW_MS_MAX, Tier, Workload};
 use crate::writes::Source;
 
 mod clients;
@@ -235,7 +235,7 @@ impl Backup {
             Event::Clone => (self.tier.clone(), self.earlier_time().await?),
         };
         let time = (self.event == Event::Clone).then_some(until);
-        let settings = RestoreSettings { time, ..RestoreSettings::default() };
+        let settings = RestoreSettings { time, discard_ms_max: DISCARD_MS_MAX, ..RestoreSettings::default() };
         let planned = plan_restore(&tier.snapshot().objects(), &tier.opener(), &settings).await;
         let planned = planned.map_err(|error| format!("no plan at {}: {error}", clock::format(until)))?;
         if planned.is_none_or(|(_, image)| [TOPIC, LEDGER].iter().any(|name| image.topic(name).is_none())) {

@@ -18,6 +18,10 @@ use crate::clock;
 use crate::counters::count;
 use crate::features::{Feature, Features};
 
+/// Faults often leave seconds without a point. Restores discard them unasked, because the checks concern only the point.
+pub(crate) const DISCARD_MS_MAX: i64 = 60_000;
+const DISCARD_KEY: &str = "restore.discard.max.ms";
+
 /// Salt for the random stream of the tier, so that it does not change the seed's other decisions.
 const TIERS: u64 = 0x71e2_0000_0000;
 /// The nodes get their buckets from `Config::set_bucket` and `Config::set_opener`, so they do not open these URLs.
@@ -112,6 +116,7 @@ impl Tier {
         let skew_ms_max = *random.pick(&SKEWS_MS)?;
         let backup = backs_up.then(|| BackupSettings { interval_ms: random.between(150, 500), skew_ms_max });
         if let Some(backup) = backup {
+            keys.insert(DISCARD_KEY, DISCARD_MS_MAX.to_string());
             keys.insert("backup.interval.ms", backup.interval_ms.to_string());
             keys.insert("backup.retention.ms", random.below(1_500).to_string());
         }
@@ -136,7 +141,7 @@ impl Tier {
         self.faults_seed = seed ^ TIERS;
         self.backup =
             self.backup.map(|it| BackupSettings { skew_ms_max: it.skew_ms_max.min(SMALL_SKEW_MS_MAX), ..it });
-        self.keys.retain(|key, _| !key.starts_with("restore."));
+        self.keys.retain(|key, _| *key == DISCARD_KEY || !key.starts_with("restore."));
         self.keys.insert("restore.brokers", "1,2,3".to_owned());
         if let Some(time) = self.clone_time {
             self.keys.extend([("restore.from", URL.to_owned()), ("restore.time", clock::format(time))]);

@@ -95,6 +95,8 @@ keys! {
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE "remote.log.storage.system.enable" Boolean = Some("false"), Valid::Any, ReadOnly, Medium;
     /// Node ids of the restored cluster's brokers. A topic that had a replica on any other broker gets a new placement.
     RESTORE_BROKERS "restore.brokers" List = None, Valid::Any, ReadOnly, Medium internal;
+    /// Longest time without a complete backup whose uploaded records a restore discards without `restore.time`.
+    RESTORE_DISCARD_MAX_MS "restore.discard.max.ms" Long = Some("3000"), Valid::Between(0, 60_000), ReadOnly, Low internal;
     /// Whether a cluster without metadata starts from a backup, if it finds one.
     RESTORE_ENABLE "restore.enable" Boolean = Some("true"), Valid::Any, ReadOnly, Medium internal;
     /// URL of the backup to restore; `object.storage.url` if not set. Both use the same endpoint and credentials.

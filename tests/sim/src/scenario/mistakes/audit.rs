@@ -11,7 +11,7 @@ use super::records::{Log, Required};
 use crate::counters::count;
 use crate::disk::values;
 use crate::history::History;
-use crate::storage::Tier;
+use crate::storage::{DISCARD_MS_MAX, Tier};
 use crate::{checks, clock};
 
 /// A time that can be restored, and records that its restore must have.
@@ -95,7 +95,7 @@ impl Cluster {
 
 /// Reads the last point up to `time` as `milena backup verify` does. Returns the logs by lane.
 async fn read_backup(tier: &Tier, time: Option<Timestamp>) -> Result<[Log; 2], BackupError> {
-    let settings = RestoreSettings { time, ..RestoreSettings::default() };
+    let settings = RestoreSettings { time, discard_ms_max: DISCARD_MS_MAX, ..RestoreSettings::default() };
     let planned = plan_restore(&tier.objects(), &tier.opener(), &settings).await?;
     let (plan, image) = planned.ok_or_else(|| BackupError::Rejected("there is no backup".to_owned()))?;
     let source = Source::open(tier.objects(), &tier.opener(), plan).await?;
