@@ -23,6 +23,7 @@ mod mirror;
 mod mixed;
 mod moves;
 mod pipelined;
+mod producer_ids;
 mod recovery;
 mod released;
 mod requests;

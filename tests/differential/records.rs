@@ -23,7 +23,7 @@ use crate::side::Side;
 use crate::topics;
 
 const SPAN_MS: i64 = 1_000;
-/// The first producer ids that a broker assigns, and one that is never assigned.
+/// The first producer ids that Apache Kafka assigns, and one that is never assigned.
 const PRODUCERS: &[i64] = &[0, 1, 2, 77_777];
 /// Positions of the batch bytes to corrupt: length, magic, crc, attributes, counts, timestamps and sequence.
 const BROKEN_BYTES: &[usize] = &[8, 11, 16, 17, 22, 23, 26, 27, 34, 42, 50, 52, 56, 60, 61, 63, 70];

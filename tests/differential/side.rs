@@ -1,15 +1,17 @@
 //! One of the two brokers: its connections, and the ids and names that differ from the other broker's.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::net::TcpStream;
 
 use bytes::Bytes;
+use milena_core::controller::PRODUCER_ID_BLOCK;
 use milena_protocol::{Request, Uuid, frames};
-use milena_tests::{Flavor, TestBroker, frame};
+use milena_tests::{Flavor, TestBroker, frame, now_ms};
 
 use crate::sessions::Session;
-use crate::{pending, transactions};
+use crate::{START_MS, pending, transactions};
 
 /// Settings of both brokers.
 const SETTINGS: &[(&str, &str)] = &[
@@ -50,6 +52,8 @@ pub(crate) struct Side {
     generations: BTreeMap<&'static str, i32>,
     clients: BTreeMap<usize, TcpStream>,
     producers: BTreeMap<&'static str, TxnProducer>,
+    /// The blocks of producer ids that Milena has taken from its clock.
+    producer_blocks: RefCell<BTreeSet<i64>>,
     /// The fetch session of the only reader that uses one.
     pub(crate) session: Session,
 }
@@ -64,7 +68,19 @@ impl Side {
             words.insert(port.to_string(), "<port>".to_owned());
         }
         let (topic_ids, members, generations, clients, producers, session) = Default::default();
-        Ok(Self { broker, stream, topic_ids, words, members, generations, clients, producers, session })
+        let producer_blocks = RefCell::default();
+        Ok(Self {
+            broker,
+            stream,
+            topic_ids,
+            words,
+            members,
+            generations,
+            clients,
+            producers,
+            producer_blocks,
+            session,
+        })
     }
 
     pub(crate) fn flavor(&self) -> Flavor {
@@ -227,8 +243,19 @@ impl Side {
             Some(common) => common.clone(),
             None if is_uuid(word) && word != NIL => "<new id>".to_owned(),
             None if ends_with_uuid(word) => "<new member>".to_owned(),
-            None => word.to_owned(),
+            None => self.common_producer_id(word).map_or_else(|| word.to_owned(), |id| id.to_string()),
         }
+    }
+
+    /// If `word` is a producer id of Milena, returns the one that Apache Kafka assigns instead. Its blocks follow each other from 0.
+    fn common_producer_id(&self, word: &str) -> Option<i64> {
+        let id: i64 = word.parse().ok()?;
+        let block = id / PRODUCER_ID_BLOCK;
+        (*START_MS..=now_ms()).contains(&block).then(|| {
+            let mut blocks = self.producer_blocks.borrow_mut();
+            blocks.insert(block);
+            blocks.range(..block).count() as i64 * PRODUCER_ID_BLOCK + id % PRODUCER_ID_BLOCK
+        })
     }
 }
 

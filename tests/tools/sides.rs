@@ -168,7 +168,11 @@ fn without_producer_ids(printed: &str) -> String {
     for line in printed.lines() {
         let mut cells: Vec<&str> = line.split('\t').collect();
         match cells.iter().position(|cell| cell.trim() == "ProducerId") {
-            Some(found) => column = Some((found, cells.len())),
+            Some(found) => {
+                // The width of the heading depends on the ids.
+                cells[found] = "ProducerId";
+                column = Some((found, cells.len()));
+            }
             None => match column {
                 Some((column, width)) if width == cells.len() => cells[column] = "ID",
                 _ => column = None,

@@ -18,7 +18,8 @@ use super::{Backup, BackupError, READERS_MAX, Source, concurrently, damaged};
 
 /// A restore skips this many leader epochs and producer ids. Clients may have seen newer ones than the backup has.
 const SKIPPED_EPOCHS: i32 = 1000;
-const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
+/// These are the ids of ten seconds. Until the clock has passed them, only the metadata log keeps new ids unique.
+const SKIPPED_PRODUCER_IDS: i64 = 10_000_000;
 /// A restore fails above these values, because the restored cluster could run out of epochs or producer ids.
 const EPOCH_MAX: i32 = i32::MAX / 2;
 const PRODUCER_ID_MAX: i64 = i64::MAX / 2;

@@ -195,11 +195,11 @@ async fn timeline_without_a_point_stands_for_its_plan() {
     let first = restore(&memory, 100, latest()).await.unwrap().unwrap();
     assert_eq!(
         (first.point.time, first.epoch, first.next_producer_id),
-        (at(29), LeaderEpoch(1005), 1_000_001_000)
+        (at(29), LeaderEpoch(1005), 10_001_000)
     );
     assert!(source.is_pinned(at(100)).await.unwrap());
     let second = restore(&memory, 200, latest()).await.unwrap().unwrap();
-    assert_eq!(second, Plan { epoch: LeaderEpoch(2005), next_producer_id: 2_000_001_000, ..first });
+    assert_eq!(second, Plan { epoch: LeaderEpoch(2005), next_producer_id: 20_001_000, ..first });
 }
 
 #[tokio::test]

@@ -256,7 +256,7 @@ impl Controller {
                 self.update_features(&updates, validate_only)
             }
             ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker, broker_epoch }) => {
-                self.allocate_producer_ids(broker, broker_epoch)
+                self.allocate_producer_ids(now, broker, broker_epoch)
             }
             ControllerRequest::RegisterController(record) => {
                 (vec![record.into()], ControllerReply::Done(Ok(())))

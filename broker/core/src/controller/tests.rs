@@ -754,6 +754,18 @@ fn a_new_replica_on_another_broker_takes_over_when_the_leader_restarts() {
 }
 
 #[test]
+fn producer_ids_follow_the_clock_and_never_go_back() {
+    let mut quorum = Quorum::new();
+    let broker_epoch = quorum.image().broker(NodeId(1)).unwrap().epoch;
+    let request =
+        ControllerRequest::AllocateProducerIds(AllocateProducerIds { broker: NodeId(1), broker_epoch });
+    for (now, first) in [(5, 5000), (5, 6000), (2, 7000), (90, 90_000), (1 << 60, 9_000_000_000_000_000)] {
+        let (_, reply) = quorum.send_at(Timestamp(now), request.clone());
+        assert_eq!(reply, ControllerReply::ProducerIds(Ok(ProducerId(first))));
+    }
+}
+
+#[test]
 fn producer_ids_are_given_in_blocks_and_never_twice() {
     let mut quorum = Quorum::new();
     let broker_epoch = quorum.image().broker(NodeId(1)).unwrap().epoch;
