@@ -6,6 +6,7 @@ mod divergence;
 mod kafka;
 mod pair;
 mod promotion;
+mod replication;
 mod retention;
 mod settings;
 mod verify;

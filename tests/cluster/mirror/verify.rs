@@ -18,7 +18,7 @@ const AUTHORIZER: &[(&str, &str)] = &[
     ("super.users", "User:ANONYMOUS"),
 ];
 
-fn tool(cluster: &TestCluster, line: &str) {
+pub(super) fn tool(cluster: &TestCluster, line: &str) {
     let mut command = Command::new(paths::binary("milena"));
     command.args(line.split(' ')).args(["--bootstrap-server", &cluster.bootstrap()]);
     java::run(command, "").unwrap();

@@ -22,6 +22,7 @@ pub mod completeness;
 pub mod describe;
 pub mod groups;
 pub mod offsets;
+mod replication;
 pub mod topics;
 
 /// Maximum number of warnings of one mirror.
@@ -189,6 +190,8 @@ pub struct SourceTopic {
     pub id: TopicId,
     /// The leader of each partition.
     pub leaders: BTreeMap<PartitionIndex, NodeId>,
+    /// The lowest number of replicas of a partition. Others can have more during a reassignment.
+    pub replicas: usize,
 }
 
 /// The topics of the source by name.
@@ -203,7 +206,9 @@ pub fn source_topics(response: &MetadataResponse) -> SourceTopics {
     let topics = usable.filter_map(|topic| {
         let leaders =
             topic.partitions.iter().map(|it| (PartitionIndex(it.partition_index), NodeId(it.leader_id)));
-        Some((topic.name.clone()?, SourceTopic { id: TopicId(topic.topic_id), leaders: leaders.collect() }))
+        let replicas = topic.partitions.iter().map(|it| it.replica_nodes.len()).min()?;
+        let id = TopicId(topic.topic_id);
+        Some((topic.name.clone()?, SourceTopic { id, leaders: leaders.collect(), replicas }))
     });
     topics.collect()
 }

@@ -14,7 +14,7 @@ use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp, Topi
 
 use super::groups::{SourceGroups, unmatched_pattern};
 use super::topics::{self, SourceConfigs};
-use super::{Copies, SourceTopic, SourceTopics, acls, copies, shortened, source_topics};
+use super::{Copies, SourceTopic, SourceTopics, acls, copies, replication, shortened, source_topics};
 use crate::acl::{ANY, AclText, DENY, Kind, LITERAL};
 use crate::config::{Properties, list, topic};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
@@ -115,17 +115,15 @@ impl<'a> Comparison<'a> {
             }
             there.is_some()
         });
-        let factors = metadata.topics.iter().filter_map(|topic| {
-            let name = topic.name.as_ref().filter(|name| copies.contains_key(*name))?;
-            Some((
-                name,
-                topic.partitions.first()?.replica_nodes.len(),
-                image.topic(name)?.partitions().next()?.1.replicas.len(),
-            ))
-        });
-        for (name, there, here) in factors.filter(|(_, there, here)| there != here) {
-            differences
-                .add(INFO, format!("topic {name} has {there} replica(s) at the source and {here} here"));
+        for name in copies.keys() {
+            let (there, here) = (source[name].replicas, replication::of_copy(image, name));
+            let text = format!("topic {name} has {there} replica(s) at the source and {here} here");
+            if here < replication::required(image, &source[name]) {
+                differences
+                    .add(BLOCKER, format!("{text}; add replicas, or delete the topic here to copy it again"));
+            } else if here != there {
+                differences.add(INFO, text);
+            }
         }
         Self {
             differences,
@@ -151,6 +149,8 @@ impl<'a> Comparison<'a> {
             let layers = self.image.layers(node, Some(&resource), file);
             let policy = copy.values.get(topic::CLEANUP_POLICY.name).map_or("compact,delete", |it| it);
             self.retentions_ms.extend(retention_ms(described).map(|ms| (name.clone(), ms)));
+            let replicas = replication::of_copy(self.image, name);
+            let min_isr = replication::missing_min_isr(&layers, replicas, &self.source[name], described);
             for entry in &described.configs {
                 let (Some(key), Some(there)) = (topic::key(&entry.name), &entry.value) else { continue };
                 let here = layers.topic(key).into_iter().find_map(|it| it.value).unwrap_or_default();
@@ -158,6 +158,7 @@ impl<'a> Comparison<'a> {
                     self.compacted.insert(name.clone());
                 }
                 let severity = match topics::is_copied(self.settings, entry, &copy.values) {
+                    _ if *key == topic::MIN_INSYNC_REPLICAS && min_isr.is_some() => BLOCKER,
                     _ if key.display_value(there) == key.display_value(&here) => continue,
                     true if key.parse(there).is_ok() => PENDING,
                     true => BLOCKER,
@@ -230,7 +231,7 @@ impl<'a> Comparison<'a> {
                 (&self.source[name], Timestamp((now.0 + CLOCK_SKEW_MS_MAX - retention_ms).max(0)));
             let topic = all.entry(time).or_default().entry(name.clone());
             topic
-                .or_insert(SourceTopic { id: source.id, leaders: BTreeMap::new() })
+                .or_insert(SourceTopic { leaders: BTreeMap::new(), ..*source })
                 .leaders
                 .insert(*index, source.leaders[index]);
         }

@@ -8,6 +8,7 @@ use milena_protocol::{MetadataRecord, Offset, Uuid};
 
 use super::describe::{FAILED, Progress, Reports};
 use super::*;
+use crate::config::Properties;
 use crate::mirror::MirrorSettings;
 
 mod group_plans;
@@ -24,7 +25,7 @@ struct Fixture {
     progress: Progress,
     findings: Findings,
     state: SyncState,
-    has_tiered_storage: bool,
+    file: Properties,
 }
 
 impl Fixture {
@@ -84,7 +85,7 @@ impl Fixture {
 
     fn add_source(&mut self, name: &str, partitions: i32) {
         let leaders = (0..partitions).map(|index| (PartitionIndex(index), NodeId(7))).collect();
-        self.source.insert(name.into(), SourceTopic { id: SOURCE_ID, leaders });
+        self.source.insert(name.into(), SourceTopic { id: SOURCE_ID, leaders, replicas: 1 });
     }
 
     fn recreate_source(&mut self, name: &str) {

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use milena_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use milena_protocol::{ErrorCode, NodeId};
 
 use super::{
-    Copies, Findings, RECORDS_MAX, SourceTopic, SourceTopics, copies, has_ended, set, shortened, topic_change,
+    Copies, Findings, RECORDS_MAX, SourceTopic, SourceTopics, copies, has_ended, replication, set, shortened,
+    topic_change,
 };
+use crate::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use crate::config::effective::{Source, Values};
-use crate::config::topic;
+use crate::config::{Properties, topic};
 use crate::metadata::MetadataImage;
 use crate::mirror::{MirrorSettings, TopicState, keys};
 
@@ -35,7 +37,7 @@ const ALWAYS_COPIED: [&str; 11] = [
 /// The values that delete nothing. They apply if the source reports no valid value.
 const UNLIMITED: [(&str, &str); 3] =
     [("delete.retention.ms", "9223372036854775807"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
-/// Prefixes of the keys for replication, tiers and mirrors, which each cluster sets for itself.
+/// Prefixes of the keys for replication, tiers and mirrors, which do not follow the source.
 const NEVER_COPIED: [&str; 8] = [
     "follower.replication.",
     "leader.replication.",
@@ -60,7 +62,7 @@ pub type SourceConfigs = BTreeMap<ByteString, DescribeConfigsResult>;
 /// The changes of one round.
 #[derive(Debug, Default, PartialEq)]
 pub struct TopicPlan {
-    /// New topics, with the default replication factor.
+    /// New topics.
     pub create: Vec<CreatableTopic>,
     /// New partition counts.
     pub grow: Vec<CreatePartitionsTopic>,
@@ -116,16 +118,17 @@ fn without_copy<'a>(
     source.keys().filter(move |name| !copies.contains_key(*name) && settings.includes_topic(name))
 }
 
-/// Plans the changes that make the local topics equal to those of the source.
+/// Plans the changes that make the local topics equal to those of the source. `file` has this broker's static keys.
 pub fn plan(
     settings: &MirrorSettings,
     image: &MetadataImage,
     source: &SourceTopics,
     configs: &SourceConfigs,
-    has_tiered_storage: bool,
+    file: &Properties,
     findings: &mut Findings,
 ) -> TopicPlan {
     let (copies, no_values, mut plan) = (copies(image, &settings.name), Values::new(), TopicPlan::default());
+    let has_tiered_storage = file.boolean(&REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
     // A mirror adds no topics after its last promotion.
     let is_ending = !copies.is_empty() && !copies.values().any(|copy| copy.is(TopicState::Following));
     for name in select(settings, image, source, findings) {
@@ -156,7 +159,12 @@ pub fn plan(
             }
             Ok(mut changes) if copy.is_none() => {
                 changes.extend(tier.into_iter().filter(|_| has_tiered_storage));
-                plan.create.push(new_topic(&settings.name, name, topic, changes))
+                let replicas = replication::of_new_copy(image, topic, file);
+                let layers = image.layers(NodeId::NONE, None, file);
+                let min_isr =
+                    replicas.and_then(|it| replication::missing_min_isr(&layers, it, topic, described));
+                changes.extend(min_isr.map(|it| set(topic::MIN_INSYNC_REPLICAS.name, it)));
+                plan.create.push(new_topic(&settings.name, name, topic, replicas, changes))
             }
             Ok(changes) if changes.is_empty() => {}
             Ok(changes) => plan.alter.push(topic_change(&name, changes)),
@@ -174,6 +182,7 @@ fn new_topic(
     mirror: &str,
     name: ByteString,
     source: &SourceTopic,
+    replicas: Option<usize>,
     mut configs: Vec<AlterableConfig>,
 ) -> CreatableTopic {
     configs.extend([set(keys::NAME, mirror), set(keys::STATE, TopicState::Following.as_str())]);
@@ -183,7 +192,7 @@ fn new_topic(
     CreatableTopic {
         name,
         num_partitions: next_count(0, source),
-        replication_factor: -1,
+        replication_factor: replicas.map_or(-1, |it| i16::try_from(it).unwrap_or(i16::MAX)),
         assignments: Vec::new(),
         configs: configs
             .into_iter()

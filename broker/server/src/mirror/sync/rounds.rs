@@ -13,7 +13,6 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures::future::join_all;
 use milena_client::ClientError;
-use milena_core::config::broker::tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
 use milena_core::mirror::promotion::Observation;
 use milena_core::mirror::sync::completeness::Completeness;
 use milena_core::mirror::sync::describe::Progress;
@@ -230,7 +229,7 @@ impl Rounds<'_> {
             &context.quorum.committed(),
             &snapshot.topics,
             &snapshot.configs,
-            context.config.properties.boolean(&REMOTE_LOG_STORAGE_SYSTEM_ENABLE),
+            &context.config.properties,
             findings,
         );
         acls::skip_unprotected(&mut plan.create, &missing_deny, findings);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures::future::{join, join_all, try_join_all};
 use milena_client::{ClientError, Refused};
+use milena_core::clamp;
 use milena_core::metadata::MetadataImage;
 use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::divergence::{RecordDifference, compare_fetched};
@@ -121,7 +122,8 @@ impl<'a> Verifier<'a> {
         source.retain(|name, topic| copies.get(name).is_some_and(|copy| copy.is_copy_of(topic)));
         let here = copies.keys().filter_map(|name| self.image.topic(name)).map(|topic| {
             let leaders = topic.partitions().map(|(index, it)| (index, it.leader)).collect();
-            (topic.name.clone(), SourceTopic { id: topic.id, leaders })
+            let replicas = clamp::count(topic.replication_factor());
+            (topic.name.clone(), SourceTopic { id: topic.id, leaders, replicas })
         });
         [here.collect(), source]
     }

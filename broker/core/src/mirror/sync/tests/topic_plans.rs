@@ -38,7 +38,7 @@ fn plan(fixture: &mut Fixture, entries: &[(&str, &str, i8)]) -> topics::TopicPla
         &fixture.image,
         &fixture.source,
         &configs.collect(),
-        fixture.has_tiered_storage,
+        &fixture.file,
         &mut fixture.findings,
     )
 }
@@ -77,8 +77,30 @@ fn new_topic_gets_effective_retention_and_no_cluster_specific_keys() {
 }
 
 #[test]
+fn new_topic_is_replicated_like_its_source_but_not_below_the_defaults() {
+    for (default, replicas, min_isr, expected) in [
+        ("1", 1, "2", (-1, None)),
+        ("1", 2, "2", (2, Some("2"))),
+        ("3", 2, "1", (3, None)),
+        ("1", 3, "2", (3, None)),
+        ("1", 3, "3", (3, Some("3"))),
+        ("1", 5, "3", (3, None)),
+    ] {
+        let mut fixture = Fixture::new(&[]);
+        fixture.file.set("default.replication.factor", default).unwrap();
+        fixture.add_source("a", 1);
+        fixture.source.get_mut("a").unwrap().replicas = replicas;
+        let topic = plan(&mut fixture, &[("min.insync.replicas", min_isr, INHERITED)]).create.remove(0);
+        let set = topic.configs.iter().find(|it| it.name == "min.insync.replicas");
+        let found = (topic.replication_factor, set.and_then(|it| it.value.as_deref()));
+        assert_eq!(found, expected, "{default} {replicas} {min_isr}");
+    }
+}
+
+#[test]
 fn copy_of_a_tiered_topic_is_tiered_if_this_cluster_can() {
-    let mut fixture = Fixture { has_tiered_storage: true, ..Fixture::new(&[]) };
+    let mut fixture = Fixture::new(&[]);
+    fixture.file.set("remote.log.storage.system.enable", "true").unwrap();
     fixture.add_source("a", 1);
     let entries = [("remote.storage.enable", "true", OWN), ("local.retention.ms", "5", INHERITED)];
     let configs = plan(&mut fixture, &entries).create.remove(0).configs;
