@@ -9,6 +9,7 @@ mod promotion;
 mod replication;
 mod retention;
 mod settings;
+mod share_groups;
 mod verify;
 
 /// The topic of most tests.

@@ -145,6 +145,7 @@ fn records_that_a_group_would_skip_and_acls_of_future_topics_are_blockers() {
             "info topic tried has retention.bytes=-1",
             "blocker topic sized has retention.bytes=99999",
             "info sized-0 starts at offset 0",
+            "blocker sized-0 has deleted records that the source keeps, from offset 0",
             "info expired-0 starts at offset 0",
             "blocker orders-0 has deleted records that the source keeps, from offset 2",
             "info orders-0 starts at offset 2 at the source and at 3 here",

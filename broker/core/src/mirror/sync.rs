@@ -23,6 +23,7 @@ pub mod describe;
 pub mod groups;
 pub mod offsets;
 mod replication;
+pub mod share_groups;
 pub mod topics;
 
 /// Maximum number of warnings of one mirror.
@@ -57,6 +58,8 @@ pub struct SyncState {
     pub last_sync: Option<Timestamp>,
     /// The last known group offsets of the source.
     pub offsets: offsets::KnownOffsets,
+    /// The last known start offsets of the source's share groups.
+    pub share_offsets: offsets::KnownOffsets,
     /// The progress of promotions and failovers.
     pub promotion: Promotion,
 }
@@ -65,6 +68,19 @@ impl SyncState {
     /// Returns the problem that affects the mirror as a whole.
     pub fn error(&self) -> Option<&str> {
         self.transition_error.as_deref().or(self.findings.error.as_deref())
+    }
+
+    /// Returns the offsets of all groups to store for `copies`.
+    pub fn commits(&self, copies: &Copies, progress: &describe::Progress) -> offsets::Commits {
+        offsets::Commits {
+            groups: self.offsets.commits(copies, progress),
+            share_groups: self.share_offsets.commits(copies, progress),
+        }
+    }
+
+    /// Returns the groups whose offsets are copied.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        self.offsets.groups().chain(self.share_offsets.groups())
     }
 }
 

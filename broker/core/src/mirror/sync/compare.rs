@@ -9,10 +9,8 @@ use bytestring::ByteString;
 use milena_protocol::messages::MetadataResponse;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
 use milena_protocol::messages::describe_configs::DescribeConfigsResult;
-use milena_protocol::messages::offset_fetch::OffsetFetchResponseGroup;
-use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
+use milena_protocol::{NodeId, PartitionIndex, Timestamp};
 
-use super::groups::{SourceGroups, unmatched_pattern};
 use super::topics::{self, SourceConfigs};
 use super::{Copies, SourceTopic, SourceTopics, acls, copies, replication, shortened, source_topics};
 use crate::acl::{ANY, AclText, DENY, Kind, LITERAL};
@@ -21,6 +19,8 @@ use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 use crate::mirror::MirrorSettings;
 use crate::mirror::promotion::SourceEnds;
 use crate::mirror::verify::{BLOCKER, Difference, INFO, OffsetRange, PENDING};
+
+mod groups;
 
 /// Maximum number of listed differences of each severity.
 const DIFFERENCES_MAX: usize = 20_000;
@@ -70,12 +70,18 @@ pub struct Comparison<'a> {
     compacted: BTreeSet<ByteString>,
     /// The log starts that are above the source's.
     later_starts: BTreeMap<(ByteString, PartitionIndex), i64>,
-    /// How long the source keeps records, for each topic without a size limit.
-    retentions_ms: BTreeMap<ByteString, i64>,
+    /// The retention of each source topic.
+    retentions: BTreeMap<ByteString, Retention>,
 }
 
-/// Committed offsets by group, topic and partition.
-type GroupOffsets = BTreeMap<(ByteString, ByteString, PartitionIndex), i64>;
+/// The limits up to which a topic keeps its records. `i64::MAX` is no limit.
+struct Retention {
+    ms: i64,
+    bytes: i64,
+}
+
+/// The size of each partition in this cluster, in bytes.
+pub type PartitionSizes = BTreeMap<(ByteString, PartitionIndex), i64>;
 
 impl<'a> Comparison<'a> {
     /// Compares the `selected` topics, or all of them, and their partitions.
@@ -133,7 +139,7 @@ impl<'a> Comparison<'a> {
             image,
             compacted: BTreeSet::new(),
             later_starts: BTreeMap::new(),
-            retentions_ms: BTreeMap::new(),
+            retentions: BTreeMap::new(),
         }
     }
 
@@ -148,7 +154,7 @@ impl<'a> Comparison<'a> {
             let resource = ConfigResource::new(ResourceType::Topic, name.clone());
             let layers = self.image.layers(node, Some(&resource), file);
             let policy = copy.values.get(topic::CLEANUP_POLICY.name).map_or("compact,delete", |it| it);
-            self.retentions_ms.extend(retention_ms(described).map(|ms| (name.clone(), ms)));
+            self.retentions.extend(retention(described).map(|it| (name.clone(), it)));
             let replicas = replication::of_copy(self.image, name);
             let min_isr = replication::missing_min_isr(&layers, replicas, &self.source[name], described);
             for entry in &described.configs {
@@ -222,13 +228,22 @@ impl<'a> Comparison<'a> {
         ranges
     }
 
-    /// Returns the partitions that start later here, by the time from which the source must keep their records.
-    pub fn later_starts(&self, now: Timestamp) -> BTreeMap<Timestamp, SourceTopics> {
+    /// Returns true if [`Self::later_starts`] depends on the sizes of partitions.
+    pub fn needs_sizes(&self) -> bool {
+        self.later_starts
+            .keys()
+            .any(|(name, _)| self.retentions.get(name).is_some_and(|it| it.bytes < i64::MAX))
+    }
+
+    /// Returns the partitions that start later here, by the time from which the source must keep their records. Omits a copy
+    /// that has the source's `retention.bytes`, because both clusters delete whole segments, and their segments differ.
+    pub fn later_starts(&self, now: Timestamp, sizes: &PartitionSizes) -> BTreeMap<Timestamp, SourceTopics> {
         let mut all: BTreeMap<Timestamp, SourceTopics> = BTreeMap::new();
-        for (name, index) in self.later_starts.keys() {
-            let Some(retention_ms) = self.retentions_ms.get(name) else { continue };
+        for key @ (name, index) in self.later_starts.keys() {
+            let size = sizes.get(key).copied().unwrap_or(0);
+            let Some(retention) = self.retentions.get(name).filter(|it| size < it.bytes) else { continue };
             let (source, time) =
-                (&self.source[name], Timestamp((now.0 + CLOCK_SKEW_MS_MAX - retention_ms).max(0)));
+                (&self.source[name], Timestamp((now.0 + CLOCK_SKEW_MS_MAX - retention.ms).max(0)));
             let topic = all.entry(time).or_default().entry(name.clone());
             topic
                 .or_insert(SourceTopic { leaders: BTreeMap::new(), ..*source })
@@ -251,81 +266,6 @@ impl<'a> Comparison<'a> {
                 Err(error) => self.differences.add(PENDING, format!("{name}-{index} has no known offsets at the source: {error}")),
             }
         }
-    }
-
-    /// Compares the committed offsets of the groups that the mirror copies.
-    pub fn groups(&mut self, here: &[OffsetFetchResponseGroup], source: &[SourceGroups], ends: &SourceEnds) {
-        let matched = source.iter().map(|it| it.offsets.len() + it.share_groups.len()).sum();
-        if let Some(text) = unmatched_pattern(self.settings, matched) {
-            self.differences.add(BLOCKER, text);
-        } else if matched == 0 && !self.settings.groups_pattern().is_empty() {
-            self.differences.add(
-                INFO,
-                "the source has no groups, or hides them because the mirror lacks DESCRIBE on them",
-            );
-        }
-        for group in source.iter().flat_map(|it| it.excluded.iter().chain(&it.share_groups)) {
-            self.differences.add(INFO, format!("group {group} is not copied"));
-        }
-        let here = self.committed(here.iter(), "here");
-        let there = self.committed(source.iter().flat_map(|it| &it.offsets), "at the source");
-        let existing = BTreeSet::from_iter(source.iter().flat_map(|it| &it.offsets).map(|it| &it.group_id));
-        for key @ (group, topic, index) in BTreeSet::from_iter(here.keys().chain(there.keys())) {
-            let (here, there) = (here.get(key), there.get(key));
-            let end = ends.get(&(topic.clone(), *index)).and_then(|it| it.as_ref().ok());
-            let (severity, advice) = match (here, there) {
-                (_, Some(there))
-                    if self.later_starts.get(&(topic.clone(), *index)).is_some_and(|start| there < start) =>
-                {
-                    (BLOCKER, ", so it would skip records that only the source still has")
-                }
-                _ if here == there => continue,
-                // The mirror deletes no groups, so those that have expired at the source stay here.
-                _ if !existing.contains(group) => (INFO, ""),
-                _ if here > there => (
-                    BLOCKER,
-                    ", so it would skip records; run kafka-consumer-groups --delete-offsets here for this topic",
-                ),
-                (Some(here), _) if end == Some(&Offset(*here)) => (INFO, ", which is the end of the log"),
-                _ => (PENDING, ""),
-            };
-            let [here, there] = [here, there].map(|it| it.map_or("none".to_owned(), i64::to_string));
-            let text = format!(
-                "group {group} has the offset {there} for {topic}-{index} at the source and {here} here{advice}"
-            );
-            self.differences.add(severity, text);
-        }
-    }
-
-    fn committed<'g>(
-        &mut self,
-        groups: impl Iterator<Item = &'g OffsetFetchResponseGroup>,
-        place: &str,
-    ) -> GroupOffsets {
-        let mut offsets = GroupOffsets::new();
-        for group in groups {
-            let mut codes = BTreeSet::from([group.error_code]);
-            for topic in &group.topics {
-                // The responses of this cluster have topic ids.
-                let name = self.image.topic_by_id(TopicId(topic.topic_id)).map_or(&topic.name, |it| &it.name);
-                for it in topic.partitions.iter().filter(|_| self.copies.contains_key(name)) {
-                    let key = (group.group_id.clone(), name.clone(), PartitionIndex(it.partition_index));
-                    codes.insert(it.error_code);
-                    offsets.extend((it.committed_offset >= 0).then_some((key, it.committed_offset)));
-                }
-            }
-            for code in codes
-                .into_iter()
-                .map(ErrorCode::from)
-                .filter(|it| !it.is_none() && *it != ErrorCode::GroupIdNotFound)
-            {
-                self.differences.add(
-                    PENDING,
-                    format!("group {} has no known offsets {place}: {}", group.group_id, code.name()),
-                );
-            }
-        }
-        offsets
     }
 
     /// Compares the ACLs that the mirror copies, except those that name another existing topic.
@@ -401,13 +341,12 @@ fn keeps_less(key: &str, here: &str, there: &str, policy: &str) -> bool {
     }
 }
 
-/// Returns how long a topic keeps its records, or `None` if that depends on its size.
-fn retention_ms(topic: &DescribeConfigsResult) -> Option<i64> {
+fn retention(topic: &DescribeConfigsResult) -> Option<Retention> {
     let value = |name: &str| topic.configs.iter().find(|it| it.name == name)?.value.as_deref();
     let deletes = value("cleanup.policy")?.contains("delete");
     let [bytes, ms] = ["retention.bytes", "retention.ms"]
         .map(|name| value(name).filter(|_| deletes).map_or(i64::MAX, limit));
-    (bytes == i64::MAX).then_some(ms)
+    Some(Retention { ms, bytes })
 }
 
 /// A negative value is no limit.

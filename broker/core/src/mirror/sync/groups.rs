@@ -24,13 +24,18 @@ pub struct SourceGroups {
     pub active: BTreeMap<ByteString, Option<BTreeSet<ByteString>>>,
     /// The committed offsets.
     pub offsets: Vec<OffsetFetchResponseGroup>,
-    /// The ids of the share groups.
-    pub share_groups: Vec<ByteString>,
+    /// The start offsets of the share groups.
+    pub share_offsets: Vec<OffsetFetchResponseGroup>,
     /// The groups that the pattern excludes.
     pub excluded: Vec<ByteString>,
 }
 
 impl SourceGroups {
+    /// Returns the offsets of all types of groups.
+    pub fn all_offsets(&self) -> impl Iterator<Item = &OffsetFetchResponseGroup> {
+        self.offsets.iter().chain(&self.share_offsets)
+    }
+
     /// Records the subscriptions of a classic group.
     pub fn add_classic(&mut self, group: describe_groups::DescribedGroup) {
         // Before DescribeGroups v6, a group that has just changed its type is reported as dead.
@@ -90,13 +95,10 @@ impl SourceGroups {
         let subscribed =
             self.active.iter().flat_map(|(id, topics)| topics.iter().flatten().map(move |topic| (id, topic)));
         let unknown =
-            self.offsets.iter().filter(|it| self.active.get(&it.group_id).is_some_and(Option::is_none));
+            self.all_offsets().filter(|it| self.active.get(&it.group_id).is_some_and(Option::is_none));
         let committed = unknown.flat_map(|it| it.topics.iter().map(move |topic| (&it.group_id, &topic.name)));
         for (group, topic) in subscribed.chain(committed) {
             findings.block(Some(topic), format_args!("source group {group} has members that read {topic}"));
-        }
-        for group in &self.share_groups {
-            findings.warn(format!("group {group} is skipped: the state of share groups is not copied"));
         }
     }
 }

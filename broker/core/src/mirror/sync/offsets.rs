@@ -25,6 +25,15 @@ const COMMIT_OFFSETS_MAX: usize = 200;
 /// The local topic id and the partition index.
 type Key = (TopicId, usize);
 
+/// The offsets to store in this cluster.
+#[derive(Debug)]
+pub struct Commits {
+    /// The requests for all groups except share groups.
+    pub groups: Vec<OffsetCommitRequest>,
+    /// The start offsets of share groups; see [`super::share_groups::advance`].
+    pub share_groups: Vec<OffsetCommitRequest>,
+}
+
 /// The group offsets of the source. A failover uses them if the source is unreachable.
 #[derive(Debug, Default)]
 pub struct KnownOffsets {

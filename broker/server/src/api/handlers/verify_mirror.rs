@@ -28,7 +28,7 @@ pub(crate) async fn handle(
         let groups = broker.mirrors.sync.read(&request.name, |state| {
             state
                 .into_iter()
-                .flat_map(|it| it.offsets.groups())
+                .flat_map(|it| it.groups())
                 .take(GROUPS_MAX)
                 .map(|id| shortened(id).into())
                 .collect()

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytestring::ByteString;
 use futures::future::{join_all, try_join_all};
 use milena_core::group::Coordinator;
-use milena_core::mirror::sync::Findings;
+use milena_core::mirror::sync::offsets::Commits;
+use milena_core::mirror::sync::{Findings, share_groups};
 use milena_protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest, OffsetCommitResponse};
 use milena_protocol::{ErrorCode, NodeId};
 use tokio::time::timeout;
@@ -35,9 +37,34 @@ impl Committer {
         }
     }
 
-    /// Sends `requests`. A temporary problem becomes the error in `findings`. A rejection blocks the promotion of its topic.
-    pub(super) async fn commit(&self, requests: Vec<OffsetCommitRequest>, findings: &mut Findings) {
-        let Some(first) = requests.first() else { return };
+    /// Stores `commits`. A temporary problem becomes the error in `findings`. A rejection blocks the promotion of its topic.
+    pub(super) async fn commit(&self, commits: Commits, findings: &mut Findings) {
+        let by_node = self.route(commits.groups, findings).await;
+        let sent: Vec<_> = by_node.iter().map(|(node, requests)| self.send_all(*node, requests)).collect();
+        let results = join_all(sent).await;
+        for ((node, requests), result) in by_node.iter().zip(results) {
+            match result {
+                Ok(responses) => {
+                    requests.iter().zip(responses).for_each(|(request, it)| check(request, it, findings))
+                }
+                Err(error) => findings.fail(format!("cannot store group offsets on broker {node}: {error}")),
+            }
+        }
+        let by_node = self.route(commits.share_groups, findings).await;
+        for (node, requests) in by_node {
+            if let Err(error) = self.advance_all(node, &requests, findings).await {
+                findings.fail(format!("cannot store share group offsets on broker {node}: {error}"));
+            }
+        }
+    }
+
+    /// Returns the requests by the coordinators of their groups.
+    async fn route(
+        &self,
+        requests: Vec<OffsetCommitRequest>,
+        findings: &mut Findings,
+    ) -> BTreeMap<NodeId, Vec<OffsetCommitRequest>> {
+        let Some(first) = requests.first() else { return BTreeMap::new() };
         // The first lookup in a cluster creates the offsets topic.
         let lookup =
             FindCoordinatorRequest { coordinator_keys: vec![first.group_id.clone()], ..Default::default() };
@@ -53,16 +80,39 @@ impl Committer {
                 None => findings.fail(problem(&request, ErrorCode::CoordinatorNotAvailable.name())),
             }
         }
-        let sent: Vec<_> = by_node.iter().map(|(node, requests)| self.send_all(*node, requests)).collect();
-        let results = join_all(sent).await;
-        for ((node, requests), result) in by_node.iter().zip(results) {
-            match result {
-                Ok(responses) => {
-                    requests.iter().zip(responses).for_each(|(request, it)| check(request, it, findings))
-                }
-                Err(error) => findings.fail(format!("cannot store group offsets on broker {node}: {error}")),
+        by_node
+    }
+
+    /// Raises the start offsets of share groups, one request at a time, because a second change of a group aborts the first.
+    async fn advance_all(
+        &self,
+        node: NodeId,
+        requests: &[OffsetCommitRequest],
+        findings: &mut Findings,
+    ) -> Result<(), MirrorError> {
+        for wanted in requests {
+            let result = timeout(COMMIT_TIMEOUT, self.advance(node, wanted)).await;
+            let code = result.map_err(|_| MirrorError::Timeout)??;
+            for topic in wanted.topics.iter().filter(|_| !code.is_none()) {
+                report(wanted, Some(&topic.name), code, findings);
             }
         }
+        Ok(())
+    }
+
+    /// Returns the first error code of the coordinator.
+    async fn advance(&self, node: NodeId, wanted: &OffsetCommitRequest) -> Result<ErrorCode, MirrorError> {
+        let describe = share_groups::describe_request(vec![wanted.group_id.clone()]);
+        let described = self.channel.send(node, &describe).await?;
+        let here = share_groups::start_offsets(described).pop().unwrap_or_default();
+        let request = match share_groups::advance(wanted, &here) {
+            Ok(request) if request.topics.is_empty() => return Ok(ErrorCode::None),
+            Ok(request) => request,
+            Err(code) => return Ok(code),
+        };
+        let response = self.channel.send(node, &request).await?;
+        let mut codes = response.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code);
+        Ok(ErrorCode::from(codes.find(|code| *code != 0).unwrap_or(response.error_code)))
     }
 
     async fn send_all(
@@ -90,13 +140,22 @@ fn check(request: &OffsetCommitRequest, response: OffsetCommitResponse, findings
     for topic in response.topics {
         let Some(rejected) = topic.partitions.iter().find(|it| it.error_code != 0) else { continue };
         let name = request.topics.iter().find(|it| it.topic_id == topic.topic_id).map(|it| &it.name);
-        match ErrorCode::from(rejected.error_code) {
-            ErrorCode::UnknownMemberId => {
-                findings.warn_and_block(name, problem(request, "the group has members here"))
-            }
-            code if code.retriable() => findings.fail(problem(request, code.name())),
-            code => findings.warn_and_block(name, problem(request, code.name())),
+        report(request, name, ErrorCode::from(rejected.error_code), findings);
+    }
+}
+
+fn report(
+    request: &OffsetCommitRequest,
+    topic: Option<&ByteString>,
+    code: ErrorCode,
+    findings: &mut Findings,
+) {
+    match code {
+        ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup => {
+            findings.warn_and_block(topic, problem(request, "the group has members here"))
         }
+        code if code.retriable() => findings.fail(problem(request, code.name())),
+        code => findings.warn_and_block(topic, problem(request, code.name())),
     }
 }
 

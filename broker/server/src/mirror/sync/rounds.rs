@@ -16,7 +16,7 @@ use milena_client::ClientError;
 use milena_core::mirror::promotion::Observation;
 use milena_core::mirror::sync::completeness::Completeness;
 use milena_core::mirror::sync::describe::Progress;
-use milena_core::mirror::sync::groups::unmatched_pattern;
+use milena_core::mirror::sync::groups::{SourceGroups, unmatched_pattern};
 use milena_core::mirror::sync::topics::SourceConfigs;
 use milena_core::mirror::sync::{
     Copies, Findings, SourceTopics, acls, has_ended, source_topics, states_differ, topics,
@@ -26,7 +26,6 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::MetadataResponse;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
 use milena_protocol::messages::incremental_alter_configs::AlterConfigsResource;
-use milena_protocol::messages::offset_fetch::OffsetFetchResponseGroup;
 use tokio::time::Instant;
 
 use super::commits::Committer;
@@ -65,7 +64,7 @@ struct Snapshot {
     topics: SourceTopics,
     configs: SourceConfigs,
     acls: Vec<DescribeAclsResource>,
-    offsets: Vec<OffsetFetchResponseGroup>,
+    groups: SourceGroups,
 }
 
 pub(super) async fn run(mirror: &Mirror, settings: &MirrorSettings) {
@@ -103,14 +102,16 @@ impl Rounds<'_> {
         self.advertised = addresses(&metadata).into_values().collect();
         source.connect_brokers(&metadata).await;
         let snapshot = self.read(&source, &metadata, copies).await?;
-        mirror.state.lock().offsets.update(&snapshot.offsets, copies, &snapshot.topics, &mut self.findings);
+        let SourceGroups { offsets, share_offsets, .. } = &snapshot.groups;
+        mirror.state.lock().offsets.update(offsets, copies, &snapshot.topics, &mut self.findings);
+        mirror.state.lock().share_offsets.update(share_offsets, copies, &snapshot.topics, &mut self.findings);
         mirror.state.lock().offsets.read_at = Some(started_at);
         let applied = self.apply(&snapshot).await;
         if let Err(error) = &applied {
             self.findings.fail(format!("cannot reach the controller of this cluster: {error}"));
         }
         let progress = reports::progress(&mirror.context, &mirror.name).await;
-        let commits = mirror.state.lock().offsets.commits(copies, &progress);
+        let commits = mirror.state.lock().commits(copies, &progress);
         self.committer.commit(commits, &mut self.findings).await;
         let times = self.completeness.update(now(), copies, &progress);
         changes::alter(&self.controller, times, &mut self.findings)
@@ -168,7 +169,7 @@ impl Rounds<'_> {
             }
         }
         if copies.values().any(|copy| !copy.is(TopicState::Promoted)) {
-            snapshot.offsets = self.read_groups(source, is_promoting(copies)).await;
+            snapshot.groups = self.read_groups(source, is_promoting(copies)).await;
         }
         let after = source.metadata().await?;
         if !has_stable_coordinators(metadata, &after) {
@@ -186,19 +187,20 @@ impl Rounds<'_> {
         Ok(snapshot)
     }
 
-    async fn read_groups(&mut self, source: &Source, is_promoting: bool) -> Vec<OffsetFetchResponseGroup> {
+    async fn read_groups(&mut self, source: &Source, is_promoting: bool) -> SourceGroups {
         let settings = self.settings;
         let reads: Vec<_> = source
             .brokers
             .values()
             .map(|it| source_groups::read(it.clone(), settings, is_promoting))
             .collect();
-        let (results, mut offsets) = (join_all(reads).await, Vec::new());
+        let (results, mut all) = (join_all(reads).await, SourceGroups::default());
         for (node, result) in source.brokers.keys().zip(results) {
             match result {
                 Ok(groups) => {
                     groups.report(&mut self.findings);
-                    offsets.extend(groups.offsets);
+                    all.offsets.extend(groups.offsets);
+                    all.share_offsets.extend(groups.share_offsets);
                 }
                 Err(error) => {
                     self.findings.fail(format!("cannot read the groups of source broker {node}: {error}"))
@@ -206,11 +208,11 @@ impl Rounds<'_> {
             }
         }
         if let Some(warning) =
-            unmatched_pattern(settings, offsets.len()).filter(|_| self.findings.error.is_none())
+            unmatched_pattern(settings, all.all_offsets().count()).filter(|_| self.findings.error.is_none())
         {
             self.findings.warn(warning);
         }
-        offsets
+        all
     }
 
     /// Copies ACLs and topics. Returns true if there are new topics.

@@ -6,13 +6,14 @@ use milena_client::{ClientError, Connection, Refused};
 use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::sync::groups::{SourceGroups, single_group};
 use milena_core::mirror::sync::offsets::OFFSETS_MAX;
-use milena_protocol::Request as _;
+use milena_core::mirror::sync::share_groups::{describe_request, start_offsets};
 use milena_protocol::messages::list_groups::ListedGroup;
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use milena_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
-    ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest,
+    OffsetFetchRequest, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
+use milena_protocol::{ErrorCode, Request as _};
 
 use crate::mirror::MirrorError;
 
@@ -36,17 +37,44 @@ pub(super) async fn read(
         if is_promoting {
             read_members(&broker, chunk, &mut groups).await?;
         }
-        groups.share_groups.extend(ids(chunk, |it| has_type(it, "share")));
-        let others = ids(chunk, |it| !has_type(it, "share"));
+        let (share_groups, others) = split_share_groups(chunk);
+        let share_offsets = read_start_offsets(&broker, share_groups).await?;
         let offsets = read_offsets(&broker, others, is_promoting).await?;
-        count += offsets.len()
-            + offsets.iter().flat_map(|it| &it.topics).map(|it| it.partitions.len().max(1)).sum::<usize>();
+        count += entry_count(&offsets) + entry_count(&share_offsets);
         if count > OFFSETS_MAX {
             return Err(MirrorError::TooManyOffsets);
         }
         groups.offsets.extend(offsets);
+        groups.share_offsets.extend(share_offsets);
     }
     Ok(groups)
+}
+
+/// Returns the ids of the share groups, and those of the other groups.
+pub(super) fn split_share_groups(groups: &[ListedGroup]) -> (Vec<ByteString>, Vec<ByteString>) {
+    (ids(groups, |it| has_type(it, "share")), ids(groups, |it| !has_type(it, "share")))
+}
+
+fn entry_count(groups: &[OffsetFetchResponseGroup]) -> usize {
+    groups.len() + groups.iter().flat_map(|it| &it.topics).map(|it| it.partitions.len().max(1)).sum::<usize>()
+}
+
+async fn read_start_offsets(
+    broker: &Connection,
+    ids: Vec<ByteString>,
+) -> Result<Vec<OffsetFetchResponseGroup>, ClientError> {
+    match broker.versions().highest(DescribeShareGroupOffsetsRequest::KEY, 0..=0) {
+        Some(version) if !ids.is_empty() => {
+            let request = describe_request(ids);
+            Ok(start_offsets(broker.send_at(version, &request).await?))
+        }
+        // An error of the whole broker would also stop the copy of its other groups.
+        _ => {
+            let error_code = ErrorCode::UnsupportedVersion.code();
+            let unreadable = |group_id| OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
+            Ok(ids.into_iter().map(unreadable).collect())
+        }
+    }
 }
 
 async fn read_members(

@@ -63,7 +63,7 @@ async fn advance(
     if finished.is_empty() {
         return stored;
     }
-    let commits = mirror.state.lock().offsets.commits(&finished, &progress);
+    let commits = mirror.state.lock().commits(&finished, &progress);
     let mut findings = Findings::default();
     committer.commit(commits, &mut findings).await;
     let changes = mirror.state.lock().promotion.promote(mirror.now(), &finished, &progress, &findings);

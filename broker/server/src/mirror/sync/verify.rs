@@ -11,12 +11,15 @@ use milena_core::clamp;
 use milena_core::metadata::MetadataImage;
 use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::divergence::{RecordDifference, compare_fetched};
-use milena_core::mirror::sync::compare::{Comparison, Differences};
+use milena_core::mirror::sync::compare::{Comparison, Differences, PartitionSizes};
+use milena_core::mirror::sync::share_groups::{describe_request, start_offsets};
 use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, source_topics};
 use milena_core::mirror::verify::{BLOCKER, INFO, OffsetRange, PENDING, VerifyMirrorResponse};
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
-use milena_protocol::messages::{ListGroupsRequest, MetadataResponse, OffsetFetchRequest};
-use milena_protocol::{ErrorCode, Offset};
+use milena_protocol::messages::{
+    DescribeLogDirsRequest, ListGroupsRequest, MetadataResponse, OffsetFetchRequest,
+};
+use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex};
 use tokio::time::Instant;
 
 use super::side::{EARLIEST, LATEST, Side};
@@ -75,7 +78,8 @@ impl<'a> Verifier<'a> {
         let here = [here.offsets(&topics[0], EARLIEST).await, here.offsets(&topics[0], LATEST).await];
         let there = [there.offsets(&topics[1], EARLIEST).await, there.offsets(&topics[1], LATEST).await];
         let ranges = comparison.offsets(&here, &there);
-        for (time, topics) in comparison.later_starts(now()) {
+        let sizes = if comparison.needs_sizes() { self.local_sizes().await? } else { PartitionSizes::new() };
+        for (time, topics) in comparison.later_starts(now(), &sizes) {
             comparison.kept_records(&Side::Source(&self.source).offsets(&topics, time.0).await);
         }
         let samples = samples(&ranges);
@@ -200,27 +204,48 @@ impl<'a> Verifier<'a> {
             .map_err(|_| MirrorError::Interrupted)
     }
 
+    fn local_brokers(&self) -> Vec<NodeId> {
+        self.image.brokers().filter(|it| !it.fenced).map(|it| it.id).collect()
+    }
+
+    /// Returns the size of the largest replica of each partition.
+    async fn local_sizes(&self) -> Result<PartitionSizes, ClientError> {
+        let (request, mut sizes) = (DescribeLogDirsRequest { topics: None }, PartitionSizes::new());
+        for node in self.local_brokers() {
+            let response = self.channel.send(node, &request).await?;
+            Refused::check(response.error_code, None)?;
+            for topic in response.results.iter().flat_map(|it| &it.topics) {
+                for it in &topic.partitions {
+                    let size =
+                        sizes.entry((topic.name.clone(), PartitionIndex(it.partition_index))).or_default();
+                    *size = it.partition_size.max(*size);
+                }
+            }
+        }
+        Ok(sizes)
+    }
+
     async fn local_group_offsets(&self) -> Result<Vec<OffsetFetchResponseGroup>, ClientError> {
         let mut offsets = Vec::new();
-        for node in Vec::from_iter(self.image.brokers().filter(|it| !it.fenced).map(|it| it.id)) {
+        for node in self.local_brokers() {
             let mut listed = self.channel.send(node, &ListGroupsRequest::default()).await?;
             Refused::check(listed.error_code, None)?;
             listed.groups.retain(|it| self.settings.includes_group(&it.group_id));
             for chunk in listed.groups.chunks(GROUPS_PER_REQUEST_MAX) {
-                let groups = chunk
-                    .iter()
-                    .map(|it| OffsetFetchRequestGroup {
-                        group_id: it.group_id.clone(),
-                        topics: None,
+                let (share_groups, others) = source_groups::split_share_groups(chunk);
+                if !share_groups.is_empty() {
+                    let request = describe_request(share_groups);
+                    offsets.extend(start_offsets(self.channel.send(node, &request).await?));
+                }
+                if !others.is_empty() {
+                    let group =
+                        |group_id| OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
+                    let request = OffsetFetchRequest {
+                        groups: others.into_iter().map(group).collect(),
                         ..Default::default()
-                    })
-                    .collect();
-                offsets.extend(
-                    self.channel
-                        .send(node, &OffsetFetchRequest { groups, ..Default::default() })
-                        .await?
-                        .groups,
-                );
+                    };
+                    offsets.extend(self.channel.send(node, &request).await?.groups);
+                }
             }
         }
         Ok(offsets)

@@ -135,3 +135,18 @@ fn streams_group_blocks_its_input_topics_or_else_the_topics_of_its_offsets() {
         assert_eq!(Vec::from_iter(findings.blockers.keys().filter_map(Option::as_deref)), expected);
     }
 }
+
+#[test]
+fn start_offsets_of_a_share_group_only_increase() {
+    let names = ["ahead", "behind", "equal", "new", "unset"];
+    let mut fixture = Fixture::new(&names.map(|name| (name, "following")));
+    let (copies, fetched) = (fixture.track(0), [group("g", &names.map(|name| (name, 7)))]);
+    fixture.state.share_offsets.update(&fetched, &copies, &fixture.source, &mut fixture.findings);
+    let wanted = fixture.state.commits(&copies, &fixture.progress).share_groups.remove(0);
+    let mut here = group("g", &[("ahead", 8), ("behind", 6), ("equal", 7), ("unset", -1)]);
+    let request = share_groups::advance(&wanted, &here).unwrap();
+    let changed = request.topics.iter().map(|it| (&*it.topic_name, it.partitions[0].start_offset));
+    assert_eq!(Vec::from_iter(changed), [("behind", 7), ("new", 7), ("unset", 7)]);
+    here.topics[0].partitions[0].error_code = ErrorCode::NotCoordinator.code();
+    assert_eq!(share_groups::advance(&wanted, &here), Err(ErrorCode::NotCoordinator));
+}
