@@ -25,6 +25,11 @@ pub(super) fn is_in(topic: &DescribedTopic, states: &[TopicState]) -> bool {
     TopicState::parse(&topic.state).is_some_and(|state| states.contains(&state))
 }
 
+/// Returns true if the source of a promoted topic has records after the copied ones.
+pub(super) fn has_late_writes(topic: &DescribedTopic) -> bool {
+    topic.partitions.iter().any(|it| it.lag().is_some_and(|lag| lag > 0))
+}
+
 /// Returns the topics that do not accept writes yet.
 pub(super) fn read_only(observed: &ObservedMirror) -> impl Iterator<Item = &DescribedTopic> {
     observed.topics.iter().filter(|topic| !is_in(topic, &[TopicState::Promoted]))

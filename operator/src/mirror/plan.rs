@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use milena_core::mirror::TopicState;
 
-use super::observe::{ObservedMirror, is_in, read_only};
+use super::observe::{ObservedMirror, has_late_writes, is_in, read_only};
 use super::validate::{Rejection, ValidatedMirror};
 use crate::conditions::Health;
 use crate::crd::{KafkaMirror, MirrorState, MirrorTarget};
@@ -120,6 +120,11 @@ fn plan_existing(
     }
     let (state, remaining) = (mirror.state(), read_only(observed).count());
     if remaining == 0 && (state == MirrorState::FailedOver || mirror.is_terminating()) {
+        let is_checked =
+            mirror.spec.state != MirrorTarget::FailedOver && mirror.spec.accept_differences != Some(true);
+        if let Some(topic) = observed.topics.iter().find(|topic| is_checked && has_late_writes(topic)) {
+            return Err(Rejection::RecordsNotCopied(topic.name.to_string()));
+        }
         return Ok(Plan::new(state, Some(Action::Delete)));
     }
     let topics = |states: &[TopicState]| {

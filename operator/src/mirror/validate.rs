@@ -48,6 +48,10 @@ pub(super) enum Rejection {
         "source topics have no copy, such as {0}: correct the cause, narrow topics, or set acceptDifferences"
     )]
     TopicsSkipped(String),
+    #[error(
+        "the deletion waits, because only the source has some records of topic {0}: save them, and set acceptDifferences"
+    )]
+    RecordsNotCopied(String),
     #[error("the brokers do not support mirrors: upgrade the cluster")]
     MirrorsUnsupported,
 }
@@ -57,6 +61,7 @@ impl Rejection {
         let reason = match self {
             Self::SecretMissing(_) => return Health::failing("SecretMissing", self.to_string()),
             Self::TopicsSkipped(_) => return Health::failing("TopicsSkipped", self.to_string()),
+            Self::RecordsNotCopied(_) => return Health::failing("RecordsNotCopied", self.to_string()),
             Self::NamespaceNotAllowed(_) => "NamespaceNotAllowed",
             Self::InvalidMirror(_) => "InvalidMirror",
             Self::InvalidSecret { .. } => "InvalidSecret",

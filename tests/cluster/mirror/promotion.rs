@@ -154,6 +154,34 @@ fn late_writer_blocks_promote_and_is_reported_after_it() {
 }
 
 #[test]
+fn mirror_is_not_deleted_while_only_the_source_has_records() {
+    let pair = Pair::following();
+    pair.run("failover", &[]);
+    append(&pair.source, PARTITION, 3..5);
+    pair.await_row(PARTITION, |row| row.lag == Some(2));
+    let output = pair.command("delete", &[]).output().unwrap();
+    assert_contains(&String::from_utf8_lossy(&output.stderr), "records that were not copied");
+    assert!(!output.status.success() && pair.rows().is_ok());
+    pair.run("delete", &["--accept-differences"]);
+}
+
+#[test]
+fn failover_does_not_leave_records_at_a_source_that_responds() {
+    let pair = Pair::start();
+    // The first batch uses up the rate for minutes.
+    let records = ["x".repeat(500_000)];
+    for _ in 0..3 {
+        pair.source.append(PARTITION, &records);
+    }
+    pair.create(&["--rate", "1000"]);
+    pair.await_row(PARTITION, |row| row.error.is_none() && row.lag.is_some_and(|lag| lag > 0));
+    let output = pair.command("failover", &[]).output().unwrap();
+    assert_contains(&String::from_utf8_lossy(&output.stderr), "are not copied yet");
+    pair.assert_read_only();
+    pair.run("failover", &["--accept-differences"]);
+}
+
+#[test]
 fn failover_with_a_dead_source_keeps_records_and_group_offsets() {
     let mut pair = Pair::following();
     let expected = read(&pair.source, PARTITION);

@@ -54,18 +54,15 @@ fn share_group_that_would_skip_records_blocks_the_promotion() {
     set_start(&pair.source, 0, 1);
     pair.create(&[]);
     pair.await_copy((TOPIC, 1));
-    let blockers = || {
-        let output = pair.command("verify", &[]).output().unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    };
-    assert_contains(&blockers(), "share group workers has no start offset for orders-1");
-
-    // The mirror has then nothing left to write, which could replace the offsets below.
     retry("see the copied offset", async || {
         let offsets = pair.target.admin().share_group_offsets(GROUP).await?;
         ensure!(offsets.values().any(|it| it.offset.0 == 1), "{offsets:?}");
         Ok(())
     });
+    assert_contains(
+        &pair.run_failing("promote", &[]),
+        "share group workers has no start offset for orders-1",
+    );
     set_start(&pair.target, 1, 0);
     retry("see equal clusters", async || java::run(pair.command("verify", &[]), ""));
     set_start(&pair.target, 0, 3);

@@ -51,9 +51,17 @@ pub(super) enum Command {
         /// Java regular expression for whole topic names [default: all topics of the mirror]
         #[arg(long, value_name = "REGEX")]
         topics: Option<String>,
+        /// Fail over although the source still responds and has records that are not copied yet
+        #[arg(long)]
+        accept_differences: bool,
     },
     /// Delete a mirror whose topics are all promoted or deleted. Promoted topics stay
-    Delete { name: String },
+    Delete {
+        name: String,
+        /// Delete the mirror although the source has records or topics that were not copied
+        #[arg(long)]
+        accept_differences: bool,
+    },
 }
 
 pub(super) async fn run(
@@ -87,9 +95,14 @@ pub(super) async fn run(
             )
             .await
         }
-        Command::Failover { name, topics } => promote::fail_over(cluster, &name, topics.as_deref()).await,
-        Command::Delete { name } => {
-            describe(cluster, &name).await?;
+        Command::Failover { name, topics, accept_differences } => {
+            promote::fail_over(cluster, &name, topics.as_deref(), accept_differences).await
+        }
+        Command::Delete { name, accept_differences } => {
+            let mirror = describe(cluster, &name).await?;
+            if !accept_differences {
+                promote::check_all_copied(mirror)?;
+            }
             cluster.retry(|| cluster.admin.delete_mirror(&name)).await?;
             eprintln!("Deleted mirror {name}.");
             Ok(())

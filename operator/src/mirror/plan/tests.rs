@@ -2,7 +2,8 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use milena_protocol::messages::describe_mirrors::DescribedTopic;
+use milena_protocol::Offset;
+use milena_protocol::messages::describe_mirrors::{DescribedPartition, DescribedTopic};
 use serde_json::json;
 
 use super::*;
@@ -192,5 +193,18 @@ fn skipped_topic_stops_a_promotion_unless_it_is_accepted() {
         mirror.spec.accept_differences = accepts;
         let observed = ObservedMirror { skipped_topics: vec!["a".into()], ..observed(states) };
         assert_eq!(summary(planned(&mirror, Some(&observed))), expected);
+    }
+}
+
+#[test]
+fn deletion_waits_while_only_the_source_has_records() {
+    let mut late = closed("promoted");
+    late.topics[0].partitions =
+        vec![DescribedPartition { source_end: Offset(2), end: Offset(1), ..Default::default() }];
+    for (accepts, expected) in [(None, "RecordsNotCopied"), (Some(true), "Promoted Delete")] {
+        let mut mirror = resource("Promoted", "Promoted");
+        mirror.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        mirror.spec.accept_differences = accepts;
+        assert_eq!(summary(planned(&mirror, Some(&late))), expected);
     }
 }

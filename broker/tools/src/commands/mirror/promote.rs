@@ -105,8 +105,52 @@ fn check_complete(mirror: &DescribedMirror, pattern: Option<&str>) -> Result<(),
     Err(Failure::Failed(format!("Topic {first} was added during the promotion. Repeat the command.")))
 }
 
-pub(super) async fn fail_over(cluster: &Cluster, name: &str, pattern: Option<&str>) -> Result<(), Failure> {
+/// Fails if a mirror whose topics are all promoted reports data that only the source has. Its deletion would end that report.
+pub(super) fn check_all_copied(mut mirror: DescribedMirror) -> Result<(), Failure> {
+    // The controller rejects the deletion while a topic is not promoted.
+    if mirror.topics.is_empty() || !mirror.topics.iter().all(|topic| has_state(topic, Promoted)) {
+        return Ok(());
+    }
+    // The source may be shut down.
+    mirror.error = None;
+    let mut causes = problems(&mirror);
+    causes.extend(
+        mirror.skipped_topics.iter().take(PROBLEMS_MAX).map(|name| format!("topic {name} has no copy")),
+    );
+    if causes.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!(
+        "The mirror was not deleted: {}. Save the data that only the source has, and add --accept-differences.",
+        causes.join("; ")
+    )))
+}
+
+/// Fails if a partition is behind a source that it can still read.
+fn check_no_lag(mirror: &DescribedMirror) -> Result<(), Failure> {
+    let topics = mirror.topics.iter().filter(|it| has_state(it, Following) || has_state(it, Promoting));
+    let readable = topics.flat_map(|topic| &topic.partitions).filter(|it| it.error.is_none());
+    let lag = readable.filter_map(|it| it.lag()).fold(0, i64::saturating_add);
+    if lag == 0 {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!(
+        "The failover was not started: the source responds, and {lag} offset(s) are not copied yet. Run \
+         `milena mirror promote {}` to keep them, or add --accept-differences.",
+        mirror.name
+    )))
+}
+
+pub(super) async fn fail_over(
+    cluster: &Cluster,
+    name: &str,
+    pattern: Option<&str>,
+    accepts_differences: bool,
+) -> Result<(), Failure> {
     let mut mirror = select(cluster, name, pattern).await?;
+    if !accepts_differences {
+        check_no_lag(&mirror)?;
+    }
     // The controller accepts new topics until the last topic has stopped, so the description after that stop is complete.
     for _ in 0..RECHECKS_MAX {
         mirror = stop(cluster, &mirror).await?;
