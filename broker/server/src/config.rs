@@ -15,7 +15,7 @@ use milena_client::security::jaas::Sections;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
 use milena_core::config::role::Role;
-use milena_core::config::{ConfigError, Properties, stall_timeout, unsupported};
+use milena_core::config::{ConfigError, Properties, mirror, stall_timeout, unsupported};
 use milena_core::controller::TopicNames;
 use milena_protocol::NodeId;
 
@@ -78,6 +78,8 @@ pub struct Config {
     pub(crate) create_users: Vec<InitialUser>,
     /// The path from which advertised addresses are read, if they can change at runtime.
     pub(crate) addresses: Option<PathBuf>,
+    /// The only directory from which mirrors read their client properties.
+    pub(crate) mirror_config_dir: PathBuf,
     /// Listeners that accept both TLS and plaintext while a cluster migrates between the two.
     tls_optional: Vec<String>,
     /// The naming policy for new topics.
@@ -157,6 +159,9 @@ impl Config {
             create_topics: source_config.create_topics,
             create_users: source_config.create_users,
             addresses: source_config.addresses,
+            mirror_config_dir: source_config
+                .mirror_config_dir
+                .unwrap_or_else(|| mirror::CONFIG_DIR_DEFAULT.into()),
             tls_optional: source_config.tls_optional,
             topic_names: topic_names.unwrap_or_default(),
             initial_metadata_version: source_config.initial_metadata_version,

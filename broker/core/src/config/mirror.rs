@@ -1,5 +1,10 @@
 //! The keys of mirrors, which Apache Kafka does not have. `mirror::keys` finds a row by the full name of its key.
 
+/// The static broker key with the directory of the files that `source.config` may name.
+pub const CONFIG_DIR_KEY: &str = "mirror.config.dir";
+/// The default of [`CONFIG_DIR_KEY`].
+pub const CONFIG_DIR_DEFAULT: &str = "/etc/milena-mirrors";
+
 /// Cluster-wide broker keys, without the prefix `mirror.NAME.`.
 pub mod cluster {
     use crate::config::{Valid, table::keys};

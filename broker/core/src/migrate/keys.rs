@@ -16,13 +16,14 @@ use crate::remote::is_state_key;
 pub(super) const ESSENTIAL_OWN_KEYS: [&str; 3] =
     ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
 /// Keys of Milena that a running cluster does not need.
-const OPTIONAL_OWN_KEYS: [&str; 8] = [
+const OPTIONAL_OWN_KEYS: [&str; 9] = [
     "cluster.id",
     "create.topics",
     "create.users",
     "initial.controllers",
     "initial.release.version",
     "log.txnindex.rebuild",
+    "mirror.config.dir",
     "topic.names.words",
     stall_timeout::KEY,
 ];

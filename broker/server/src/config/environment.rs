@@ -222,6 +222,7 @@ fn is_key(name: &str) -> bool {
     [CLUSTER_ID, INITIAL_CONTROLLERS, CREATE_TOPICS, CREATE_USERS, ADDRESSES, TOPIC_NAMES, TOPIC_NAMES_WORDS]
         .contains(&name)
         || name == releases::INITIAL_KEY
+        || name == milena_core::config::mirror::CONFIG_DIR_KEY
         || is_kafka_key(name)
 }
 

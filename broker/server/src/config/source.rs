@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use milena_client::security::jaas::{self, Sections};
 use milena_core::config::broker::security;
 use milena_core::config::file::{entries, line};
-use milena_core::config::{ConfigError, Properties, broker, constraints, stall_timeout, unsupported};
+use milena_core::config::{ConfigError, Properties, broker, constraints, mirror, stall_timeout, unsupported};
 use milena_core::controller::TopicNames;
 use milena_core::metadata::releases;
 
@@ -47,7 +47,7 @@ const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 /// The keys that are not in the table of broker keys.
-pub(super) const OTHER_KEYS: [&str; 13] = [
+pub(super) const OTHER_KEYS: [&str; 14] = [
     releases::INITIAL_KEY,
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
@@ -58,6 +58,7 @@ pub(super) const OTHER_KEYS: [&str; 13] = [
     TOPIC_NAMES,
     TOPIC_NAMES_WORDS,
     REBUILD_ABORTED_INDEXES,
+    mirror::CONFIG_DIR_KEY,
     stall_timeout::KEY,
     SUPER_USERS,
     ALLOW_IF_NO_ACL,
@@ -124,6 +125,7 @@ pub(super) struct MergedSettings {
     pub(super) cluster_id: Option<ByteString>,
     pub(super) initial_controllers: Vec<InitialController>,
     pub(super) addresses: Option<PathBuf>,
+    pub(super) mirror_config_dir: Option<PathBuf>,
     /// Names of listeners, in upper case.
     pub(super) tls_optional: Vec<String>,
     pub(super) topic_names: RawTopicNames,
@@ -231,6 +233,7 @@ impl MergedSettings {
             CREATE_TOPICS => self.create_topics = initial_topics::parse(value)?,
             CREATE_USERS => self.create_users = initial_users::parse(value)?,
             ADDRESSES => self.addresses = text.map(PathBuf::from),
+            mirror::CONFIG_DIR_KEY => self.mirror_config_dir = text.map(PathBuf::from),
             TLS_OPTIONAL => {
                 let names = value.split(',').map(|name| name.trim().to_uppercase());
                 self.tls_optional = names.filter(|name| !name.is_empty()).collect();
