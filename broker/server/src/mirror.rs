@@ -5,6 +5,7 @@
 //! the source. The replica rejects the appends of an old leader epoch or state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::runtime::task;
 
+mod client_config;
 mod error;
 mod fetcher;
 mod links;
@@ -46,6 +48,8 @@ pub(crate) struct Mirrors {
     /// Lets one request at a time compare the clusters.
     pub(crate) comparisons: Semaphore,
     partitions: Partitions,
+    /// `mirror.config.dir`.
+    config_dir: PathBuf,
     table: Mutex<Table>,
 }
 
@@ -82,11 +86,12 @@ struct LedPartition {
 }
 
 impl Mirrors {
-    pub(crate) fn new(partitions: Partitions) -> Arc<Self> {
+    pub(crate) fn new(partitions: Partitions, config_dir: PathBuf) -> Arc<Self> {
         Arc::new(Self {
             sync: sync_status::SyncStatus::default(),
             comparisons: Semaphore::new(1),
             partitions,
+            config_dir,
             table: Mutex::default(),
         })
     }
@@ -102,7 +107,8 @@ impl Mirrors {
                     .for_each(|(partition, _)| table.release(Key { topic_id: topic.id, partition }));
             }
         }
-        let has_new_fetchers = delta.broker_configs_changed() && table.update_fetchers(stop);
+        let has_new_fetchers =
+            delta.broker_configs_changed() && table.update_fetchers(&self.config_dir, stop);
         let configured = delta.changed_topic_configs().filter_map(|name| image.topic(name));
         for topic in configured.chain(&delta.created_topics) {
             let values = image.config(&ConfigResource::new(ResourceType::Topic, topic.name.clone()));
@@ -202,7 +208,7 @@ impl Mirrors {
 
 impl Table {
     /// Replaces each fetcher whose settings have changed. Returns true if a fetcher was started.
-    fn update_fetchers(&mut self, stop: &CancellationToken) -> bool {
+    fn update_fetchers(&mut self, config_dir: &Path, stop: &CancellationToken) -> bool {
         let (mut old, mut has_started) = (std::mem::take(&mut self.fetchers), false);
         let values = self.image.config(&ConfigResource::new(ResourceType::Broker, ""));
         for (name, settings) in values.map(mirrors).unwrap_or_default() {
@@ -210,7 +216,7 @@ impl Table {
                 Some(Ok(fetcher)) if fetcher.runs_with(&settings) => fetcher,
                 _ => {
                     has_started = true;
-                    FetcherTask::start(settings, stop)
+                    FetcherTask::start(settings, config_dir.to_owned(), stop)
                 }
             };
             let fetcher = settings.map(keep_or_start);

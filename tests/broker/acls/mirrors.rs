@@ -48,8 +48,11 @@ async fn mirrors_need_permissions_on_the_cluster_and_hide_their_credentials() {
     // The source never responds, so the mirror copies nothing.
     let source = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = source.local_addr().unwrap().to_string();
-    let settings =
-        [("bootstrap.servers", address.as_str()), ("acls", "true"), ("ssl.key.password", "hunter2")];
+    let settings = [
+        ("bootstrap.servers", address.as_str()),
+        ("acls", "true"),
+        ("ssl.keystore.certificate.chain", "hunter2"),
+    ];
     let settings = BTreeMap::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
     for layout in [Layout::Combined(Flavor::Milena), Layout::Separate] {
         let fixture = Fixture::start(layout).await;
@@ -57,7 +60,7 @@ async fn mirrors_need_permissions_on_the_cluster_and_hide_their_credentials() {
         admin.set_mirror("m", &settings).await.unwrap();
         let described = admin.describe_configs(&[ConfigResource::all_brokers()]).await.unwrap();
         assert!(
-            described[&ConfigResource::all_brokers()].as_ref().unwrap()["mirror.m.ssl.key.password"]
+            described[&ConfigResource::all_brokers()].as_ref().unwrap()["mirror.m.ssl.keystore.certificate.chain"]
                 .sensitive
         );
         assert!(!format!("{described:?}").contains("hunter2"));

@@ -1,6 +1,7 @@
-//! Tests wrong settings of a mirror, and that the source's password is never shown.
+//! Tests wrong settings of a mirror, and that the source's password is never shown or stored.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use milena_client::admin::ConfigResource;
 use milena_protocol::messages::DescribeConfigsRequest;
@@ -9,7 +10,7 @@ use milena_tests::ports::free_port;
 use milena_tests::{Flavor, eventually, request};
 
 use super::data::{append, configs};
-use super::pair::{NAME, Pair};
+use super::pair::Pair;
 use super::{PARTITION, TOPIC, assert_contains};
 use crate::TIMEOUT;
 
@@ -35,14 +36,9 @@ fn wrong_address_or_pattern_creates_no_mirror() {
 #[test]
 fn wrong_password_is_reported_and_no_password_is_shown() {
     let (mut pair, address) = start_with_sasl();
-    let file = pair.target.node(1).dir().join("source.properties");
+    let file = config_dir(&pair).join("source.properties");
     let arguments = ["--source", address.as_str(), "--source-config", file.to_str().unwrap()];
-    let write_password = |password: &str| {
-        let entry = format!("{MODULE} username=\"mirror\" password=\"{password}\";");
-        let text =
-            format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={entry}\n");
-        fs::write(&file, text).unwrap();
-    };
+    let write_password = |password: &str| write_config(&file, &address, password);
     let mut shown = Vec::new();
     for (prefix, expected) in
         [("wrong-", "check the user name and password"), ("malformed\" ", "sasl.jaas.config")]
@@ -58,8 +54,9 @@ fn wrong_password_is_reported_and_no_password_is_shown() {
     shown.push(pair.run("create", &arguments));
     append(&pair.source, PARTITION, 0..3);
     pair.await_copy(PARTITION);
-    let stored = configs(&pair.target, ConfigResource::all_brokers());
-    assert!(stored[&format!("mirror.{NAME}.sasl.jaas.config")].sensitive);
+    let log = pair.target.node(1).dir().join("data/__cluster_metadata-0/00000000000000000000.log");
+    let log = String::from_utf8_lossy(&fs::read(log).unwrap()).into_owned();
+    assert!(log.contains(&address) && !log.contains(PASSWORD), "the metadata log has the password");
     shown.push(configs_with_synonyms(&pair));
 
     set_source_password(&mut pair, "changed");
@@ -70,10 +67,45 @@ fn wrong_password_is_reported_and_no_password_is_shown() {
         let output = pair.command("describe", format).output().unwrap();
         shown.extend([output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()));
     }
+    write_password("changed");
+    append(&pair.source, PARTITION, 3..4);
+    pair.await_copy(PARTITION);
     shown.push(pair.target.node(1).page("/metrics").unwrap().1);
     pair.target.stop(1);
     shown.extend(pair.target.node(1).lines());
     assert_eq!(shown.iter().find(|text| text.contains(PASSWORD)), None);
+}
+
+#[test]
+fn file_is_used_only_in_its_directory_and_for_its_own_source() {
+    let (pair, address) = start_with_sasl();
+    let (dir, other) = (config_dir(&pair), pair.source.bootstrap());
+    let outside = pair.target.node(1).dir().join("outside.properties");
+    write_config(&dir.join("source.properties"), &address, PASSWORD);
+    write_config(&outside, &address, PASSWORD);
+    for (source, file, expected) in [
+        (&address, outside.to_str().unwrap(), "must be directly in mirror.config.dir"),
+        (&address, "../outside.properties", "must be directly in mirror.config.dir"),
+        (&address, "missing.properties", "does not exist on the broker"),
+        (&other, "source.properties", "its bootstrap.servers must list"),
+    ] {
+        let output =
+            pair.command("create", &["--source", source.as_str(), "--source-config", file]).output().unwrap();
+        assert_contains(&String::from_utf8_lossy(&output.stderr), expected);
+        await_no_mirror(&pair);
+    }
+}
+
+fn config_dir(pair: &Pair) -> PathBuf {
+    pair.target.node(1).dir().join("mirrors")
+}
+
+fn write_config(file: &Path, address: &str, password: &str) {
+    let entry = format!("{MODULE} username=\"mirror\" password=\"{password}\";");
+    let text = format!(
+        "bootstrap.servers={address}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={entry}\n"
+    );
+    fs::write(file, text).unwrap();
 }
 
 #[test]
@@ -128,6 +160,9 @@ fn start_with_sasl() -> (Pair, String) {
     ];
     pair.source.configure(1, &settings).unwrap();
     set_source_password(&mut pair, PASSWORD);
+    let dir = config_dir(&pair);
+    fs::create_dir_all(&dir).unwrap();
+    pair.target.configure(1, &[("mirror.config.dir", dir.to_str().unwrap())]).unwrap();
     pair.target.launch_with(1, &[("RUST_LOG", "debug")]).unwrap();
     (pair.launch(), address)
 }

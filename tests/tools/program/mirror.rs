@@ -1,4 +1,4 @@
-//! Tests `milena mirror`: its errors, its output, the cancellation of a promotion, and the conversion of stores.
+//! Tests `milena mirror`: its errors, its output, the cancellation of a promotion, and the stores of its source.
 
 use milena_tests::ca::{Format, PASSWORD, TestCa};
 use milena_tests::wait::eventually;
@@ -13,7 +13,8 @@ fn start_target(shell: &Shell, source: &TestBroker) -> TestBroker {
         shell.check(&format!("topic create {topic} --partitions 1 -b {}", source.bootstrap()), 0, "");
         shell.check(&format!("produce {topic} -b {} << 1\n2", source.bootstrap()), 0, "");
     }
-    let target = TestBroker::start_with(Flavor::Milena, &[]).unwrap();
+    let settings = [("mirror.config.dir", shell.0.path().to_str().unwrap())];
+    let target = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
     shell.check(&format!("profile set target {}", target.bootstrap()), 0, "");
     target
 }
@@ -70,7 +71,7 @@ fn unfinished_promotion_is_cancelled_and_failover_needs_no_source() {
 }
 
 #[test]
-fn stores_of_the_source_config_reach_the_brokers() {
+fn brokers_read_the_stores_of_the_source_config() {
     let (shell, ca, ssl) = (Shell::new(), TestCa::new("ca").unwrap(), free_address());
     let (dir, issued) = (shell.0.path(), ca.issue("node", &["127.0.0.1"]).unwrap());
     let stores = |format: Format| {
@@ -95,7 +96,8 @@ fn stores_of_the_source_config_reach_the_brokers() {
     for [keys, trust] in [Format::Jks, Format::Pkcs12].map(stores) {
         for (password, code, note) in [("wrong", 1, "password"), (PASSWORD, 0, "Topics: 2.")] {
             let text = format!(
-                "security.protocol=SSL\nacks=all\nssl.keystore.location={keys}\nssl.keystore.password={password}\n\
+                "bootstrap.servers={ssl}\nsecurity.protocol=SSL\nacks=all\n\
+                 ssl.keystore.location={keys}\nssl.keystore.password={password}\n\
                  ssl.truststore.location={trust}\nssl.truststore.password={password}"
             );
             shell.write("source.properties", &text);

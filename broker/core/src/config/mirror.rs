@@ -22,6 +22,8 @@ pub mod cluster {
         PAUSED "paused" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
         /// Bytes per second that each broker may fetch from the source; unlimited if not set.
         RATE_BYTES "rate.bytes" Long = None, Valid::AtLeast(1), ClusterWide, Medium;
+        /// Client properties file in each broker's `mirror.config.dir`, with the TLS and SASL keys and the allowed `bootstrap.servers`.
+        SOURCE_CONFIG "source.config" String = None, Valid::NonEmpty, ClusterWide, High;
         /// Java regular expression that matches the whole name of each topic that is copied.
         TOPICS "topics" String = Some(".*"), Valid::NonEmpty, ClusterWide, High;
     }
@@ -30,12 +32,12 @@ pub mod cluster {
 /// The keys of Kafka's clients that a mirror accepts, without the prefix `mirror.NAME.`.
 ///
 /// No key may name a file or a URL, because the broker would read it and send the result to the source. OAUTHBEARER is
-/// excluded for this reason.
+/// excluded for this reason. Secrets belong in the file of `source.config`; see `mirror::keys::is_secret`.
 pub mod client {
     use crate::config::{Valid, table::keys};
 
     keys! {
-        /// Login module with the user name and password at the source. Required for SASL.
+        /// Login module of a mirror that 0.3.0 or earlier has stored. It cannot be set: use `source.config`.
         SASL_JAAS_CONFIG "sasl.jaas.config" Password = None, Valid::NonEmpty, ClusterWide, High;
         /// SASL mechanism. Required for SASL.
         SASL_MECHANISM "sasl.mechanism" String = None, Valid::OneOf(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]), ClusterWide, High;
@@ -47,11 +49,11 @@ pub mod client {
         SSL_ENABLED_PROTOCOLS "ssl.enabled.protocols" List = Some("TLSv1.2,TLSv1.3"), Valid::Any, ClusterWide, Low;
         /// An empty value disables the verification of the source's host names.
         SSL_ENDPOINT_IDENTIFICATION_ALGORITHM "ssl.endpoint.identification.algorithm" String = Some("https"), Valid::Any, ClusterWide, Low;
-        /// Password of the private key, if the key is encrypted.
+        /// Password of the private key of a mirror that 0.3.0 or earlier has stored. It cannot be set: use `source.config`.
         SSL_KEY_PASSWORD "ssl.key.password" Password = None, Valid::Any, ClusterWide, Medium;
         /// Client certificate and its CA certificates, as PEM text.
         SSL_KEYSTORE_CERTIFICATE_CHAIN "ssl.keystore.certificate.chain" Password = None, Valid::Any, ClusterWide, Medium;
-        /// Private key of the client certificate, as PEM text.
+        /// Private key of a mirror that 0.3.0 or earlier has stored. It cannot be set: use `source.config`.
         SSL_KEYSTORE_KEY "ssl.keystore.key" Password = None, Valid::Any, ClusterWide, Medium;
         /// Format of the client certificate and its key.
         SSL_KEYSTORE_TYPE "ssl.keystore.type" String = Some("PEM"), Valid::OneOfIgnoringCase(&["PEM"]), ClusterWide, Low;

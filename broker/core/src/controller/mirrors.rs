@@ -221,6 +221,12 @@ impl MirrorChange<'_> {
         if let Some(name) = self.set_keys().find(|name| keys::split(name).is_none()) {
             return invalid(format!("{name} does not have the form mirror.NAME.SETTING."));
         }
+        let is_secret = |name: &str| keys::split(name).is_some_and(|(_, setting)| keys::is_secret(setting));
+        if let Some(name) = self.set_keys().find(|name| is_secret(name)) {
+            return invalid(format!(
+                "{name} would be stored in the metadata log. Put it in a file on each broker, and set source.config."
+            ));
+        }
         let (old, new) = (mirror::mirror_names(self.before), mirror::mirror_names(&self.after));
         if new.len() > MIRRORS_MAX.max(old.len()) {
             let message = format!("A cluster can have at most {MIRRORS_MAX} mirrors.");
@@ -229,16 +235,16 @@ impl MirrorChange<'_> {
         let named: BTreeSet<&str> = self.touched.iter().filter_map(|key| Some(keys::split(key)?.0)).collect();
         for name in named.intersection(&new) {
             MirrorSettings::parse(name, &self.after).or_else(|error| invalid(error.0))?;
-            self.check_password_repeated(name)?;
+            self.check_stored_password(name)?;
         }
         new.difference(&old).try_for_each(|name| check_name_unused(self.image, name))?;
         old.difference(&new).try_for_each(|name| check_deletable(self.image, name))
     }
 
-    /// Without this check, a client could read the stored password by directing the mirror to a server of its own.
-    fn check_password_repeated(&self, mirror: &str) -> Result<(), Rejection> {
+    /// Without this check, a client could read a password that 0.3.0 has stored by directing the mirror to a server of its own.
+    fn check_stored_password(&self, mirror: &str) -> Result<(), Rejection> {
         let password = keys::setting(mirror, client::SASL_JAAS_CONFIG.name);
-        if !self.after.contains_key(password.as_str()) || self.touched.contains(password.as_str()) {
+        if !self.after.contains_key(password.as_str()) {
             return Ok(());
         }
         let connection_keys = client::KEYS.iter().copied().chain([&cluster::BOOTSTRAP_SERVERS]);
@@ -246,7 +252,9 @@ impl MirrorChange<'_> {
             .map(|key| keys::setting(mirror, key.name))
             .find(|name| self.before.get(name.as_str()) != self.after.get(name.as_str()));
         changed.map_or(Ok(()), |name| {
-            invalid(format!("A request that changes {name} must also set {password}."))
+            invalid(format!(
+                "A request that changes {name} must also delete {password}, and use source.config."
+            ))
         })
     }
 }

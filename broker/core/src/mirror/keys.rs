@@ -66,6 +66,13 @@ pub fn is_client_key(name: &str) -> bool {
     client::KEYS.iter().any(|key| key.name == name)
 }
 
+/// Returns true for the client keys whose values must not reach the metadata log. `name` has no mirror prefix.
+pub fn is_secret(name: &str) -> bool {
+    [&client::SASL_JAAS_CONFIG, &client::SSL_KEY_PASSWORD, &client::SSL_KEYSTORE_KEY]
+        .iter()
+        .any(|key| key.name == name)
+}
+
 /// Returns the definition of the broker key `mirror.NAME.SETTING`.
 pub fn broker_key(name: &str) -> Option<&'static Key> {
     let (_, setting) = split(name)?;

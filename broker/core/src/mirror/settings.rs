@@ -34,7 +34,9 @@ pub struct MirrorSettings {
     pub has_own_retention: bool,
     /// Bytes per second that each broker may fetch. `None` is unlimited.
     pub rate_bytes: Option<u64>,
-    /// The TLS and SASL keys, without the mirror's prefix. The values include credentials.
+    /// The file from which each broker reads the TLS and SASL keys. `client` is empty then.
+    pub source_config: Option<String>,
+    /// The TLS and SASL keys, without the mirror's prefix. The values can include credentials.
     pub client: BTreeMap<String, String>,
     topics: NameFilter,
     groups: NameFilter,
@@ -70,6 +72,11 @@ impl MirrorSettings {
             let value = own.get(key.name).copied().or(key.default);
             value.ok_or_else(|| ConfigError(format!("{} is required", key.name)))
         };
+        let source_config = own.get(cluster::SOURCE_CONFIG.name).map(|file| (*file).to_owned());
+        // Such a key could turn off TLS, or trust another server with the credentials of the file.
+        if let Some(key) = own.keys().find(|key| source_config.is_some() && keys::is_client_key(key)) {
+            return Err(ConfigError(format!("{key} belongs in the file that source.config names")));
+        }
         if text(&client::SECURITY_PROTOCOL)?.to_ascii_uppercase().starts_with("SASL_") {
             text(&client::SASL_MECHANISM)?;
             // Without this key, the client would send the credentials in the broker's JAAS file.
@@ -84,6 +91,7 @@ impl MirrorSettings {
             acls: copies_acls(cluster_wide, name),
             has_own_retention: is_true(cluster_wide, name, &cluster::OWN_RETENTION),
             rate_bytes: own.get(cluster::RATE_BYTES.name).and_then(|rate| rate.parse().ok()),
+            source_config,
             client: client_values.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             topics: NameFilter::new(&cluster::TOPICS, text(&cluster::TOPICS)?)?,
             groups: NameFilter::new(&cluster::GROUPS, text(&cluster::GROUPS)?)?,
@@ -188,13 +196,8 @@ fn check_name(name: &str) -> Result<(), ConfigError> {
 }
 
 fn unknown(setting: &str) -> ConfigError {
-    let advice = match setting {
-        "ssl.truststore.location" => "; put the PEM text in ssl.truststore.certificates",
-        "ssl.keystore.location" => {
-            "; put the PEM text in ssl.keystore.key and ssl.keystore.certificate.chain"
-        }
-        _ => "",
-    };
+    let is_client_key = setting.starts_with("ssl.") || setting.starts_with("sasl.");
+    let advice = if is_client_key { "; put it in the file that source.config names" } else { "" };
     ConfigError(format!("{setting} is not a setting of mirrors{advice}"))
 }
 

@@ -24,6 +24,10 @@ pub(crate) enum MirrorError {
     SettingsInterrupted,
     #[error("reading the key store or the trust store timed out")]
     SettingsTimeout,
+    #[error("{path} does not exist on the broker")]
+    MissingConfigFile { path: String },
+    #[error("{path}: {problem}")]
+    InvalidConfigFile { path: String, problem: String },
     #[error(transparent)]
     InvalidSettings(SecurityError),
     #[error("sasl.jaas.config is invalid: expected MODULE required username=\"USER\" password=\"PASSWORD\";")]

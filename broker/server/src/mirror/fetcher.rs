@@ -2,13 +2,12 @@
 //! does not respond delays only its own commands.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use milena_client::Options;
 use milena_core::clamp;
 use milena_core::fetcher::Key;
 use milena_core::mirror::MirrorSettings;
@@ -16,20 +15,17 @@ use milena_core::mirror::fetch::{Assignment, Command, CopyStatus, Event, MirrorF
 use milena_protocol::Timestamp;
 use milena_sync::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::Instrument as _;
 
 use super::links::Links;
 use super::local::{Leader, LocalWork};
-use super::source;
 use crate::runtime::task;
 use crate::runtime::turn::Turn;
 
 /// The maximum number of events between two polls.
 const EVENTS_MAX: usize = 256;
-/// The interval between attempts to load the client settings. Reading the system's CAs can fail temporarily.
-const OPTIONS_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A handle on the task. Dropping it ends the task and closes its connections.
 pub(super) struct FetcherTask {
@@ -47,20 +43,19 @@ struct Shared {
 struct State {
     fetcher: MirrorFetcher,
     leaders: BTreeMap<Key, Leader>,
-    options_error: Option<String>,
 }
 
 impl FetcherTask {
-    pub(super) fn start(settings: MirrorSettings, stop: &CancellationToken) -> Self {
+    pub(super) fn start(settings: MirrorSettings, config_dir: PathBuf, stop: &CancellationToken) -> Self {
         let span = tracing::info_span!(parent: None, "mirror", name = %settings.name);
         let fetcher = MirrorFetcher::new(settings.rate_bytes, settings.has_own_retention);
-        let state = Mutex::new(State { fetcher, leaders: BTreeMap::new(), options_error: None });
+        let state = Mutex::new(State { fetcher, leaders: BTreeMap::new() });
         let shared =
             Arc::new(Shared { settings, started_at: Instant::now(), state, assigned: Notify::new() });
         let stop = stop.child_token();
         let handle = Self { shared: shared.clone(), _stop: stop.clone().drop_guard() };
         task::spawn_essential("mirror fetcher", async move {
-            stop.run_until_cancelled(shared.run().instrument(span)).await;
+            stop.run_until_cancelled(shared.run(config_dir).instrument(span)).await;
         });
         handle
     }
@@ -69,6 +64,7 @@ impl FetcherTask {
     pub(super) fn runs_with(&self, settings: &MirrorSettings) -> bool {
         let own = &self.shared.settings;
         own.bootstrap_servers == settings.bootstrap_servers
+            && own.source_config == settings.source_config
             && own.client == settings.client
             && own.rate_bytes == settings.rate_bytes
             && own.has_own_retention == settings.has_own_retention
@@ -100,15 +96,13 @@ impl FetcherTask {
     }
 
     pub(super) fn status(&self, key: Key) -> CopyStatus {
-        let state = self.shared.state.lock();
-        let status = state.fetcher.status(self.shared.now(), key);
-        CopyStatus { error: state.options_error.clone().or(status.error), ..status }
+        self.shared.state.lock().fetcher.status(self.shared.now(), key)
     }
 }
 
 impl Shared {
-    async fn run(&self) {
-        let links = Links::new(self.options().await, self.settings.bootstrap_servers.clone());
+    async fn run(&self, config_dir: PathBuf) {
+        let links = Links::new(self.settings.clone(), config_dir);
         let mut running: FuturesUnordered<BoxFuture<'static, Event>> = FuturesUnordered::new();
         let (mut local, mut turn, mut events) = (LocalWork::default(), Turn::default(), Vec::new());
         loop {
@@ -159,17 +153,6 @@ impl Shared {
             (command, leader)
         };
         commands.into_iter().map(with_leader).collect()
-    }
-
-    async fn options(&self) -> Options {
-        loop {
-            let options = source::options(&self.settings).await;
-            self.state.lock().options_error = options.as_ref().err().map(ToString::to_string);
-            if let Ok(options) = options {
-                return options;
-            }
-            sleep(OPTIONS_BACKOFF).await;
-        }
     }
 
     fn now(&self) -> Timestamp {

@@ -5,12 +5,14 @@
 //! expire counts as closed, and its replacement authenticates again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
 use futures::FutureExt as _;
-use milena_client::{Connection, Options};
+use milena_client::Connection;
+use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::fetch::{Event, SourceRequest};
 use milena_protocol::NodeId;
 use milena_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
@@ -23,8 +25,8 @@ use super::source::{self, Attempt};
 const NEXT_BROKER_DELAY: Duration = Duration::from_millis(750);
 
 pub(super) struct Links {
-    options: Options,
-    bootstrap_servers: Vec<String>,
+    settings: MirrorSettings,
+    config_dir: PathBuf,
     state: Mutex<State>,
 }
 
@@ -39,8 +41,14 @@ struct State {
 }
 
 impl Links {
-    pub(super) fn new(options: Options, bootstrap_servers: Vec<String>) -> Arc<Self> {
-        Arc::new(Self { options, bootstrap_servers, state: Mutex::default() })
+    pub(super) fn new(settings: MirrorSettings, config_dir: PathBuf) -> Arc<Self> {
+        Arc::new(Self { settings, config_dir, state: Mutex::default() })
+    }
+
+    /// Reads the credentials for each connection, so that a changed file needs no restart.
+    async fn dial(&self, address: &str) -> Result<Connection, MirrorError> {
+        let options = source::options(&self.settings, &self.config_dir).await?;
+        source::dial(address, options).await
     }
 
     /// Closes the connections that are no longer used.
@@ -80,7 +88,7 @@ impl Links {
             Some(open) => open,
             None => {
                 let address = address.ok_or(MirrorError::Unavailable(node))?;
-                let connection = source::dial(&address, self.options.clone()).await?;
+                let connection = self.dial(&address).await?;
                 self.state.lock().connections.insert(node, connection.clone());
                 connection
             }
@@ -117,7 +125,7 @@ impl Links {
             );
         }
         attempts.rotate_left(state.metadata_requests % state.addresses.len().max(1));
-        for address in &self.bootstrap_servers {
+        for address in &self.settings.bootstrap_servers {
             attempts.push(self.request_metadata(address.clone(), None, None, request).boxed());
         }
         attempts
@@ -132,7 +140,7 @@ impl Links {
     ) -> Result<MetadataResponse, MirrorError> {
         let connection = match open {
             Some(open) => open,
-            None => source::dial(&address, self.options.clone()).await?,
+            None => self.dial(&address).await?,
         };
         let response = source::metadata(&connection, request).await?;
         // Another cluster can reuse the address of a removed broker.

@@ -1,6 +1,7 @@
 //! Connects to the source cluster of a mirror, and explains why that fails.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
@@ -13,7 +14,7 @@ use milena_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use milena_protocol::{ErrorCode, Message as _, NodeId, Request as _};
 use tokio::time::{sleep, timeout};
 
-use super::MirrorError;
+use super::{MirrorError, client_config};
 use crate::runtime::task;
 
 const JAAS_CONFIG: &str = "sasl.jaas.config";
@@ -29,17 +30,18 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// One way to get a result. It starts when it is first polled.
 pub(crate) type Attempt<'a, T> = BoxFuture<'a, Result<T, MirrorError>>;
 
-/// Returns the settings for connections to the source. Uses a blocking thread, because it may read the system's CAs.
-pub(crate) async fn options(settings: &MirrorSettings) -> Result<Options, MirrorError> {
-    let (name, client) = (settings.name.clone(), settings.client.clone());
-    task::spawn_blocking(move || read_options(&name, &client))
+/// Returns the settings for connections to the source. Uses a blocking thread, because it may read files in `dir`, which is
+/// `mirror.config.dir`, and the system's CAs.
+pub(crate) async fn options(settings: &MirrorSettings, dir: &Path) -> Result<Options, MirrorError> {
+    let (settings, dir) = (settings.clone(), dir.to_owned());
+    task::spawn_blocking(move || read_options(&settings.name, &client_config::read(&settings, &dir)?))
         .await
         .map_err(|_| MirrorError::SettingsInterrupted)?
 }
 
 /// Checks that this broker can log in at a bootstrap server and at the addresses that the source advertises.
-pub(crate) async fn probe(settings: &MirrorSettings) -> Result<(), MirrorError> {
-    let options = timeout(PROBE_TIMEOUT, options(settings)).await;
+pub(crate) async fn probe(settings: &MirrorSettings, dir: &Path) -> Result<(), MirrorError> {
+    let options = timeout(PROBE_TIMEOUT, options(settings, dir)).await;
     let options = options.map_err(|_| MirrorError::SettingsTimeout)??;
     probe_with(
         &settings.bootstrap_servers,

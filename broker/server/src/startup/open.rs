@@ -89,7 +89,7 @@ impl Broker {
                 throttles: Throttles::new(&live),
                 quotas: Quotas::new(&config.properties),
                 repairs: Repairs::new(quorum.clone(), partitions.clone(), remote.clone(), channel()),
-                mirrors: Mirrors::new(partitions.clone()),
+                mirrors: Mirrors::new(partitions.clone(), config.mirror_config_dir.clone()),
                 live,
                 disk_io,
                 partitions,

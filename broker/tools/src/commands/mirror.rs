@@ -18,7 +18,6 @@ use crate::failure::Failure;
 
 mod create;
 mod promote;
-mod source_config;
 mod verify;
 
 /// The pause between two requests of a command that waits.

@@ -198,21 +198,40 @@ fn mirrors_are_cluster_wide_valid_and_limited() {
     assert_eq!(set(&mut quorum, Broker, "", &[(SERVERS, "a:1")]).unwrap_err().0, ErrorCode::PolicyViolation);
 }
 
-#[test]
-fn stored_password_is_not_sent_to_a_new_address() {
+/// Returns a cluster in which 0.3.0 has stored the password of the mirror.
+fn cluster_with_password() -> Quorum {
     let mut quorum = cluster("following");
-    set(&mut quorum, Broker, "", &[(JAAS, "secret")]).unwrap();
+    let record = milena_protocol::messages::metadata_records::ConfigRecord {
+        resource_type: Broker as i8,
+        resource_name: "".into(),
+        name: JAAS.into(),
+        value: Some("secret".into()),
+    };
+    quorum.0.replay(&MetadataRecord::from(record));
+    quorum
+}
+
+#[test]
+fn secrets_are_not_stored() {
+    for key in [JAAS, "mirror.m.ssl.keystore.key", "mirror.m.ssl.key.password"] {
+        assert_invalid(set(&mut cluster("following"), Broker, "", &[(key, "secret")]), "source.config");
+    }
+}
+
+#[test]
+fn stored_password_keeps_working_but_is_not_sent_to_a_new_address() {
+    let mut quorum = cluster_with_password();
     for change in [(SERVERS, "other:1"), ("mirror.m.sasl.mechanism", "PLAIN")] {
-        assert_invalid(set(&mut quorum, Broker, "", &[change]), "must also set");
-        assert_eq!(set(&mut quorum, Broker, "", &[change, (JAAS, "secret")]), Ok(1));
+        assert_invalid(set(&mut quorum, Broker, "", &[change]), "must also delete");
     }
     assert_eq!(set(&mut quorum, Broker, "", &[("mirror.m.rate.bytes", "5")]), Ok(1));
+    let to_file = [(JAAS, DELETE, None), ("mirror.m.source.config", SET, Some("m.properties"))];
+    assert_eq!(quorum.alter(Broker, "", &to_file), Ok(2));
 }
 
 #[test]
 fn alter_configs_keeps_mirror_keys() {
-    let mut quorum = cluster("following");
-    set(&mut quorum, Broker, "", &[(JAAS, "secret")]).unwrap();
+    let mut quorum = cluster_with_password();
     assert_eq!(quorum.replace(Topic as i8, "t", &[("retention.ms", Some("5")), (NAME, Some("m"))]), Ok(1));
     assert_invalid(quorum.replace(Topic as i8, "t", &[(STATE, Some("stopped"))]), "Only Incremental");
     quorum.replace(Broker as i8, "", &[(JAAS, None)]).unwrap();

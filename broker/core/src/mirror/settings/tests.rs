@@ -72,6 +72,14 @@ fn sasl_needs_its_own_credentials() {
 }
 
 #[test]
+fn client_keys_cannot_override_the_file() {
+    let file = ("source.config", "old.properties");
+    assert_eq!(parse(&[file]).unwrap().source_config.as_deref(), Some("old.properties"));
+    let error = parse(&[file, ("security.protocol", "PLAINTEXT")]).unwrap_err().0;
+    assert!(error.contains("security.protocol belongs in the file"), "{error}");
+}
+
+#[test]
 fn invalid_name_affects_only_its_mirror() {
     let long = "n".repeat(NAME_BYTES_MAX + 1);
     for name in ["", "a b", "é", long.as_str()] {

@@ -96,7 +96,10 @@ impl Rounds<'_> {
         let (mirror, started_at) = (self.mirror, self.mirror.now());
         let mut source = match self.source.take() {
             Some(source) => source,
-            None => Source::connect(self.settings, self.servers()).await?,
+            None => {
+                Source::connect(self.settings, &mirror.context.config.mirror_config_dir, self.servers())
+                    .await?
+            }
         };
         let metadata = source.metadata().await?;
         self.advertised = addresses(&metadata).into_values().collect();

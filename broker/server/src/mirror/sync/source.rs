@@ -1,6 +1,7 @@
 //! Reads the topics, configurations, ACLs and partition ends of the source. An unreachable broker affects only its own data.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -40,9 +41,11 @@ impl Source {
     /// Connects to the first of `servers` that responds.
     pub(super) async fn connect(
         settings: &MirrorSettings,
+        config_dir: &Path,
         servers: Vec<String>,
     ) -> Result<Self, MirrorError> {
-        let (mut options, limit) = (options(settings).await?, Duration::from_millis(TIMEOUT_MAX_MS.into()));
+        let (mut options, limit) =
+            (options(settings, config_dir).await?, Duration::from_millis(TIMEOUT_MAX_MS.into()));
         options.connect_timeout = options.connect_timeout.min(limit);
         options.request_timeout = options.request_timeout.min(limit);
         let attempts =

@@ -57,7 +57,7 @@ impl<'a> Verifier<'a> {
         servers: Vec<String>,
     ) -> Result<Self, MirrorError> {
         let image = context.quorum.image();
-        let mut source = Source::connect(settings, servers).await?;
+        let mut source = Source::connect(settings, &context.config.mirror_config_dir, servers).await?;
         let metadata = source.metadata().await?;
         source.connect_brokers(&metadata).await;
         let channel = BrokerChannel::new(context.local.clone(), context.quorum.clone(), &context.config);

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use milena_core::config::mirror::cluster::{
-    ACLS, BOOTSTRAP_SERVERS, GROUPS, OWN_RETENTION, RATE_BYTES, TOPICS,
+    ACLS, BOOTSTRAP_SERVERS, GROUPS, OWN_RETENTION, RATE_BYTES, SOURCE_CONFIG, TOPICS,
 };
 use milena_protocol::STRING_BYTES_MAX;
 use milena_protocol::messages::describe_mirrors::DescribedMirror;
 use tokio::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, describe, find, matching, print_warnings, source_config};
+use super::{POLL_INTERVAL, describe, find, matching, print_warnings};
 use crate::connect::{self, Cluster, Properties};
 use crate::failure::Failure;
 
@@ -23,7 +23,7 @@ pub(in crate::commands) struct Arguments {
     /// Comma-separated brokers of the source, as this cluster's brokers reach them
     #[arg(long, value_name = "HOST:PORT")]
     source: String,
-    /// Client properties file for TLS and SASL at the source. Its stores are read here and sent to the brokers
+    /// Client properties file for TLS and SASL, in each broker's mirror.config.dir. Its bootstrap.servers must list --source
     #[arg(long, value_name = "FILE")]
     source_config: Option<String>,
     /// Java regular expression for whole topic names [default: all topics that are not internal]
@@ -48,17 +48,17 @@ pub(in crate::commands) struct Arguments {
 
 impl Arguments {
     fn settings(&self) -> Result<Properties, Failure> {
-        let mut settings =
-            self.source_config.as_deref().map(source_config::read).transpose()?.unwrap_or_default();
         let options = [
             (BOOTSTRAP_SERVERS.name, Some(connect::addresses(&self.source)?.join(","))),
+            (SOURCE_CONFIG.name, self.source_config.clone()),
             (TOPICS.name, self.topics.clone()),
             (GROUPS.name, self.groups.clone()),
             (ACLS.name, self.acls.then(|| "true".to_owned())),
             (OWN_RETENTION.name, self.own_retention.map(|it| it.to_string())),
             (RATE_BYTES.name, self.rate.map(|rate| rate.to_string())),
         ];
-        settings.extend(options.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+        let settings: Properties =
+            options.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
         if let Some((key, _)) = settings.iter().find(|(_, value)| value.len() > STRING_BYTES_MAX) {
             return Err(Failure::Failed(format!(
                 "The value of {key} has more than {STRING_BYTES_MAX} bytes."

@@ -1,11 +1,12 @@
 //! Tests the connection to the source of each mirror that a `validate_only` request sets keys of.
 //!
 //! The test runs after the controller has accepted the change, so only valid settings of an authorized client are used.
-//! It never sends a stored password, which may have been stored after the controller's check, for another server. A mirror
-//! with SASL is therefore tested only if the request sets its password.
+//! It never sends a password that 0.3.0 has stored, because this broker's image can be older than the controller's. Such a
+//! mirror is not tested.
+
+use std::path::Path;
 
 use futures::future::try_join_all;
-use milena_core::config::ConfigError;
 use milena_core::config::effective::Values;
 use milena_core::config::mirror::client::SASL_JAAS_CONFIG;
 use milena_core::controller::altered_values;
@@ -19,7 +20,7 @@ use milena_protocol::messages::incremental_alter_configs::{
 
 use super::DELETE;
 use crate::broker::Broker;
-use crate::mirror::source;
+use crate::mirror::{MirrorError, source};
 use crate::request::RequestContext;
 
 /// Maximum length of the cause, which can contain text from the source.
@@ -42,7 +43,8 @@ pub(super) fn changes(
         .collect()
 }
 
-/// Replaces the successful result of `changes` with INVALID_CONFIG if a source cannot be used.
+/// Replaces the successful result of `changes` with INVALID_CONFIG if a source cannot be used, or with RESOURCE_NOT_FOUND if
+/// this broker lacks the file of `source.config`.
 pub(super) async fn probe(
     broker: &Broker,
     changes: &[AlterableConfig],
@@ -51,17 +53,20 @@ pub(super) async fn probe(
     let result =
         response.responses.iter_mut().find(|it| is_cluster_wide(it.resource_type, &it.resource_name));
     let Some(result) = result.filter(|it| it.error_code == 0 && !changes.is_empty()) else { return };
-    let probes: Vec<_> =
-        changed_mirrors(cluster_values(&broker.image()), changes).into_iter().map(probe_one).collect();
-    let Err(ConfigError(message)) = try_join_all(probes).await else { return };
-    (result.error_code, result.error_message) = (ErrorCode::InvalidConfig.code(), Some(message.into()));
+    let (mirrors, dir) =
+        (changed_mirrors(cluster_values(&broker.image()), changes), &broker.config.mirror_config_dir);
+    let probes: Vec<_> = mirrors.into_iter().map(|settings| probe_one(settings, dir)).collect();
+    let Err((code, message)) = try_join_all(probes).await else { return };
+    (result.error_code, result.error_message) = (code.code(), Some(message.into()));
 }
 
-async fn probe_one(settings: MirrorSettings) -> Result<(), ConfigError> {
-    let Err(error) = source::probe(&settings).await else { return Ok(()) };
+async fn probe_one(settings: MirrorSettings, dir: &Path) -> Result<(), (ErrorCode, String)> {
+    let Err(error) = source::probe(&settings, dir).await else { return Ok(()) };
+    let is_missing = matches!(error, MirrorError::MissingConfigFile { .. });
+    let code = if is_missing { ErrorCode::ResourceNotFound } else { ErrorCode::InvalidConfig };
     // The `Display` of an error ignores the precision.
     let cause = error.to_string();
-    Err(ConfigError(format!("Mirror {} cannot use its source: {cause:.CAUSE_CHARS_MAX$}", settings.name)))
+    Err((code, format!("Mirror {} cannot use its source: {cause:.CAUSE_CHARS_MAX$}", settings.name)))
 }
 
 fn changed_mirrors(stored: Values, changes: &[AlterableConfig]) -> Vec<MirrorSettings> {
