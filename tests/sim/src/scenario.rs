@@ -43,6 +43,7 @@ mod backup;
 mod damage;
 mod mirror;
 mod mistakes;
+mod single_replica;
 mod stalled_leader;
 mod tiered;
 
@@ -239,6 +240,11 @@ async fn verify_storage(
     }
     if workload.features.has(Feature::Stalls) {
         stalled_leader::run(nodes, client, faults).await;
+    }
+    // The checks of a mirror and of a backup know only the other topics.
+    let excluding = [Feature::SyncedWrites, Feature::Mirror, Feature::Backup];
+    if workload.features.has(Feature::PowerLosses) && !excluding.iter().any(|it| workload.features.has(*it)) {
+        single_replica::run(nodes, client, faults).await;
     }
     if workload.features.has(Feature::FullLeader)
         && let Some(topic) = workload.topics.first()

@@ -17,7 +17,7 @@ const PAIR_SEARCH: &str = "2000";
 /// Minimum number of events in every seed.
 const EVENTS_MIN: u64 = 5_000;
 /// The events that the CI seeds must reach.
-const REACHED: [&str; 74] = [
+const REACHED: [&str; 75] = [
     "elections of the quorum",
     "leaders of partitions",
     "in-sync replicas left",
@@ -75,6 +75,7 @@ const REACHED: [&str; 74] = [
     "stalled directories",
     "stalls that ended",
     "stalled leaders replaced",
+    "single replicas without power",
     "losses of power inside a disk call",
     "brokers checked for disk waits",
     "WAL reads after a crash",

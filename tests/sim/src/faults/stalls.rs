@@ -66,21 +66,24 @@ impl Faults {
         }
     }
 
+    pub(super) async fn lose_power_everywhere(&mut self) {
+        if !self.may_lack_synced_data {
+            occur(Feature::SyncedWrites, "losses of power on all nodes");
+            self.lose_power_during_hang(&Vec::from_iter(0..self.count())).await;
+        }
+    }
+
     /// Most disks first hang at a random call. The power then fails inside that call, and a response that did not wait for the
     /// call has time to reach its client.
-    pub(super) async fn lose_power_everywhere(&mut self) {
-        if self.may_lack_synced_data {
-            return;
-        }
-        for at in 0..self.count() {
+    pub(crate) async fn lose_power_during_hang(&mut self, nodes: &[usize]) {
+        for at in nodes.iter().copied() {
             if !self.random.one_in(4) {
                 self.hang(at);
             }
         }
         sleep(Duration::from_millis(self.random.between(1, 300))).await;
         self.handle_exited_processes().await;
-        occur(Feature::SyncedWrites, "losses of power on all nodes");
-        for at in 0..self.count() {
+        for at in nodes.iter().copied() {
             if self.node(at, |node| node.is_up && node.injector.blocked_at().is_some()) {
                 count("losses of power inside a disk call", 1);
             }

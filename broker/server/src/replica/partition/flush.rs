@@ -108,6 +108,14 @@ impl Partition {
         synced
     }
 
+    /// Runs a background flush on the calling thread.
+    #[cfg(test)]
+    pub(crate) fn commit_now(&self) -> Result<(), Failure> {
+        let synced = self.dir().commit_now(self);
+        self.release_synced(synced);
+        synced
+    }
+
     /// Lets the high watermark advance over the unsynced records that are now durable. On a full disk, a sync can fail after it
     /// has made them durable.
     fn release_synced(&self, synced: Result<(), Failure>) {

@@ -61,7 +61,7 @@ pub(crate) fn mk_partition(disk: &MemDisk, change: impl Fn(&mut TopicConfig)) ->
 fn open(disk: &MemDisk, change: impl Fn(&mut TopicConfig), opening: LogOpenOptions) -> Arc<Partition> {
     let partition = open_without_leadership(disk, change, opening, None);
     lead(&partition, 0, &[1]);
-    Arc::new(partition)
+    partition
 }
 
 fn open_without_leadership(
@@ -69,14 +69,15 @@ fn open_without_leadership(
     change: impl Fn(&mut TopicConfig),
     opening: LogOpenOptions,
     high_watermark: Option<Offset>,
-) -> Partition {
+) -> Arc<Partition> {
     let mut config = MetadataImage::default().topic_config(NodeId(1), "truck_gps", &Properties::default());
+    config.syncs_single_replica = false;
     change(&mut config);
     milena_storage::Wal::replay(disk, Path::new("/data")).unwrap();
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     Partition::open(PartitionParams {
         disk: &disk,
-        path: Path::new("/data/truck_gps-0"),
+        path: Path::new("/data/truck_gps-0"), 
         node_id: NodeId(1),
         topic: "truck_gps".into(),
         topic_id: TopicId(Uuid::max()),
@@ -89,10 +90,11 @@ fn open_without_leadership(
         lag_ms_max: 30_000,
         has_topic_id: false,
     })
+    .map(Arc::new)
     .unwrap()
 }
 
-pub(crate) fn lead(partition: &Partition, epoch: i32, replicas: &[i32]) {
+pub(crate) fn lead(partition: &Arc<Partition>, epoch: i32, replicas: &[i32]) {
     let nodes: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
     let alive = |_| Some(LiveBroker { epoch: -1, is_stopping: false });
     let (replicas, isr) = (nodes.clone(), nodes);

@@ -48,6 +48,23 @@ fn one_sync_completes_all_waiting_appends_and_none_completes_before_it() {
 }
 
 #[tokio::test]
+async fn leader_syncs_before_it_commits_only_while_it_is_the_only_in_sync_replica() {
+    let disk = MemDisk::new();
+    let partition = mk_partition(&disk, |config| config.syncs_single_replica = true);
+    let alone = append(&partition, 0, "alone").unwrap();
+    partition.committed(&alone).await.unwrap();
+    assert_eq!(values_after_power_loss(&disk), ["alone"]);
+
+    lead(&partition, 1, &[1, 2]);
+    let waiting = append(&partition, 1, "waiting").unwrap();
+    partition.durable(&waiting).await.unwrap();
+    assert_eq!(values_after_power_loss(&disk), ["alone"]);
+    lead(&partition, 2, &[1]);
+    partition.committed(&waiting).await.unwrap();
+    assert_eq!(values_after_power_loss(&disk), ["alone", "waiting"]);
+}
+
+#[tokio::test]
 async fn records_below_flush_messages_are_committed_without_a_sync() {
     let disk = MemDisk::new();
     let partition = mk_partition(&disk, |config| config.flush_messages = 3);

@@ -28,14 +28,15 @@ pub(super) const OTHER: NodeId = NodeId(2);
 const INDEX: PartitionIndex = PartitionIndex(0);
 const BROKER_EPOCH: i64 = 7;
 
-static CONFIG: LazyLock<Config> = LazyLock::new(|| load_config(None));
-/// The partitions never open this URL.
-static BACKUP_CONFIG: LazyLock<Config> =
-    LazyLock::new(|| load_config(Some("object.storage.url=file:///unused")));
+/// By `is_backed_up` and `commits_appends`.
+static CONFIGS: LazyLock<[[Config; 2]; 2]> =
+    LazyLock::new(|| [false, true].map(|is_backed_up| [false, true].map(|syncs| load_config(is_backed_up, syncs))));
 
-fn load_config(setting: Option<&str>) -> Config {
-    let settings: Vec<_> =
-        setting.into_iter().chain(["num.recovery.threads.per.data.dir=1"]).map(str::to_owned).collect();
+fn load_config(is_backed_up: bool, syncs: bool) -> Config {
+    let mut settings =
+        vec!["num.recovery.threads.per.data.dir=1".to_owned(), format!("log.flush.single.replica.enable={syncs}")];
+    // The partitions never open this URL.
+    settings.extend(is_backed_up.then(|| "object.storage.url=file:///unused".to_owned()));
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
     config.log_dirs = DIR_PATHS.map(Into::into).to_vec();
     config.metadata_dir = DIR_PATHS[0].into();
@@ -77,7 +78,7 @@ impl Node {
         self.partitions = None;
         let directory = |(path, id): (&str, Uuid)| Directory { path: path.into(), id: Some(id) };
         let directories: Vec<_> = DIR_PATHS.into_iter().zip(IDS).map(directory).collect();
-        let config: &Config = if self.topic.is_backed_up { &BACKUP_CONFIG } else { &CONFIG };
+        let config = &CONFIGS[usize::from(self.topic.is_backed_up)][usize::from(self.topic.commits_appends)];
         let (disk, live) = (disk::hooked(&self.memory), LiveProperties::new(config, &self.image));
         let opened = Partitions::open(
             config,

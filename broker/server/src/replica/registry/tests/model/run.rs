@@ -190,9 +190,18 @@ impl Run {
         }
         self.await_replica();
         self.finish_repair();
+        self.complete_flush();
         self.compare();
         self.end_shortened_epoch();
         self.end_backed_up_epoch();
+    }
+
+    /// Runs the background flush for which a leader waits. A power loss must keep all records that it has then committed.
+    fn complete_flush(&self) {
+        let progress = self.partition().progress();
+        if self.topic.commits_appends && progress.is_leader && progress.high_watermark < self.partition().log_end_offset() {
+            self.commit();
+        }
     }
 
     fn failing(&self, operation: &Operation, calls: std::ops::Range<u32>, errno: Errno) {

@@ -31,7 +31,7 @@ pub(super) struct Topic {
     pub(super) drops_tombstones: bool,
     /// `file.delete.delay.ms` is 0.
     pub(super) removes_files_at_once: bool,
-    /// A [`Operation::Commit`] follows each append, as with `flush.messages=1`.
+    /// A [`Operation::Commit`] follows each append, and a leader commits only synced records.
     pub(super) commits_appends: bool,
     /// `Some` for a mirrored topic: the size of the gap before some of the source's batches.
     pub(super) mirror_gap: Option<i64>,

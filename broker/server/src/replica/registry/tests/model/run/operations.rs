@@ -100,6 +100,7 @@ impl Run {
     fn produce(&self, new: &NewBatch) -> Option<()> {
         let partition = self.partition();
         let batch = self.expected.borrow_mut().push(new, 0, partition.progress().leader_epoch);
+        let committed = partition.high_watermark();
         let appended = match new.kind {
             Kind::Marker { .. } => {
                 partition.append_marker(&batch.bytes, Marker { coordinator_epoch: 0, has_own_epoch: false })
@@ -119,6 +120,10 @@ impl Run {
             return None;
         };
         assert_eq!(appended.base_offset.0, batch.base, "offset of an append");
+        assert!(
+            !self.topic.commits_appends || partition.high_watermark() == committed,
+            "the only replica in sync commits a record before its sync"
+        );
         self.commit_append()
     }
 
@@ -126,10 +131,10 @@ impl Run {
         if self.topic.commits_appends && !self.is_nested.get() { self.commit() } else { Some(()) }
     }
 
-    fn commit(&self) -> Option<()> {
+    pub(super) fn commit(&self) -> Option<()> {
         let partition = self.partition();
         let end = partition.log_end_offset().0;
-        self.succeeded(partition.dir().commit_now(&*partition))?;
+        self.succeeded(partition.commit_now())?;
         self.expected.borrow_mut().durable_end = end;
         Some(())
     }
