@@ -19,6 +19,7 @@ mod in_place;
 mod leaders;
 mod limits;
 mod members;
+mod min_isr;
 mod mirror;
 mod mixed;
 mod moves;

@@ -66,13 +66,11 @@ fn start_warns_of_keys_without_an_effect_on_the_node() {
     let nodes = [Role::Controller, Role::Broker].map(|role| (role, Flavor::Milena));
     let settings = [("log.flush.interval.messages", "1"), ("delete.topic.enable", "false")];
     let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
-    cluster.configure(2, &[("min.insync.replicas", "3")]).unwrap();
     cluster.start_all().unwrap();
     for ((key, _), (other, reader)) in settings.into_iter().zip([(1, 2), (2, 1)]) {
         await_line(&cluster, other, &format!("{key} has no effect on this node"));
         assert!(!cluster.node(reader).lines().iter().any(|line| line.contains(key)));
     }
-    await_line(&cluster, 2, "min.insync.replicas=3 has no effect");
 }
 
 const JAAS_KEY: &str = "listener.name.controller.plain.sasl.jaas.config";

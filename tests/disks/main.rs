@@ -12,6 +12,7 @@ use std::time::Duration;
 mod btrfs;
 mod cases;
 mod damage;
+mod defaults;
 mod fixture;
 mod old_formats;
 mod outcome;

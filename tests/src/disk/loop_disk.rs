@@ -1,4 +1,4 @@
-//! An ext4 file system on a loop device that tests can freeze. Requires root or passwordless sudo.
+//! An ext4 file system on a loop device that tests can freeze, or whose power they can cut. Requires root or passwordless sudo.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
@@ -20,6 +20,11 @@ cd "$0" && [ "$(stat -c %d .)" = "$1" ] && fsfreeze --freeze . || exit 1
 echo is-frozen
 read -r line
 fsfreeze --unfreeze ."#;
+/// Stops the file system of the directory `$0` if it is on the device `$1`, and mounts the image `$2` again. The `ioctl` is
+/// EXT4_IOC_SHUTDOWN with NOLOGFLUSH, which drops all writes that have not reached the device.
+const CUT_POWER: &str = r#"[ "$(stat -c %d "$0")" = "$1" ] &&
+python3 -c 'import fcntl, os, struct, sys; fcntl.ioctl(os.open(sys.argv[1], 0), 0x8004587d, struct.pack("I", 2))' "$0" &&
+umount "$0" && mount -o loop "$2" "$0""#;
 
 /// A file system that is mounted on a directory until this value is dropped.
 #[derive(Debug)]
@@ -46,6 +51,18 @@ impl LoopDisk {
             .expect("mounting a file system requires root, or sudo without a password");
         assert_ne!(device(), parent, "{} is not mounted", dir.display());
         Self { dir: dir.to_owned(), device: device(), _mount: mount }
+    }
+
+    /// Loses the unsynced writes, as a power loss does. No process may have a file open.
+    ///
+    /// # Panics
+    /// If the file system is in use, or is no longer mounted.
+    pub fn cut_power(&mut self) {
+        let mut command = privileged("sh");
+        command.args(["-c", CUT_POWER]).arg(&self.dir).arg(self.device.to_string());
+        let output = command.arg(self.dir.with_extension("image")).output().expect("run a shell");
+        assert!(output.status.success(), "cannot cut the power: {output:?}");
+        self.device = fs::metadata(&self.dir).expect("the mount point exists").dev();
     }
 
     /// Blocks every write until the result is dropped. A process with a blocked write cannot exit, so drop the result first.
