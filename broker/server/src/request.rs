@@ -22,6 +22,7 @@ pub(crate) mod connection_limits;
 mod meter;
 mod pipeline;
 pub(crate) mod quotas;
+mod revocation;
 pub(crate) mod session;
 
 pub(crate) use meter::Meter;

@@ -1,8 +1,10 @@
 //! AlterUserScramCredentials (KIP-554). Each user in a request succeeds or fails independently.
 //!
+//! Unlike in Kafka, removing a user's last credential also removes its delegation tokens, which would otherwise keep its access.
+//!
 //! Source: `ScramControlManager` of Apache Kafka.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
@@ -44,9 +46,22 @@ impl Controller {
             };
             outcomes.insert(user, outcome);
         }
-        let records = outcomes.values().filter_map(|outcome| outcome.as_ref().ok()).cloned().collect();
+        let accepted = || outcomes.values().filter_map(|outcome| outcome.as_ref().ok());
+        let deleted: BTreeSet<&str> = accepted().filter_map(|record| self.deleted_user(record)).collect();
+        // The tokens come first, so that no prefix of the records has a token of a deleted user.
+        let mut records = self.remove_tokens_of(&deleted);
+        records.extend(accepted().cloned());
         let results = outcomes.into_iter().map(|(user, outcome)| (user, outcome.map(drop)));
         (records, ControllerReply::CredentialsAltered(results.collect()))
+    }
+
+    /// Returns the user whose last credential `record` removes.
+    fn deleted_user<'a>(&self, record: &'a MetadataRecord) -> Option<&'a str> {
+        let MetadataRecord::RemoveUserScramCredentialRecord(removal) = record else { return None };
+        let mut others = MECHANISMS.filter(|mechanism| *mechanism != removal.mechanism);
+        others
+            .all(|mechanism| self.image.credential(&removal.name, mechanism).is_none())
+            .then_some(&*removal.name)
     }
 
     fn check_removal(&self, removal: &CredentialRemoval) -> Result<(), Rejection> {

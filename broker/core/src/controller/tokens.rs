@@ -5,6 +5,8 @@
 //!
 //! Source: `DelegationTokenControlManager` of Apache Kafka.
 
+use std::collections::BTreeSet;
+
 use bytestring::ByteString;
 use milena_protocol::messages::metadata_records::{
     DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
@@ -76,6 +78,14 @@ impl Controller {
 
     fn find_token(&self, id: &str) -> Result<&DelegationTokenRecord, Rejection> {
         self.image.token(id).ok_or(ErrorCode::DelegationTokenNotFound.into())
+    }
+
+    /// Removes the tokens that act as one of `users`.
+    pub(super) fn remove_tokens_of(&self, users: &BTreeSet<&str>) -> Vec<MetadataRecord> {
+        let is_listed =
+            |principal: &str| principal.strip_prefix("User:").is_some_and(|it| users.contains(it));
+        let tokens = self.image.tokens().filter(|token| is_listed(&token.owner));
+        tokens.map(|token| removal(&token.token_id)).collect()
     }
 
     /// Removes expired tokens.

@@ -142,12 +142,15 @@ async fn serve_open(
         busy: Duration::ZERO,
         position: PipelinePosition::default(),
     };
-    let meter = connection.origin.meter.clone();
+    let (meter, listener) = (connection.origin.meter.clone(), connection.origin.listener.clone());
     let end = {
         let running = pin!(connection.run(stop));
         tokio::select! {
             end = meter.run(|| broker.quotas.has_time_quota(), running) => end,
             reason = authentication::timed_out(&session), if requires_authentication => Some(reason),
+            reason = authentication::revoked(broker, &listener, &session), if listener.protocol.has_sasl() => {
+                Some(reason.to_owned())
+            }
             () = over_budget(broker, &session, address, charge) => None,
         }
     };

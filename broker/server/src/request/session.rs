@@ -13,8 +13,8 @@ use milena_protocol::ErrorCode;
 use milena_sync::Mutex;
 use tokio::time::Instant;
 
+use super::revocation::{Revocation, UsedCredential};
 use crate::memory::Account;
-use crate::runtime::clock;
 use crate::security::{Accounts, AuthFailure, SaslConfig, SaslServer, Step};
 
 /// Minimum time between two authentications on one connection.
@@ -57,8 +57,10 @@ struct State {
     principal: Arc<Principal>,
     /// The time when the client's credentials expire.
     expires_at: Option<Instant>,
-    /// The delegation token of the last authentication. A user can expire it before `expires_at`.
-    token_id: Option<String>,
+    /// The credential of the last completed authentication. It can be deleted or replaced before `expires_at`.
+    revocation: Revocation,
+    /// The credential that the ongoing exchange verifies.
+    claimed: Option<UsedCredential>,
     sasl: SaslState,
     /// Set at the first use.
     account: Option<Account>,
@@ -135,7 +137,14 @@ impl Session {
     }
 
     fn with(principal: Principal, expires_at: Option<Instant>, sasl: SaslState) -> Self {
-        let state = State { principal: Arc::new(principal), expires_at, token_id: None, sasl, account: None };
+        let state = State {
+            principal: Arc::new(principal),
+            expires_at,
+            revocation: Revocation::default(),
+            claimed: None,
+            sasl,
+            account: None,
+        };
         Self { state: Arc::new(Mutex::new(state)), identity: ClientIdentity::Client }
     }
 
@@ -164,10 +173,13 @@ impl Session {
     /// Returns true if the client's credentials have expired.
     pub(crate) fn is_expired(&self, image: impl FnOnce() -> Arc<MetadataImage>) -> bool {
         let state = self.state.lock();
-        let has_ended =
-            |id: &str| image().token(id).is_none_or(|it| it.expiration_timestamp <= clock::now().0);
         state.expires_at.is_some_and(|end| end <= Instant::now())
-            || state.token_id.as_deref().is_some_and(has_ended)
+            || state.revocation.has_token_ended(|id| Some(image().token(id)?.expiration_timestamp))
+    }
+
+    /// Returns the reason if the connection must be closed because the client's credential was deleted or replaced.
+    pub(crate) fn check_credential(&self, sasl: &SaslConfig, image: &MetadataImage) -> Option<&'static str> {
+        self.state.lock().revocation.check(sasl, image, Instant::now())
     }
 
     pub(crate) fn auth_state(&self) -> AuthState {
@@ -232,11 +244,12 @@ impl Session {
         }
     }
 
-    /// Processes a SASL message from the client.
+    /// Processes a SASL message from the client. `accounts` must have the credentials of `image`.
     pub(crate) fn authenticate(
         &self,
         message: &[u8],
         sasl: &SaslConfig,
+        image: &MetadataImage,
         accounts: Accounts<'_>,
     ) -> Result<SaslReply, SaslError> {
         let mut state = self.state.lock();
@@ -247,7 +260,7 @@ impl Session {
             return Err(SaslError { code: ErrorCode::IllegalSaslState, message });
         };
         if matches!(exchange, SaslServer::Started(_)) {
-            state.token_id = exchange.claimed_token(message).map(|(_, id)| id);
+            state.claimed = claimed_credential(&exchange, message, sasl, image);
         }
         let mechanism = exchange.mechanism();
         let step = match previous {
@@ -272,6 +285,7 @@ impl Session {
                     state.sasl = SaslState::Done { mechanism, at: now };
                     state.expires_at = lifetime.and_then(|lifetime| now.checked_add(lifetime));
                     state.principal = Arc::new(principal);
+                    state.revocation.credential = state.claimed.take();
                     state.account.take_if(|_| previous.is_none());
                     return Ok(SaslReply { message, lifetime });
                 }
@@ -286,4 +300,23 @@ impl Session {
         state.sasl = SaslState::Rejected(failure.reason);
         Err(SaslError { code: ErrorCode::SaslAuthenticationFailed, message: failure.client_message })
     }
+}
+
+/// Returns the credential that the first `message` of an exchange refers to.
+fn claimed_credential(
+    exchange: &SaslServer,
+    message: &[u8],
+    sasl: &SaslConfig,
+    image: &MetadataImage,
+) -> Option<UsedCredential> {
+    let mechanism = exchange.mechanism();
+    if mechanism == Mechanism::OAuthBearer {
+        return None;
+    }
+    if let Some((_, id)) = exchange.claimed_token(message) {
+        return Some(UsedCredential::DelegationToken { id });
+    }
+    let user = exchange.claimed_user(message)?;
+    let fingerprint = sasl.password_fingerprint(&user, mechanism, image);
+    Some(UsedCredential::Password { user, mechanism, fingerprint })
 }

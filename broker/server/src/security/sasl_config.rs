@@ -14,8 +14,9 @@ use anyhow::{Context as _, bail, ensure};
 use milena_client::security::jaas::{self, Module, Sections};
 use milena_client::security::jwt::AccessToken;
 use milena_client::security::scram::{Credential, Hash};
-use milena_client::security::{Login, Mechanism, is_same_secret};
+use milena_client::security::{Login, Mechanism, fingerprint, is_same_secret};
 use milena_core::config::Properties;
+use milena_core::metadata::MetadataImage;
 
 use super::ListenerSpec;
 use super::access_tokens::TokenValidator;
@@ -36,10 +37,18 @@ pub(crate) struct SaslConfig {
     /// Passwords by user.
     plain: BTreeMap<String, String>,
     /// The SCRAM credentials of this node. Empty on listeners that only clients use.
-    own: Vec<(String, Hash, Credential)>,
+    own: BTreeMap<Hash, OwnCredential>,
     /// The token validator, if OAUTHBEARER is enabled.
     access_tokens: Option<TokenValidator>,
     to_others: Option<Login>,
+}
+
+/// A node's own SCRAM credential. Each reload gives it a new salt, so only `fingerprint` shows a changed password.
+#[derive(Debug)]
+struct OwnCredential {
+    user: String,
+    credential: Credential,
+    fingerprint: String,
 }
 
 impl SaslConfig {
@@ -78,7 +87,12 @@ impl SaslConfig {
                     if (spec.is_outbound || spec.is_controller)
                         && let (Some(user), Some(password)) = (option("username"), option("password"))
                     {
-                        sasl.own.push((user.clone(), hash, hash.new_credential(password)));
+                        let own = OwnCredential {
+                            user: user.clone(),
+                            credential: hash.new_credential(password),
+                            fingerprint: fingerprint(password.as_bytes()),
+                        };
+                        sasl.own.insert(hash, own);
                     }
                 }
                 Mechanism::OAuthBearer => {
@@ -142,8 +156,28 @@ impl SaslConfig {
     }
 
     /// Returns true if `password` is correct for the PLAIN user.
-    pub(super) fn verify_plain(&self, user: &str, password: &str) -> bool {
+    pub(crate) fn verify_plain(&self, user: &str, password: &str) -> bool {
         self.plain.get(user).is_some_and(|known| is_same_secret(known, password))
+    }
+
+    /// Returns a value that changes with the password that `mechanism` accepts for `user`, or `None` if it accepts none.
+    pub(crate) fn password_fingerprint(
+        &self,
+        user: &str,
+        mechanism: Mechanism,
+        image: &MetadataImage,
+    ) -> Option<String> {
+        let stored = |hash: Hash| image.credential(user, hash as i8);
+        match mechanism {
+            Mechanism::Plain => self.plain.get(user).map(|password| fingerprint(password.as_bytes())),
+            Mechanism::Scram(hash) if stored(Hash::Sha256).or(stored(Hash::Sha512)).is_some() => {
+                stored(hash).map(|record| fingerprint(&record.stored_key))
+            }
+            Mechanism::Scram(hash) => {
+                self.own.get(&hash).filter(|own| own.user == user).map(|own| own.fingerprint.clone())
+            }
+            Mechanism::OAuthBearer => None,
+        }
     }
 
     /// Starts a refresh of the signing keys for access tokens if one is due.
@@ -174,8 +208,7 @@ impl SaslConfig {
 
     /// Returns this node's own SCRAM credential if its user name is `user`.
     pub(super) fn own(&self, user: &str, hash: Hash) -> Option<Credential> {
-        let mut own = self.own.iter().filter(|(name, own_hash, _)| name == user && *own_hash == hash);
-        own.next().map(|(_, _, credential)| credential.clone())
+        self.own.get(&hash).filter(|own| own.user == user).map(|own| own.credential.clone())
     }
 }
 

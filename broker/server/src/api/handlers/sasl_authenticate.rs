@@ -114,7 +114,7 @@ fn authenticate(
     let claimed = audit.is_enabled().then(|| session.claimed_user(message)).flatten().unwrap_or_default();
     let was_rejected = session.pending_rejection().is_some();
     let accounts = Accounts { secret: &broker.cluster_id, credentials: &credentials, token };
-    let result = session.authenticate(message, &sasl, accounts);
+    let result = session.authenticate(message, &sasl, &image, accounts);
     let client_message = result.as_ref().err().map(|error| error.message.clone());
     let failure = session.pending_rejection().or_else(|| session.rejection()).or(client_message);
     // A rejected access token counts as a failure immediately, before the client acknowledges the rejection.

@@ -1,4 +1,4 @@
-//! Restricts a connection before the client has authenticated and after its credentials have expired.
+//! Restricts a connection before the client has authenticated and after its credentials have expired or were revoked.
 
 use std::time::Duration;
 
@@ -11,11 +11,15 @@ use milena_protocol::frames::RequestFrame;
 use milena_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use crate::broker::Broker;
+use crate::config::Listener;
 use crate::request::session::{AuthState, Session};
 use crate::request::{Close, Origin};
 
 /// Time limit for authentication, measured from the end of the TLS handshake.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time between two checks of a session's credential. The connections of a deleted user must close within ten seconds.
+const CREDENTIAL_CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The API keys that are allowed before authentication.
 const PRE_AUTH_API_KEYS: [i16; 3] =
@@ -28,6 +32,21 @@ pub(super) async fn timed_out(session: &Session) -> String {
         std::future::pending::<()>().await;
     }
     format!("authentication not completed within {} s", AUTHENTICATION_TIMEOUT.as_secs())
+}
+
+/// Completes with a close reason if the client's SASL credential was deleted or replaced, even while the connection is idle or
+/// a request waits.
+pub(super) async fn revoked(broker: &Broker, listener: &Listener, session: &Session) -> &'static str {
+    loop {
+        // The box keeps the task of a connection without SASL small.
+        Box::pin(tokio::time::sleep(CREDENTIAL_CHECK_INTERVAL)).await;
+        let sasl = broker.config.security.sasl(&listener.name);
+        if let Some(reason) =
+            sasl.and_then(|sasl| session.check_credential(&sasl, &broker.security_image(listener)))
+        {
+            return reason;
+        }
+    }
 }
 
 /// Returns the maximum frame size in the current authentication state.
