@@ -98,6 +98,24 @@ fn a_session_ends_with_its_logout_or_its_password() {
 }
 
 #[test]
+fn a_session_ends_when_its_plain_user_is_deleted() {
+    let key = "listener.name.login.plain.sasl.jaas.config";
+    let jaas = |user: &str| {
+        format!("org.apache.kafka.common.security.plain.PlainLoginModule required user_{user}=\"secret\";")
+    };
+    let entry = jaas("carol");
+    let fixture =
+        Fixture::secured("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "PLAIN"), (key, &*entry)], &[]);
+    let carol = fixture.console.logged_in("carol:secret");
+    assert_eq!(carol.get("topics").status, 200);
+    let change = milena_tests::request::set_config(4, "1", key, &jaas("dave"));
+    assert_eq!(fixture.cluster.node(1).send(1, &change).unwrap().responses[0].error_code, 0);
+    milena_tests::eventually("the end of the session", std::time::Duration::from_secs(10), || {
+        (carol.get("topics").status == 401).then_some(())
+    });
+}
+
+#[test]
 fn passwords_and_tokens_work_over_tls_but_client_certificates_do_not() {
     let (dir, provider) = (TempDir::new().unwrap(), IdentityProvider::start().unwrap());
     let issued = TestCa::new("test").unwrap().issue("root", &["localhost"]).unwrap();
@@ -107,6 +125,7 @@ fn passwords_and_tokens_work_over_tls_but_client_certificates_do_not() {
     let tokens = [
         ("sasl.enabled.mechanisms", "SCRAM-SHA-512,OAUTHBEARER"),
         ("sasl.oauthbearer.jwks.endpoint.url", &*url),
+        ("sasl.oauthbearer.expected.issuer", milena_tests::identity::ISSUER),
         ("sasl.oauthbearer.expected.audience", milena_tests::identity::AUDIENCE),
     ];
     let fixture = Fixture::secured("SASL_SSL", &[&keys[..], &tokens].concat(), &[]);
@@ -123,12 +142,13 @@ fn passwords_and_tokens_work_over_tls_but_client_certificates_do_not() {
         [200, 403, 401]
     );
 
+    let trust = TestCa::new("clients").unwrap().trust_store(dir.path(), Format::Pem).unwrap();
+    let certificates = [
+        ("listener.name.login.ssl.client.auth", "required"),
+        ("ssl.truststore.location", trust.to_str().unwrap()),
+    ];
     for protocol in ["SSL", "SASL_SSL"] {
-        let fixture = Fixture::secured(
-            protocol,
-            &[&keys[..], &[("listener.name.login.ssl.client.auth", "required")]].concat(),
-            &[],
-        );
+        let fixture = Fixture::secured(protocol, &[&keys[..], &certificates].concat(), &[]);
         assert!(
             fixture
                 .cluster

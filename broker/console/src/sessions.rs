@@ -43,10 +43,16 @@ pub(crate) struct Session {
     /// The CSRF token that forms include.
     pub(crate) token: String,
     credentials: Option<Credentials>,
-    /// The user's SCRAM stored keys at the time of authentication, used to detect a password change.
-    stored_keys: [Option<Bytes>; 2],
+    /// The state of the password at the time of authentication, used to detect a change.
+    password_state: PasswordState,
     trusted_until: Instant,
     used_at: Instant,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+struct PasswordState {
+    scram_stored_keys: [Option<Bytes>; 2],
+    is_valid_for_plain: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -75,7 +81,7 @@ impl Sessions {
             return Ok(self.insert(key, Session::open(console, credentials).await?));
         };
         if Instant::now() < cached.trusted_until
-            && cached.stored_keys == stored_keys(console, cached.credentials.as_ref())
+            && cached.password_state == password_state(console, cached.credentials.as_ref())
         {
             return Ok(cached);
         }
@@ -121,8 +127,8 @@ impl Sessions {
 
 impl Session {
     async fn open(console: &Console, credentials: Option<Credentials>) -> Result<Self, Failure> {
-        let (mut lifetime, stored_keys) =
-            (REAUTHENTICATION_INTERVAL, stored_keys(console, credentials.as_ref()));
+        let (mut lifetime, password_state) =
+            (REAUTHENTICATION_INTERVAL, password_state(console, credentials.as_ref()));
         let (user, admin) = match (&credentials, console.view.mechanisms()) {
             (None, None) => (None, client(console, None)?),
             (None, Some(_)) => return Err(login_required()),
@@ -146,17 +152,21 @@ impl Session {
             admin,
             token: secret(),
             credentials,
-            stored_keys,
+            password_state,
             trusted_until: now + lifetime,
             used_at: now,
         })
     }
 }
 
-fn stored_keys(console: &Console, credentials: Option<&Credentials>) -> [Option<Bytes>; 2] {
-    let Some(Credentials::Password { user, .. }) = credentials else { return [None, None] };
+fn password_state(console: &Console, credentials: Option<&Credentials>) -> PasswordState {
+    let Some(Credentials::Password { user, password }) = credentials else { return PasswordState::default() };
     let image = console.view.image();
-    [Hash::Sha256, Hash::Sha512].map(|hash| Some(image.credential(user, hash as i8)?.stored_key.clone()))
+    let stored_key = |hash: Hash| Some(image.credential(user, hash as i8)?.stored_key.clone());
+    PasswordState {
+        scram_stored_keys: [Hash::Sha256, Hash::Sha512].map(stored_key),
+        is_valid_for_plain: console.view.verify_plain(user, password),
+    }
 }
 
 /// Returns the password mechanisms to try, starting with the one most likely to succeed. This order avoids failed attempts, which

@@ -31,6 +31,9 @@ pub trait View: Send + Sync {
     /// Returns the user and expiry time of an access token, or `None` if the listener does not accept the token.
     fn check_token(&self, token: &str) -> Option<AccessToken>;
 
+    /// Returns true if the listener has a PLAIN user with this name and password.
+    fn verify_plain(&self, user: &str, password: &str) -> bool;
+
     /// Returns true if ACLs are enforced.
     fn has_authorizer(&self) -> bool;
 

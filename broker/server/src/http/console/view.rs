@@ -48,6 +48,11 @@ impl View for BrokerView {
         self.broker.config.security.sasl(&self.listener.name)?.check_token(token)
     }
 
+    fn verify_plain(&self, user: &str, password: &str) -> bool {
+        let sasl = self.broker.config.security.sasl(&self.listener.name);
+        sasl.is_some_and(|sasl| sasl.verify_plain(user, password))
+    }
+
     fn has_authorizer(&self) -> bool {
         self.broker.config.access.is_some()
     }
