@@ -16,7 +16,9 @@ use crate::remote::is_state_key;
 pub(super) const ESSENTIAL_OWN_KEYS: [&str; 3] =
     ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
 /// Keys of Milena that a running cluster does not need.
-const OPTIONAL_OWN_KEYS: [&str; 9] = [
+const OPTIONAL_OWN_KEYS: [&str; 11] = [
+    "allow.other.cluster.id",
+    "allow.unenforced.acls",
     "cluster.id",
     "create.topics",
     "create.users",
@@ -114,6 +116,10 @@ impl Report {
                 );
             }
             return;
+        }
+        if is_unverified(configs, "issuer") {
+            let remedy = "Milena does not start without this key. Set it, or sasl.oauthbearer.allow.unverified.issuer=true.";
+            self.add(Code::ConfigKey, format!("broker {node}: sasl.oauthbearer.expected.issuer"), remedy);
         }
         for listener in sasl_listeners(configs, "GSSAPI") {
             let remedy =

@@ -139,7 +139,7 @@ fn changed_defaults_are_named_unless_the_file_decides() {
 }
 
 #[test]
-fn return_names_the_token_claims_that_are_not_verified() {
+fn both_directions_name_the_token_claims_that_are_not_verified() {
     for url_key in
         ["listener.name.a.sasl.oauthbearer.jwks.endpoint.url", "sasl.oauthbearer.jwks.endpoint.url"]
     {
@@ -157,8 +157,10 @@ fn return_names_the_token_claims_that_are_not_verified() {
             value: Some(value.into()),
             ..Default::default()
         });
-        let found = findings(Target::Kafka, |report| report.check_broker_configs(1, &configs));
-        assert!(found.len() == 1 && found[0].subject.ends_with("expected.issuer"), "{found:?}");
+        for target in [Target::Kafka, Target::Milena] {
+            let found = findings(target, |report| report.check_broker_configs(1, &configs));
+            assert!(found.len() == 1 && found[0].subject.ends_with("expected.issuer"), "{found:?}");
+        }
     }
 }
 

@@ -4,8 +4,8 @@
 //! enabled explicitly with the unsecured validator class. If no JWKS endpoint is set, the unsecured login class or its options
 //! also enable them.
 //!
-//! Without an expected issuer or audience, Kafka starts only if `sasl.oauthbearer.allow.unverified.*` permits it. Milena starts
-//! with a warning. It then accepts any issuer, or only tokens without an audience.
+//! Without an expected issuer or audience, Kafka starts only if `sasl.oauthbearer.allow.unverified.*` permits it. Milena has the
+//! same rule for the issuer. Without an expected audience, it starts and accepts only tokens without an audience.
 //!
 //! Source: `OAuthBearerValidatorCallbackHandler`, `DefaultJwtValidator` and `OAuthBearerUnsecuredValidatorCallbackHandler` of
 //! Apache Kafka.
@@ -119,15 +119,15 @@ fn signed<'a>(
     let is_true = |name: &str| text(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     let ignores_audience =
         rules.audiences.is_empty() && is_true("sasl.oauthbearer.allow.unverified.audience");
-    if previous.is_none() {
-        if rules.audiences.is_empty() && !ignores_audience {
-            tracing::warn!(
-                "sasl.oauthbearer.expected.audience is not set; accepting only tokens without an audience"
-            );
-        }
-        if issuer.is_none() && !is_true("sasl.oauthbearer.allow.unverified.issuer") {
-            tracing::warn!("sasl.oauthbearer.expected.issuer is not set; accepting tokens of any issuer");
-        }
+    ensure!(
+        issuer.is_some() || is_true("sasl.oauthbearer.allow.unverified.issuer"),
+        "set sasl.oauthbearer.expected.issuer to the issuer of your access tokens. To accept tokens of any issuer, set \
+         sasl.oauthbearer.allow.unverified.issuer=true"
+    );
+    if previous.is_none() && rules.audiences.is_empty() && !ignores_audience {
+        tracing::warn!(
+            "sasl.oauthbearer.expected.audience is not set; accepting only tokens without an audience"
+        );
     }
     Ok(TokenValidator::Signed { rules, keys, ignores_audience })
 }

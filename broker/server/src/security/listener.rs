@@ -209,6 +209,11 @@ impl TlsConfig {
             !spec.is_served || tls.identity.is_some(),
             "TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain"
         );
+        ensure!(
+            !spec.is_served || client_auth == ClientAuth::None || tls.trusted.is_some(),
+            "ssl.client.auth needs a trust store, or a certificate from any public CA would authenticate a client: set \
+             ssl.truststore.location. To trust the public CAs, set it to the system's file of CA certificates"
+        );
         // Check that the other nodes would accept these keys. It is better to fail here than to run a node that its peers reject.
         if spec.is_served && spec.is_outbound {
             tls.check_among_equals()?;

@@ -2,13 +2,14 @@
 
 use super::load;
 
-const BASE: [&str; 6] = [
+const BASE: [&str; 7] = [
     "listeners=PLAINTEXT://localhost:9092,LOGIN://localhost:9094,CONTROLLER://localhost:9093",
     "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
     "controller.listener.names=CONTROLLER",
     "controller.quorum.bootstrap.servers=localhost:9093",
     "process.roles=broker,controller",
     "sasl.enabled.mechanisms=OAUTHBEARER",
+    "sasl.oauthbearer.expected.issuer=provider",
 ];
 const KEYS: &str = "sasl.oauthbearer.jwks.endpoint.url=http://localhost:1/keys";
 const HANDLER: &str = "listener.name.login.oauthbearer.sasl.server.callback.handler.class";
