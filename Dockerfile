@@ -31,7 +31,7 @@ ENV PATH=/opt/kafka/bin:/usr/bin:/bin:/usr/sbin SSL_CERT_FILE=/etc/ssl/certs/ca-
 ENV MILENA_READY_LINE="[KafkaServer id=1] started. Kafka Server started, Kafka broker started (Transitioning from RECOVERY to RUNNING)"
 WORKDIR /home/appuser
 USER 1000:0
-ENV MILENA_ALL_INTERFACES=true MILENA_CONSOLE_LISTEN=0.0.0.0:8080
+ENV MILENA_ALL_INTERFACES=true MILENA_CONSOLE_LISTEN=:8080
 EXPOSE 8080 9092 9644
 VOLUME /var/lib/kafka/data
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["/usr/bin/milena", "ready"]

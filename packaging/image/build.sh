@@ -16,7 +16,7 @@ umoci config --image "$work/image:tag" --config.user 1000:0 --clear=config.entry
   --config.workingdir /home/appuser --config.exposedports 9092 --config.exposedports 9644 --config.volume /var/lib/kafka/data \
   --config.env PATH=/opt/kafka/bin:/usr/bin:/bin:/usr/sbin --config.env SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt \
   --config.env MILENA_ALL_INTERFACES=true \
-  --config.exposedports 8080 --config.env MILENA_CONSOLE_LISTEN=0.0.0.0:8080 --config.env "MILENA_READY_LINE=$(cat "$here/ready-line")" \
+  --config.exposedports 8080 --config.env MILENA_CONSOLE_LISTEN=:8080 --config.env "MILENA_READY_LINE=$(cat "$here/ready-line")" \
   --config.label "org.opencontainers.image.title=Milena" --config.label "org.opencontainers.image.licenses=Apache-2.0" \
   --config.label "org.opencontainers.image.version=${reference##*:}" > /dev/null
 mkdir -p "$(dirname "$archive")"

@@ -303,7 +303,8 @@ fn check_tiered_topic_and_mirror(mut cluster: TestCluster) {
 
     let mut source = TestCluster::prepare(&[(Role::Combined, Flavor::Milena)], &SETTINGS).unwrap();
     fs::rename(cluster.node(1).dir().with_file_name("source"), source.node(1).dir().join("data")).unwrap();
-    source.start_all().unwrap();
+    source.launch_with(1, &[("CLUSTER_ID", "c291cmNlLW9mLW1pcnJvcg")]).unwrap();
+    source.await_all();
     let alter = |entity: &str, config: &str| {
         run_tool(&cluster, &format!("kafka-configs --alter --entity-type {entity} --add-config {config}"));
     };

@@ -10,6 +10,7 @@ use milena_core::config::broker::server::MEMORY_LIMIT_BYTES;
 use milena_storage::ReservingDisk;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::config::widest_host;
 use crate::memory::cgroup;
 use crate::{AuditLog, Config, ConsoleSettings, HttpListen, LogFormat, install_telemetry};
 
@@ -34,8 +35,8 @@ struct Arguments {
     audit_exclude: String,
     #[command(flatten)]
     console: ConsoleSettings,
-    /// Address of /metrics, /livez and /readyz [default: 0.0.0.0:9644, or 127.0.0.1:9644 for a broker without any configuration;
-    /// another port if 9644 is in use]
+    /// Address of /metrics, /livez and /readyz [default: port 9644 at the widest address of the listeners; another port if
+    /// 9644 is in use]
     #[arg(long, env = "MILENA_HTTP_LISTEN")]
     http_listen: Option<String>,
     /// Milliseconds to keep serving requests after a stop signal while `/readyz` reports not ready. This gives load balancers
@@ -88,7 +89,7 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     crate::runtime::task::install_standby(&runtime)?;
-    let default_listen = if config.is_local { HttpListen::Local } else { HttpListen::Anywhere };
+    let default_listen = HttpListen::OnHost(widest_host(&config.listeners).to_owned());
     let http_listen = arguments.http_listen.map_or(default_listen, HttpListen::At);
     let audit = config.audit.clone();
     let result = runtime.block_on(run(config, &http_listen, Duration::from_millis(arguments.linger_ms)));

@@ -3,7 +3,8 @@
 //! It is read once at startup from `server.properties`, `KAFKA_*` environment variables and `--override` flags, in increasing
 //! order of priority. Without any of them, the process is a broker on localhost:9092 with its data in `./data`. No setting is
 //! ignored silently. A value that Apache Kafka rejects, or a key that enables an unimplemented feature, stops the startup with a
-//! one-line error that lists all such keys. An unknown key causes a warning.
+//! one-line error that lists all such keys. So does a misspelled key that decides on data or access. Any other unknown key causes
+//! a warning.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use milena_core::config::broker::{quorum, server};
 use milena_core::config::role::Role;
 use milena_core::config::{ConfigError, Properties, mirror, stall_timeout, unsupported};
 use milena_core::controller::TopicNames;
+use milena_core::metadata::MetadataImage;
 use milena_protocol::NodeId;
 
 use crate::logging::AuditLog;
@@ -41,6 +43,7 @@ mod providers;
 mod roles;
 mod secrets;
 mod source;
+mod spelling;
 mod voters;
 
 pub(crate) use authorizer::AccessSettings;
@@ -48,7 +51,7 @@ pub use console::ConsoleSettings;
 pub(crate) use dynamic::LiveProperties;
 pub(crate) use initial_topics::InitialTopic;
 pub(crate) use initial_users::InitialUser;
-pub(crate) use listeners::Listener;
+pub(crate) use listeners::{Listener, widest_host};
 pub use migrate::CheckedNode;
 pub use providers::ConfigProviders;
 pub(crate) use roles::Roles;
@@ -68,6 +71,8 @@ pub struct Config {
     /// The expected cluster id. An empty directory is formatted with this id. A directory that is already formatted must have
     /// this id.
     pub(crate) cluster_id: Option<ByteString>,
+    /// If true, a formatted directory may have another id than `cluster_id`, and keeps it.
+    allows_other_cluster_id: bool,
     pub(crate) rack: Option<ByteString>,
     pub(crate) voters: Voters,
     /// The initial voters of a dynamic quorum. Used only when a directory is formatted.
@@ -94,14 +99,14 @@ pub struct Config {
     pub(crate) properties: Properties,
     /// Authorization settings. `None` if no authorizer is configured, so that all operations are allowed.
     pub(crate) access: Option<Arc<AccessSettings>>,
+    /// If true, the node starts without an authorizer although the cluster has ACLs.
+    allows_unenforced_acls: bool,
     /// The sections of the JAAS file that `KAFKA_OPTS` refers to.
     jaas_sections: Sections,
     /// The audit log.
     pub audit: AuditLog,
     /// Console settings. The console is disabled if it has no address.
     pub console: ConsoleSettings,
-    /// True if no address was configured, so that the node accepts connections only from this machine.
-    pub(crate) is_local: bool,
     /// True if no file, roles, node id or quorum were configured. The node then serves the console unless the user disables it.
     pub(crate) has_default_console: bool,
     pub(crate) ignores_invalid_listener_configs: bool,
@@ -150,6 +155,7 @@ impl Config {
         let node = parse_node(&mut properties, &voters, source_config.is_sample);
         errors.extend(node.as_ref().err().map(|error| format!("{error:#}")));
         let (Ok((roles, node_id, parsed)), Ok(log_dirs)) = (node, log_dirs) else { return Err(errors) };
+        errors.extend(spelling::unknown_listeners(&properties, &parsed));
         let metadata_dir = directories::parse_metadata_dir(&properties, &log_dirs);
         let config = Self {
             node_id,
@@ -171,14 +177,15 @@ impl Config {
             metadata_dir,
             log_dirs,
             cluster_id: source_config.cluster_id,
+            allows_other_cluster_id: source_config.allows_other_cluster_id,
             // Kubernetes sets the variable to an empty string if a node has no zone.
             rack: properties.text(&quorum::BROKER_RACK).filter(|it| !it.is_empty()).map(ByteString::from),
             properties,
             access: source_config.access,
+            allows_unenforced_acls: source_config.allows_unenforced_acls,
             jaas_sections: source_config.jaas_sections,
             audit: AuditLog::default(),
             console: ConsoleSettings::default(),
-            is_local: source_config.is_local,
             has_default_console: source_config.has_default_console,
             ignores_invalid_listener_configs: false,
             security: Security::default(),
@@ -190,6 +197,31 @@ impl Config {
             errors.extend(config.security_errors());
         }
         if errors.is_empty() { Ok(config) } else { Err(errors) }
+    }
+
+    /// Fails if the log directory `dir`, which has the cluster id `stored`, belongs to another cluster than the configured one.
+    pub(crate) fn check_cluster_id(&self, dir: &Path, stored: &str) -> anyhow::Result<()> {
+        let configured = self.cluster_id.as_deref().unwrap_or(stored);
+        ensure!(
+            configured == stored || self.allows_other_cluster_id,
+            "log directory {} belongs to cluster {stored}, but the configured cluster id is {configured}: correct log.dirs or \
+             the mount. If this is the right directory, configure the cluster id {stored}, or set {}=true",
+            dir.display(),
+            source::ALLOW_OTHER_CLUSTER_ID
+        );
+        Ok(())
+    }
+
+    /// Fails if `image` has ACLs that this node would ignore.
+    pub(crate) fn check_acls_are_enforced(&self, image: &MetadataImage) -> anyhow::Result<()> {
+        ensure!(
+            self.access.is_some() || self.allows_unenforced_acls || image.acl_records().next().is_none(),
+            "the cluster has ACLs, but this node has no authorizer: set authorizer.class.name={} and super.users. To allow \
+             every client every operation, set {}=true",
+            unsupported::STANDARD_AUTHORIZER,
+            source::ALLOW_UNENFORCED_ACLS
+        );
+        Ok(())
     }
 
     /// Warns of each key that only another role reads.

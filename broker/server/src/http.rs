@@ -52,10 +52,8 @@ const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The listen address of the metrics and health endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HttpListen {
-    /// Port 9644 on all interfaces, or an ephemeral port if that port is in use. A bind failure never stops the startup.
-    Anywhere,
-    /// Like `Anywhere`, but only on 127.0.0.1.
-    Local,
+    /// Port 9644 on this host, or an ephemeral port if that port is in use. A bind failure never stops the startup.
+    OnHost(String),
     /// Exactly this `host:port`. As in Java, the host `0.0.0.0` means all addresses, including IPv6.
     At(String),
 }
@@ -86,17 +84,16 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
 
 /// Binds the HTTP socket and logs its address. Returns `None` if no address was configured and no port can be bound.
 pub(crate) async fn bind(http_listen: &HttpListen) -> anyhow::Result<Option<TcpListener>> {
-    let host = if *http_listen == HttpListen::Local { "127.0.0.1" } else { WILDCARD_HOST };
     let address = match http_listen {
         HttpListen::At(address) => address.clone(),
-        HttpListen::Anywhere | HttpListen::Local => format!("{host}:{PORT}"),
+        HttpListen::OnHost(host) => milena_client::address(host, PORT),
     };
     let (socket, bind_error) = match (listen(&address).await, http_listen) {
         (Ok(socket), _) => (socket, None),
         (Err(error), HttpListen::At(_)) => {
             return Err(error).with_context(|| format!("bind {address} for metrics and health"));
         }
-        (Err(error), _) => match listen(&format!("{host}:0")).await {
+        (Err(error), HttpListen::OnHost(host)) => match listen(&milena_client::address(host, 0)).await {
             Ok(socket) => (socket, Some(error)),
             Err(_) => {
                 tracing::warn!(%error, "cannot bind port {PORT}; metrics and health endpoints are disabled");

@@ -60,9 +60,12 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
         disk.create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
         let lock = LogDirLock::acquire(directory)?;
         locks.push(lock.with_context(|| format!("log directory {} is in use", directory.display()))?);
-        if MetaProperties::read(&*disk, directory)?.is_none() {
+        let Some(stored) = MetaProperties::read(&*disk, directory)? else {
             new.push(directory);
-        } else if !request.ignore_formatted {
+            continue;
+        };
+        config.check_cluster_id(directory, &stored.cluster_id)?;
+        if !request.ignore_formatted {
             bail!(
                 "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the others.",
                 directory.display()

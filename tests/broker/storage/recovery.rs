@@ -119,7 +119,7 @@ fn log_that_a_released_broker_left_offline_opens_with_its_records() {
         Command::new("python3").args(["-m", "tarfile", "-e"]).args([archive, broker.data()]).status();
     assert!(unpacked.unwrap().success());
 
-    broker.restart().unwrap();
+    broker.restart_with(&[("allow.other.cluster.id", "true")]).unwrap();
     assert_eq!(fetch(&broker, TOPIC, 2).log_start_offset, 2);
     assert_eq!(offsets(&broker, TOPIC, 2), [2, 3, 4, 5]);
     assert_eq!(produce(&broker, TOPIC, &batch(TIMESTAMP, "key", b"value")), Ok(6));

@@ -2,7 +2,8 @@
 
 use anyhow::ensure;
 use milena_protocol::ErrorCode;
-use milena_tests::{ObjectStorage, eventually};
+use milena_protocol::messages::CreateAclsRequest;
+use milena_tests::{ObjectStorage, eventually, request};
 
 use super::fixture::{BACKUP, assert_tool_fails, backup_tool, damage, directory, start, url};
 use crate::TIMEOUT;
@@ -20,6 +21,34 @@ fn clone_has_a_deleted_topic_and_then_needs_no_source() {
     clone.restart(1);
     clone.assert_reads(PARTITION, 0..50);
     backup_tool(&clone.storage, &["verify"]).unwrap();
+}
+
+#[test]
+fn clone_with_acls_serves_only_with_an_authorizer() {
+    let authorizer = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+    ];
+    let original = start(directory(), 1, &authorizer);
+    original.create_with(TOPIC, 1, &[]);
+    original.append(PARTITION, 0..10, recent);
+    let acl = CreateAclsRequest { creations: vec![request::allow("User:alice", 3, (2, TOPIC))] };
+    assert_eq!(original.cluster.node(1).send(3, &acl).unwrap().results[0].error_code, 0);
+    let time = original.await_backup();
+
+    let mut clone = Tiered::prepare(directory(), 1, BACKUP);
+    let source = [("restore.from", url(&original.storage)), ("restore.time", time.as_str())];
+    clone.cluster.configure(1, &source).unwrap();
+    clone.cluster.launch(1).unwrap();
+    eventually("the exit of the clone", TIMEOUT, || {
+        assert!(!matches!(clone.cluster.node(1).read(PARTITION), Ok(Ok(_))), "the clone ignores its ACLs");
+        clone.cluster.has_ended(1).then_some(())
+    });
+    assert!(clone.cluster.node(1).lines().iter().any(|line| line.contains("allow.unenforced.acls=true")));
+
+    clone.cluster.configure(1, &authorizer).unwrap();
+    clone.restart(1);
+    clone.assert_reads(PARTITION, 0..10);
 }
 
 /// Returns the original and its clone, which has finished its import.

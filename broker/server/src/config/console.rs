@@ -3,8 +3,8 @@
 /// The console's address and permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct ConsoleSettings {
-    /// Address of the web console; empty disables it [default: localhost:8080 for a broker without a file or a node id, otherwise
-    /// disabled]
+    /// Address of the web console; `:PORT` binds no wider than the console's listener, and empty disables it [default:
+    /// localhost:8080 for a broker without a file or a node id, otherwise disabled]
     #[arg(long = "console-listen", env = "MILENA_CONSOLE_LISTEN", value_name = "HOST:PORT")]
     pub listen: Option<String>,
     /// The listener that the console uses for its users' requests [default: the first listener with SASL, otherwise one without

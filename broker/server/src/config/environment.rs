@@ -17,18 +17,15 @@
 //!
 //! Many variables have the prefix `KAFKA_` but are not meant for the broker: Kubernetes injects KAFKA_PORT, and applications use
 //! KAFKA_BOOTSTRAP_SERVERS. Such variables are ignored with a warning. Java variables ([`JAVA_PREFIXES`]) get no warning. A
-//! misspelled variable for a broker key, such as `KAFKA_NODEID` or `MILENA_LOG_DIRS`, is rejected.
+//! misspelled variable for a broker key, such as `KAFKA_NODEID`, `KAFKA_LOGS_DIRS` or `MILENA_LOG_DIRS`, is rejected.
 
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use milena_core::config::{broker, file, unsupported};
-use milena_core::metadata::releases;
 
-use super::source::{
-    ADDRESSES, CLUSTER_ID, CREATE_TOPICS, CREATE_USERS, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, TOPIC_NAMES,
-    TOPIC_NAMES_WORDS,
-};
+use super::source::{CLUSTER_ID, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, OTHER_KEYS};
+use super::spelling::{intended_critical_key, letters};
 use super::{bitnami, java_options, providers, secrets};
 
 /// Prefixes, after `KAFKA_`, of variables for the JVM, its logging and metrics, or Confluent's extensions.
@@ -71,7 +68,7 @@ enum Setting {
     /// The variable sets this key.
     Key(String),
     /// The variable is a misspelled form of this key.
-    Misspelled(&'static str),
+    Misspelled(String),
     /// The variable is meant for a broker, but its key does not exist in current Apache Kafka.
     Removed(String),
     /// The variable has the prefix `KAFKA_` but is meant for another program.
@@ -132,7 +129,7 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
             Setting::Misspelled(key) => {
                 let name = key.replace('.', "_").to_uppercase();
                 environment.errors.push(format!(
-                    "the environment variable {variable} would be ignored: write KAFKA_{name} to set {key}"
+                    "the environment variable {variable} would be ignored: write KAFKA_{name} to set {key}, or remove it"
                 ));
             }
             Setting::Removed(name) => drop(environment.removed.insert(name, EnvValue { variable, value })),
@@ -200,7 +197,10 @@ fn setting(variable: &str) -> Setting {
     }
     if let Some(name) = variable.strip_prefix("KAFKA_CFG_") {
         let name = name.to_lowercase().replace('_', ".");
-        return if is_key(&name) { Setting::Key(name) } else { Setting::Removed(name) };
+        if is_key(&name) {
+            return Setting::Key(name);
+        }
+        return intended_critical_key(&name).map_or(Setting::Removed(name), Setting::Misspelled);
     }
     if let Some(name) = variable.strip_prefix("KAFKA_") {
         let is_java_variable = JAVA_PREFIXES.iter().any(|start| name.starts_with(start));
@@ -215,15 +215,11 @@ fn setting(variable: &str) -> Setting {
     let name = variable.strip_prefix("MILENA_").map(dotted);
     let name = name.or_else(|| variable.contains('.').then(|| variable.to_owned()));
     let key = name.and_then(|name| broker::key(&name));
-    key.map_or(Setting::Other, |key| Setting::Misspelled(key.name))
+    key.map_or(Setting::Other, |key| Setting::Misspelled(key.name.to_owned()))
 }
 
 fn is_key(name: &str) -> bool {
-    [CLUSTER_ID, INITIAL_CONTROLLERS, CREATE_TOPICS, CREATE_USERS, ADDRESSES, TOPIC_NAMES, TOPIC_NAMES_WORDS]
-        .contains(&name)
-        || name == releases::INITIAL_KEY
-        || name == milena_core::config::mirror::CONFIG_DIR_KEY
-        || is_kafka_key(name)
+    OTHER_KEYS.contains(&name) || is_kafka_key(name)
 }
 
 fn is_kafka_key(name: &str) -> bool {
@@ -240,11 +236,12 @@ fn has_escapes(value: &str) -> bool {
     value.contains("=\\\"") || value.as_bytes().windows(2).any(is_escape)
 }
 
-/// Returns the key that differs from `name` only in its separators, such as `node.id` for `nodeid`.
-fn intended_key(name: &str) -> Option<&'static str> {
-    let letters = |name: &str| name.replace(['.', '-', '_'], "");
+/// Returns the key that differs from `name` only in its separators, such as `node.id` for `nodeid`, or the critical key that
+/// `name` is a misspelled form of.
+fn intended_key(name: &str) -> Option<String> {
     let normalized = letters(name);
-    broker::keys().map(|key| key.name).find(|key| letters(key) == normalized)
+    let key = broker::keys().map(|key| key.name).find(|key| letters(key) == normalized);
+    key.map(str::to_owned).or_else(|| intended_critical_key(name))
 }
 
 fn dotted(name: &str) -> String {

@@ -4,7 +4,7 @@
 //! | set | not set | derived |
 //! |---|---|---|
 //! | `advertised.host.name`, `advertised.port` | `advertised.listeners` | a PLAINTEXT listener with that address |
-//! | `advertised.listeners` | `listeners` | the same listeners, bound to all interfaces |
+//! | `advertised.listeners` | `listeners` | the same listeners, bound to all interfaces; outside a container, to localhost if all are advertised there |
 //! | | `process.roles`, voters | a single-node quorum whose controller listens only on localhost |
 //!
 //! `zookeeper.connect` is ignored, so brokers cannot find each other through ZooKeeper. Each broker would form its own cluster,
@@ -13,6 +13,7 @@
 use anyhow::{bail, ensure};
 
 use super::environment::{EnvValue, Environment};
+use super::listeners;
 
 /// Candidate ports for the controller. The first port that no other listener uses is chosen.
 const CONTROLLER_PORTS: [u16; 4] = [9093, 29093, 39093, 49093];
@@ -26,7 +27,8 @@ pub(super) fn complete(environment: &mut Environment) -> anyhow::Result<bool> {
         && let Some(advertised) = environment.resolved("advertised.listeners")?
     {
         let is_provided = environment.value("advertised.listeners") != Some(advertised.as_str());
-        let bound = bound(&advertised, is_provided)?;
+        let is_local = !environment.binds_all_interfaces && listeners::are_local(&advertised);
+        let bound = bound(&advertised, if is_local { "localhost" } else { "" }, is_provided)?;
         environment.set("listeners", &bound);
     }
     let others = ["process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
@@ -55,8 +57,8 @@ fn advertise_host(environment: &mut Environment) {
     }
 }
 
-/// Returns a `listeners` value that binds each advertised listener to all interfaces.
-fn bound(advertised: &str, is_provided: bool) -> anyhow::Result<String> {
+/// Returns a `listeners` value that binds each advertised listener to `host`.
+fn bound(advertised: &str, host: &str, is_provided: bool) -> anyhow::Result<String> {
     let mut bound = Vec::new();
     for entry in advertised.split(',').map(str::trim) {
         let named =
@@ -65,7 +67,7 @@ fn bound(advertised: &str, is_provided: bool) -> anyhow::Result<String> {
             let entry = if is_provided { "[hidden]" } else { entry };
             bail!("advertised.listeners: {entry} is not NAME://host:port");
         };
-        bound.push(format!("{name}://:{port}"));
+        bound.push(format!("{name}://{host}:{port}"));
     }
     Ok(bound.join(","))
 }

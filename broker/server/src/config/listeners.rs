@@ -4,10 +4,11 @@
 //! listener that is in `controller.listener.names` carries quorum traffic. Names are compared in upper case.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use anyhow::{Context as _, bail, ensure};
 use milena_core::config::broker::{quorum, security, server};
-use milena_core::config::{Properties, SecurityProtocol};
+use milena_core::config::{Properties, SecurityProtocol, list};
 
 use crate::runtime::net::host_name;
 
@@ -116,6 +117,27 @@ fn listener(bound: &Address<'_>, advertised: Option<&Address<'_>>, is_sample: bo
 /// Returns true if `host` is a wildcard address, which binds all interfaces.
 fn is_wildcard(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::")
+}
+
+/// Returns true if only this machine can reach `host`.
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Returns true if binding `localhost` serves every entry of a value of `advertised.listeners`.
+pub(super) fn are_local(advertised: &str) -> bool {
+    let is_local = |host: &str| ["localhost", "127.0.0.1"].contains(&host);
+    list(advertised).all(|entry| address(entry).is_some_and(|it| is_local(it.host)))
+}
+
+/// Returns the host for a port that the user has not configured: all interfaces if one of `listeners` binds them, otherwise the
+/// first host that other machines can reach, otherwise the loopback address.
+pub(crate) fn widest_host<'a>(listeners: impl IntoIterator<Item = &'a Listener>) -> &'a str {
+    let hosts: Vec<&str> = listeners.into_iter().map(|listener| listener.bind_host.as_str()).collect();
+    if hosts.iter().any(|host| is_wildcard(host)) {
+        return "0.0.0.0";
+    }
+    hosts.into_iter().find(|host| !is_loopback(host)).unwrap_or("127.0.0.1")
 }
 
 /// Returns the name of the inter-broker listener.

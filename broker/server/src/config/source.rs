@@ -1,13 +1,13 @@
 //! Merges the three configuration sources. In increasing priority they are the file, the environment and the overrides.
 //!
 //! As in Apache Kafka, unknown keys are ignored with a warning, because files contain keys of older versions and of plugins. An
-//! unknown key that looks like a security key stops the startup.
+//! unknown key stops the startup if it looks like a security key, or like a misspelled key that decides on data or access.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bytestring::ByteString;
 use milena_client::security::jaas::{self, Sections};
 use milena_core::config::broker::security;
@@ -20,7 +20,7 @@ use super::environment::{self, Environment};
 use super::providers::{self, ConfigProviders};
 use super::{
     AccessSettings, InitialController, InitialTopic, InitialUser, authorizer, bitnami, image, initial_topics,
-    initial_users, java_options, voters,
+    initial_users, java_options, listeners, spelling, voters,
 };
 
 /// The configuration key for the environment variable `CLUSTER_ID`, used in files and overrides.
@@ -30,24 +30,28 @@ pub(super) const INITIAL_CONTROLLERS: &str = "initial.controllers";
 /// The key for the default log directories. Any other log directory setting overrides it.
 pub(super) const DEFAULT_LOG_DIRS: &str = "default.log.dirs";
 /// The key for topics to create at startup.
-pub(super) const CREATE_TOPICS: &str = "create.topics";
+const CREATE_TOPICS: &str = "create.topics";
 /// The key for users to create in a new cluster.
 pub(super) const CREATE_USERS: &str = "create.users";
 /// The key for the file that contains the advertised addresses.
-pub(super) const ADDRESSES: &str = "advertised.listeners.file";
+const ADDRESSES: &str = "advertised.listeners.file";
 /// The key for listeners that accept both TLS and plaintext.
 const TLS_OPTIONAL: &str = "tls.optional.listeners";
 /// The key for the regular expression that the names of new topics must match.
-pub(super) const TOPIC_NAMES: &str = "topic.names";
+const TOPIC_NAMES: &str = "topic.names";
 /// The key for a human-readable description of the regular expression in `topic.names`.
-pub(super) const TOPIC_NAMES_WORDS: &str = "topic.names.words";
+const TOPIC_NAMES_WORDS: &str = "topic.names.words";
 /// The key for a boolean. If it is true, the aborted transaction index of every log is rebuilt at startup.
 const REBUILD_ABORTED_INDEXES: &str = "log.txnindex.rebuild";
+/// The key for a boolean. If it is true, a formatted directory may have another cluster id than the configured one.
+pub(super) const ALLOW_OTHER_CLUSTER_ID: &str = "allow.other.cluster.id";
+/// The key for a boolean. If it is true, a node without an authorizer starts although the cluster has ACLs.
+pub(super) const ALLOW_UNENFORCED_ACLS: &str = "allow.unenforced.acls";
 /// Keys of the authorizer. In Apache Kafka they are not broker keys.
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 /// The keys that are not in the table of broker keys.
-pub(super) const OTHER_KEYS: [&str; 14] = [
+pub(super) const OTHER_KEYS: [&str; 16] = [
     releases::INITIAL_KEY,
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
@@ -60,6 +64,8 @@ pub(super) const OTHER_KEYS: [&str; 14] = [
     REBUILD_ABORTED_INDEXES,
     mirror::CONFIG_DIR_KEY,
     stall_timeout::KEY,
+    ALLOW_OTHER_CLUSTER_ID,
+    ALLOW_UNENFORCED_ACLS,
     SUPER_USERS,
     ALLOW_IF_NO_ACL,
 ];
@@ -79,6 +85,8 @@ const SAMPLE: [(&str, &str); 10] = [
 ];
 /// The listeners of a standalone broker that no other machine needs to reach.
 const LOCAL_LISTENERS: &str = "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093";
+/// The listeners of a standalone broker whose clients are on other machines.
+const PUBLIC_LISTENERS: &str = "PLAINTEXT://:9092,CONTROLLER://localhost:9093";
 /// Keys that name the addresses of this node.
 const ADDRESS_KEYS: [&str; 3] = ["listeners", "advertised.listeners", ADDRESSES];
 /// Keys that name the controllers of a cluster.
@@ -123,6 +131,7 @@ pub(super) struct Entry {
 pub(super) struct MergedSettings {
     pub(super) properties: Properties,
     pub(super) cluster_id: Option<ByteString>,
+    pub(super) allows_other_cluster_id: bool,
     pub(super) initial_controllers: Vec<InitialController>,
     pub(super) addresses: Option<PathBuf>,
     pub(super) mirror_config_dir: Option<PathBuf>,
@@ -141,10 +150,9 @@ pub(super) struct MergedSettings {
     /// Authorization settings. `None` if no authorizer is configured, so that all operations are allowed.
     pub(super) access: Option<Arc<AccessSettings>>,
     pending_access: AccessSettings,
+    pub(super) allows_unenforced_acls: bool,
     /// True if no roles or node id were configured.
     pub(super) is_sample: bool,
-    /// True if the node uses [`LOCAL_LISTENERS`].
-    pub(super) is_local: bool,
     pub(super) has_default_console: bool,
     /// The values that contain text from a config provider.
     pub(super) provided: Vec<String>,
@@ -238,11 +246,9 @@ impl MergedSettings {
                 let names = value.split(',').map(|name| name.trim().to_uppercase());
                 self.tls_optional = names.filter(|name| !name.is_empty()).collect();
             }
-            REBUILD_ABORTED_INDEXES => {
-                let value = text.map_or(Ok(false), |text| text.to_lowercase().parse());
-                self.rebuilds_aborted_indexes =
-                    value.with_context(|| format!("{name} must be true or false"))?;
-            }
+            REBUILD_ABORTED_INDEXES => self.rebuilds_aborted_indexes = boolean(name, text)?,
+            ALLOW_OTHER_CLUSTER_ID => self.allows_other_cluster_id = boolean(name, text)?,
+            ALLOW_UNENFORCED_ACLS => self.allows_unenforced_acls = boolean(name, text)?,
             stall_timeout::KEY => {
                 self.stall_timeout = text.as_deref().map(stall_timeout::parse).transpose()?;
             }
@@ -284,11 +290,20 @@ impl MergedSettings {
             !unsupported::is_security(name),
             "unknown security key; ignoring it could leave a listener unprotected"
         );
+        if let Some(key) = spelling::intended_critical_key(name) {
+            bail!("unknown key, which would be ignored: write {key}, or remove it");
+        }
         let advice =
             unsupported::replacement(name).map(|keys| format!(": set {keys} instead")).unwrap_or_default();
         tracing::warn!("ignoring {name}, which is not a broker key{advice}");
         Ok(())
     }
+}
+
+/// Parses the value of a boolean key whose default is false.
+fn boolean(name: &str, text: Option<String>) -> anyhow::Result<bool> {
+    let value = text.map_or(Ok(false), |text| text.to_lowercase().parse::<bool>());
+    value.with_context(|| format!("{name} must be true or false"))
 }
 
 /// Describes an invalid value without quoting it, because a provided value may be a secret.
@@ -346,17 +361,32 @@ pub(super) fn read(
         entries.push(Entry { origin: format!("--override {name}"), name, value });
     }
     let sets_any = |keys: &[&str]| entries[default_count..].iter().any(|entry| keys.contains(&&*entry.name));
-    let is_alone = merged.is_sample && !sets_any(&QUORUM_KEYS);
-    merged.has_default_console = is_alone && !sets_any(&IDENTITY_KEYS);
-    merged.is_local = is_alone && !sets_any(&ADDRESS_KEYS) && !environment.binds_all_interfaces;
-    if merged.is_local {
-        entries.push(default(("listeners", LOCAL_LISTENERS.to_owned())));
+    let is_alone = is_standalone && !sets_any(&QUORUM_KEYS);
+    merged.has_default_console = is_alone && merged.is_sample && !sets_any(&IDENTITY_KEYS);
+    if is_alone
+        && let Some(value) = standalone_listeners(&entries[default_count..], environment.binds_all_interfaces)
+    {
+        entries.push(default(("listeners", value.to_owned())));
     }
     merged.set_all(&entries);
     for (variable, value) in &environment.jvm_options {
         merged.errors.extend(java_options::errors(variable, value, &merged.properties));
     }
     Ok(merged)
+}
+
+/// Returns the narrowest listeners that serve the advertised addresses of a standalone broker. Returns `None` if `entries` set the
+/// listeners, or advertise the controller to other machines.
+fn standalone_listeners(entries: &[Entry], binds_all_interfaces: bool) -> Option<&'static str> {
+    let value = |key: &str| entries.iter().rfind(|entry| entry.name == key).map(|entry| entry.value.as_str());
+    let advertised = value("advertised.listeners").unwrap_or_default();
+    if value("listeners").is_some() {
+        None
+    } else if !binds_all_interfaces && value(ADDRESSES).is_none() && listeners::are_local(advertised) {
+        Some(LOCAL_LISTENERS)
+    } else {
+        (!advertised.to_uppercase().contains("CONTROLLER://")).then_some(PUBLIC_LISTENERS)
+    }
 }
 
 /// Returns the default values, which any other source overrides.

@@ -7,7 +7,7 @@ use milena_console::{Registry, Settings};
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
-use crate::config::{Config, Listener};
+use crate::config::{Config, Listener, widest_host};
 use crate::rpc::local_client;
 use crate::runtime::task;
 
@@ -42,7 +42,13 @@ fn serve(broker: &Arc<Broker>, listen: &str, stop: CancellationToken) -> anyhow:
         anonymous_writes: config.console.writes,
         registry: registry.map(Registry::new).transpose().context("MILENA_CONSOLE_SCHEMA_REGISTRY")?,
     };
-    let socket = std::net::TcpListener::bind(listen).with_context(|| format!("bind {listen}"))?;
+    // The console gives the same access as its listener, so listeners with another protocol do not widen it.
+    let equals = config.listeners.iter().filter(|it| !it.is_controller && it.protocol == listener.protocol);
+    let listen = match listen.strip_prefix(':').filter(|port| port.parse::<u16>().is_ok()) {
+        Some(port) => milena_client::address(widest_host(equals), port),
+        None => listen.to_owned(),
+    };
+    let socket = std::net::TcpListener::bind(&listen).with_context(|| format!("bind {listen}"))?;
     tracing::info!(address = %socket.local_addr()?, listener = &*listener.name, "serving the console");
     let view = Box::new(BrokerView { broker: broker.clone(), listener });
     let served = async move {

@@ -13,7 +13,7 @@
 //! If only the metadata log directory was lost, the node reads the cluster id from its other directories and fetches the log from
 //! the other controllers. If the node is the only controller, the log cannot be recovered and startup fails.
 //!
-//! A formatted directory keeps its cluster id regardless of the configuration, so a recreated cluster adopts existing volumes.
+//! A formatted directory keeps its cluster id. If another one is configured, startup fails unless `allow.other.cluster.id` is set.
 //! The directory ids of the initial controllers are derived from the cluster id and node id. Each initial controller can
 //! therefore compute the ids of all the others, so they can be formatted in parallel. Other directory ids are random. If a voter
 //! loses its directory and is no longer listed as an initial controller, it gets a new random id. The other voters then treat it
@@ -87,6 +87,9 @@ impl LogDir {
                         other.display(),
                         dir.display()
                     );
+                }
+                if let Some((other, known)) = cluster {
+                    config.check_cluster_id(other, &known.cluster_id)?;
                 }
                 format(config, &**disk, cluster.map(|(_, known)| &*known.cluster_id), now)?
             }
@@ -172,6 +175,7 @@ fn join(
 }
 
 fn adopt(config: &Config, dir: &Path, meta: MetaProperties) -> anyhow::Result<MetaProperties> {
+    config.check_cluster_id(dir, &meta.cluster_id)?;
     let dir = dir.display();
     ensure!(
         meta.node_id == config.node_id,
@@ -179,12 +183,6 @@ fn adopt(config: &Config, dir: &Path, meta: MetaProperties) -> anyhow::Result<Me
         meta.node_id,
         config.node_id
     );
-    if config.cluster_id.as_deref().is_some_and(|requested| requested != meta.cluster_id) {
-        tracing::warn!(
-            cluster_id = meta.cluster_id,
-            "log directory keeps its cluster id, the configured one is ignored"
-        );
-    }
     Ok(meta)
 }
 

@@ -22,16 +22,6 @@ use crate::replica::registry::wake_fetches_on_stalls;
 use crate::replication::fetcher::{FetcherContext, Followers};
 use crate::runtime::task;
 
-/// The ACLs can be in the part of the metadata log that is not applied at the start.
-async fn warn_of_unenforced_acls(broker: Arc<Broker>) {
-    broker.quorum.loaded().await;
-    if broker.quorum.committed().acl_records().next().is_some() {
-        tracing::warn!(
-            "the cluster has ACLs, but they are not enforced because authorizer.class.name is not set"
-        );
-    }
-}
-
 impl Broker {
     /// Joins the cluster: registers the broker, recovers the partitions and waits until the broker is unfenced. Afterwards the
     /// broker can serve clients.
@@ -51,10 +41,6 @@ impl Broker {
             task::spawn_essential("stalled fetches", async move {
                 stopped.run_until_cancelled(wake).await;
             });
-        }
-        if self.config.access.is_none() {
-            let warned = stop.clone().run_until_cancelled_owned(warn_of_unenforced_acls(self.clone()));
-            task::spawn(async { _ = warned.await });
         }
         let (security, live, stopped) = (self.config.security.clone(), self.live.subscribe(), stop.clone());
         task::spawn_essential("certificates", async move {
@@ -76,6 +62,7 @@ impl Broker {
         if self.config.roles.is_broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
             let image = self.lifecycle.join(&self.config, quorum, controller, &self.partitions).await?;
+            self.config.check_acls_are_enforced(&image)?;
             self.live.apply(&image);
             self.live.warn_of_unused_values(&self.quorum.committed());
             self.secure_listeners(|_| true).await?;
@@ -213,7 +200,15 @@ impl Broker {
             failure = self.lifecycle.failed() => failure,
             failure = self.partitions.watch_dirs(|id| self.lifecycle.dir_failed(id), &self.quorum) => failure,
             () = self.follower_panicked.cancelled() => anyhow!("the task that applies metadata changes panicked"),
+            Err(failure) = self.check_controller_acls(), if !self.config.roles.is_broker => failure,
         }
+    }
+
+    /// A node that is only a controller starts without a quorum. The ACLs on its disk can be outdated, so it checks them when it
+    /// has caught up.
+    async fn check_controller_acls(&self) -> anyhow::Result<()> {
+        self.quorum.loaded().await;
+        self.config.check_acls_are_enforced(&self.quorum.committed())
     }
 }
 

@@ -162,7 +162,7 @@ fn controller_is_compared_and_a_stopped_node_blocks() {
 }
 
 #[test]
-fn start_without_an_authorizer_warns_of_acls_that_it_has_not_applied_yet() {
+fn start_without_an_authorizer_stops_for_acls_that_it_has_not_applied_yet() {
     let mut cluster = TestCluster::start(2, &[AUTHORIZER, ("super.users", "User:ANONYMOUS")]).unwrap();
     Shell::new().check(
         &format!("acl create alice --operation read --topic t -b {}", cluster.bootstrap()),
@@ -172,7 +172,8 @@ fn start_without_an_authorizer_warns_of_acls_that_it_has_not_applied_yet() {
     cluster.kill(1);
     cluster.configure(1, &[(AUTHORIZER.0, "")]).unwrap();
     cluster.launch(1).unwrap();
-    eventually("the warning", TIMEOUT, || {
-        cluster.node(1).lines().into_iter().find(|it| it.contains("not enforced"))
+    eventually("the exit", TIMEOUT, || cluster.has_ended(1).then_some(()));
+    eventually("the reason", TIMEOUT, || {
+        cluster.node(1).lines().into_iter().find(|it| it.contains("allow.unenforced.acls=true"))
     });
 }

@@ -30,14 +30,44 @@ fn variables_have_the_escapes_of_a_properties_file() {
 fn default_listeners_are_local_unless_other_machines_need_them() {
     let is_local = |overrides: &[&str], environment: &[(&str, &str)]| {
         let config = load(overrides, environment).unwrap();
-        assert_eq!(config.listeners[0].bind_host, if config.is_local { "localhost" } else { "" });
-        config.is_local
+        config.listeners.iter().all(|listener| listener.bind_host == "localhost")
     };
     assert!(is_local(&["num.partitions=6"], &[("KAFKA_LOG_DIRS", "/data")]));
+    assert!(is_local(&[], &[("KAFKA_NODE_ID", "1")]));
+    assert!(is_local(&["advertised.listeners=PLAINTEXT://localhost:9092"], &[]));
     assert!(!is_local(&[], &[("MILENA_ALL_INTERFACES", "true")]));
     assert!(!is_local(&[], &[("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka:9092")]));
     assert!(!is_local(&["advertised.listeners=PLAINTEXT://kafka:9092"], &[]));
     assert!(!is_local(&["controller.quorum.voters=1@a:9093,2@b:9093"], &[]));
+}
+
+#[test]
+fn listeners_that_the_user_has_not_configured_are_as_narrow_as_possible() {
+    let hosts = |overrides: &[&str], environment: &[(&str, &str)]| {
+        Vec::from_iter(load(overrides, environment).unwrap().listeners.into_iter().map(|it| it.bind_host))
+    };
+    let (local, image) =
+        (("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092"), ("MILENA_ALL_INTERFACES", "true"));
+    assert_eq!(hosts(&[], &[local]), ["localhost", "127.0.0.1"]);
+    assert_eq!(hosts(&[], &[local, image]), ["", "127.0.0.1"]);
+    assert_eq!(hosts(&[], &[image]), ["", "localhost"]);
+    assert_eq!(hosts(&["advertised.listeners=PLAINTEXT://a:9092"], &[]), ["", "localhost"]);
+    assert_eq!(hosts(&["advertised.listeners=PLAINTEXT://a:9092,CONTROLLER://a:9093"], &[]), ["", ""]);
+}
+
+#[test]
+fn other_ports_bind_the_widest_host_of_the_listeners() {
+    for (client, controller, expected) in [
+        ("localhost", "[::1]", "127.0.0.1"),
+        ("127.0.0.2", "10.0.0.1", "10.0.0.1"),
+        ("kafka", "localhost", "kafka"),
+        ("kafka", "0.0.0.0", "0.0.0.0"),
+        ("", "localhost", "0.0.0.0"),
+    ] {
+        let line = format!("listeners=PLAINTEXT://{client}:1,CONTROLLER://{controller}:2");
+        let config = load(&[line.as_str()], &[]).unwrap();
+        assert_eq!(crate::config::widest_host(&config.listeners), expected, "{line}");
+    }
 }
 
 #[test]
