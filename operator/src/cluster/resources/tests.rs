@@ -137,7 +137,8 @@ fn the_configuration_names_the_cluster_and_the_spec_cannot_touch_that() {
          transaction.state.log.min.isr=1\n\
          transaction.state.log.replication.factor=1\n\
          controller.quorum.bootstrap.servers=demo-broker-0-quorum.ns.svc:9090\n\
-         initial.controllers=0@demo-broker-0-quorum.ns.svc:9090\n"
+         initial.controllers=0@demo-broker-0-quorum.ns.svc:9090\n\
+         allow.other.cluster.id=true\n"
     );
 }
 

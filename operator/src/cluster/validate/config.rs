@@ -36,8 +36,9 @@ const OWNED_KEYS: [&str; 17] = [
     "security.inter.broker.protocol",
 ];
 const OWNED_PREFIX: &str = "controller.quorum.";
-/// A key that Apache Kafka does not have. It makes a broker rebuild its indexes of aborted transactions.
-const REBUILD_KEY: &str = "log.txnindex.rebuild";
+/// Boolean keys that Apache Kafka does not have.
+const OWN_BOOLEAN_KEYS: [&str; 3] =
+    ["allow.other.cluster.id", "allow.unenforced.acls", "log.txnindex.rebuild"];
 
 pub(super) fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>, ValidationError> {
     let owned = |key: &&String| {
@@ -90,14 +91,18 @@ pub(super) fn check_keys(config: &BTreeMap<String, String>) -> Result<(), Valida
         let message = "config.providers is not built yet for a KafkaCluster: remove this key";
         return Err(ValidationError::InvalidConfig(message.to_owned()));
     }
-    if config.get(REBUILD_KEY).is_some_and(|value| value.trim().to_lowercase().parse::<bool>().is_err()) {
-        return Err(ValidationError::InvalidConfig(format!("{REBUILD_KEY} must be true or false")));
+    for key in OWN_BOOLEAN_KEYS {
+        if config.get(key).is_some_and(|value| value.trim().to_lowercase().parse::<bool>().is_err()) {
+            return Err(ValidationError::InvalidConfig(format!("{key} must be true or false")));
+        }
     }
     if let Some(value) = config.get(stall_timeout::KEY) {
         stall_timeout::parse(value).map_err(|error| ValidationError::InvalidConfig(error.0))?;
     }
     let keys = config.iter().filter(|(key, _)| {
-        ![security::ALLOW_IF_NO_ACL_KEY, REBUILD_KEY, stall_timeout::KEY].contains(&key.as_str())
+        let key = key.as_str();
+        !OWN_BOOLEAN_KEYS.contains(&key)
+            && ![security::ALLOW_IF_NO_ACL_KEY, stall_timeout::KEY].contains(&key)
     });
     let read = keys.into_iter().try_for_each(|(key, value)| properties.set(key, value));
     let checked =

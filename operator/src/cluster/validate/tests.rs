@@ -183,8 +183,7 @@ fn reserved_and_invalid_security_settings_are_rejected() {
     }
     check("brokers: 1, config: {ssl.enabled.protocols: TLSv1.3, allow.everyone.if.no.acl.found: true}")
         .unwrap();
-    assert_eq!(
-        check("brokers: 1, config: {log.txnindex.rebuild: true}").unwrap().config["log.txnindex.rebuild"],
-        "true"
-    );
+    for key in ["allow.other.cluster.id", "allow.unenforced.acls", "log.txnindex.rebuild"] {
+        assert_eq!(check(&format!("brokers: 1, config: {{{key}: true}}")).unwrap().config[key], "true");
+    }
 }
