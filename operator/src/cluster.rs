@@ -133,7 +133,9 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         observed.read_backups().await;
     }
     let layout = observed.layout(&cluster.spec.listeners);
-    let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout);
+    let has_mirror_files = crate::mirror::has_files(operator, key);
+    let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout)
+        .map(|it| validate::ValidatedCluster { has_mirror_files, ..it });
     let outcome =
         match validated.and_then(|it| validate::changes::check(&cluster, &it, &observed).map(|()| it)) {
             Err(error) => reconcile_invalid(operator, &error, &cluster, uid, &observed).await,

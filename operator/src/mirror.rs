@@ -7,6 +7,7 @@
 //! its cluster, which also makes its name unique.
 
 mod apply;
+mod files;
 mod observe;
 mod plan;
 mod reserved;
@@ -21,6 +22,7 @@ use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use milena_client::{Admin, ClientError};
 
+pub(crate) use self::files::has_files;
 use self::observe::ObservedMirror;
 use self::plan::Action;
 pub(crate) use self::reserved::reserved_topics;
@@ -52,10 +54,31 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
+    match remove_orphans(operator, key).await {
+        Ok(Some(delay)) => requeue = requeue.within(delay),
+        Ok(None) => {}
+        Err(error) => first_error = first_error.or(Some(error)),
+    }
     if requeue == Requeue::Never && first_error.is_none() {
         operator.mirror_sessions.close(key);
     }
     first_error.map_or(Ok(requeue), Err)
+}
+
+/// Removes the files that no mirror needs. Returns the delay until the next check, if there may be some left.
+async fn remove_orphans(operator: &Operator, key: &ClusterKey) -> Result<Option<Duration>, ResourceError> {
+    let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
+    let Some(cluster) = cluster.filter(|_| files::has_orphans(operator, key)) else { return Ok(None) };
+    let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
+    if is_up || operator.sessions.is_overridden() {
+        let admin = operator.admin_from(&operator.mirror_sessions, key, cluster.brokers());
+        if let Err(error) = apply::remove_orphans(operator, &admin, key).await {
+            admin.move_on().await;
+            let problem = error.into_health()?;
+            tracing::warn!(cluster = %key, ?problem, "cannot remove the credentials of a deleted mirror; retrying");
+        }
+    }
+    Ok(Some(RETRY_INTERVAL))
 }
 
 fn is_in_namespace_of(mirror: &KafkaMirror, key: &ClusterKey) -> bool {
@@ -128,7 +151,8 @@ async fn reconcile_in_kafka(
     observed: Option<&ObservedMirror>,
 ) -> Result<Option<Duration>, ResourceError> {
     let desired = validate::validate(mirror, |name| observe::secret_version(operator, mirror, name));
-    let suffix = operator.timeline_suffix(&mirror.cluster());
+    let suffix =
+        format!("{}{}", operator.timeline_suffix(&mirror.cluster()), files::version_suffix(operator, mirror));
     let desired = desired.map(|it| ValidatedMirror { version: format!("{}{suffix}", it.version), ..it });
     let mut plan = plan::plan(mirror, desired, observed);
     if plan.needs_finalizer && !finalizer::set(operator, mirror, true).await? {

@@ -35,6 +35,9 @@ pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
 /// Node id of the first dedicated controller. Broker ids start at 0.
 pub(crate) const FIRST_CONTROLLER_ID: i32 = 1000;
 
+/// The pod volume with the credentials of mirrors.
+pub(crate) const MIRRORS_VOLUME: &str = "milena-mirrors";
+
 /// The role of the pods of a StatefulSet. Without dedicated controllers, brokers also act as controllers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Role {
@@ -157,6 +160,11 @@ impl ClusterKey {
     /// Returns the name of the Secret whose `ca.crt` clients use to verify the brokers.
     pub(crate) fn trust_secret(&self) -> String {
         format!("{}-ca-cert", self.name)
+    }
+
+    /// Returns the name of the Secret with the credentials of the cluster's mirrors, which the brokers mount.
+    pub(crate) fn mirrors_secret(&self) -> String {
+        format!("{}-mirrors", self.brokers())
     }
 
     /// Returns the DNS name of a pod. Because of DNS caching, it resolves to the old address for a while after a restart.

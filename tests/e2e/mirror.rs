@@ -58,7 +58,8 @@ fn start_source(fixture: &Fixture, ca: &TestCa) -> Result<(TestBroker, String)> 
 
 /// Waits until the mirror has reached one of `states`, and then kills the operator.
 fn kill_operator_in(fixture: &Fixture, states: &[&str]) -> Result<()> {
-    eventually(LIMIT, &format!("the mirror is in {states:?}"), || {
+    // The first credentials need a rolling restart.
+    eventually(LIMIT * 3, &format!("the mirror is in {states:?}"), || {
         let state = fixture.namespace.field(MIRROR, "{.status.state}")?;
         ensure!(states.contains(&state.as_str()), "{}", fixture.namespace.field(MIRROR, "{.status}")?);
         Ok(Some(()))

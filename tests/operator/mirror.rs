@@ -1,6 +1,8 @@
 //! Tests of KafkaMirror with two brokers: credentials, promotion, failover, ownership and deletion.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -11,10 +13,13 @@ use serde_json::{Value, json};
 use crate::api::until;
 use crate::cluster::{small, with};
 use crate::fixture::Fixture;
+use crate::kubelet::text;
 use crate::topic::{await_config, create, describe, kafka};
 use crate::user::{SecuredBroker, set_password};
 
 const KIND: &str = "KafkaMirror";
+/// The Secret that the brokers mount.
+const FILES: &str = "demo-broker-mirrors";
 
 pub(crate) fn mirror(address: &str) -> Value {
     json!({"spec": {"clusterRef": {"name": "demo"}, "source": {"bootstrapServers": address}}})
@@ -37,6 +42,31 @@ async fn await_reason(fixture: &Fixture, reason: &str) {
     fixture.await_condition(KIND, "old", ("Ready", "False", reason)).await;
 }
 
+/// Waits for the reason of the condition Ready, and meanwhile copies [`FILES`] to `dir`, as a kubelet does.
+async fn mount_until(fixture: &Fixture, dir: &Path, reason: &str) {
+    until(&format!("the mirror reports {reason}"), || async {
+        if let Some(secret) = fixture.get("Secret", FILES).await {
+            for name in secret.data["data"].as_object().into_iter().flat_map(|files| files.keys()) {
+                fs::write(dir.join("next"), text(&secret, name).unwrap()).unwrap();
+                fs::rename(dir.join("next"), dir.join(name)).unwrap();
+            }
+        }
+        let mirror = fixture.get(KIND, "old").await?;
+        let ready =
+            mirror.data["status"]["conditions"].as_array()?.iter().find(|it| it["type"] == "Ready")?;
+        (ready["reason"] == reason || ready["status"] == "True" && reason == "Ready").then_some(())
+    })
+    .await;
+}
+
+async fn await_files(fixture: &Fixture, count: usize) {
+    until(&format!("the brokers have {count} files"), || async {
+        let secret = fixture.get("Secret", FILES).await?;
+        (secret.data["data"].as_object().map_or(0, |files| files.len()) == count).then_some(())
+    })
+    .await;
+}
+
 async fn await_mirrors(admin: &Admin, count: usize) {
     let probe = || async { (admin.describe_mirrors(None).await.ok()?.len() == count).then_some(()) };
     until(&format!("the cluster has {count} mirrors"), probe).await;
@@ -45,7 +75,9 @@ async fn await_mirrors(admin: &Admin, count: usize) {
 #[tokio::test]
 async fn mirror_applies_new_passwords_and_is_promoted_before_its_topic_changes() -> Result<()> {
     let source = SecuredBroker::start_with("SASL_PLAINTEXT", &[])?;
-    let mut target = TestBroker::start_with(Flavor::Milena, &[])?;
+    let dir = tempfile::TempDir::new()?;
+    let mut target =
+        TestBroker::start_with(Flavor::Milena, &[("mirror.config.dir", dir.path().to_str().unwrap())])?;
     create(&kafka(&source.broker), "orders", 2).await?;
     let (fixture, operator) = Fixture::with_operator("mirror", Some(&target)).await?;
     apply_with_secret(&fixture, &source.address).await?;
@@ -57,11 +89,19 @@ async fn mirror_applies_new_passwords_and_is_promoted_before_its_topic_changes()
     for password in ["hush-1", "hush-2"] {
         let keys = json!({"username": "copy", "password": password, "security.protocol": "SASL_PLAINTEXT"});
         fixture.apply("Secret", "login", json!({"stringData": keys})).await?;
-        await_reason(&fixture, "SourceCheckFailed").await;
+        mount_until(&fixture, dir.path(), "SourceCheckFailed").await;
         assert!(!json!(fixture.get(KIND, "old").await).to_string().contains("hush"));
         set_password(&kafka(&source.broker), "copy", password).await?;
-        fixture.await_ready(KIND, "old").await;
+        mount_until(&fixture, dir.path(), "Ready").await;
     }
+    let log = fs::read(target.data().join("__cluster_metadata-0/00000000000000000000.log"))?;
+    assert!(!String::from_utf8_lossy(&log).contains("hush"), "the metadata log has the password");
+    await_files(&fixture, 1).await;
+    until("the brokers mount the files", || async {
+        let set = fixture.get("StatefulSet", "demo-broker").await?;
+        set.data["spec"]["template"]["spec"]["volumes"].to_string().contains(FILES).then_some(())
+    })
+    .await;
     // After a restart, the broker can only connect with the new password.
     target.stop();
     target.restart()?;
@@ -79,6 +119,28 @@ async fn mirror_applies_new_passwords_and_is_promoted_before_its_topic_changes()
     assert!(!fixture.notes("old").await.iter().chain(&operator.lines()).any(|line| line.contains("hush")));
     fixture.delete(KIND, "old").await?;
     await_mirrors(&admin, 0).await;
+    await_files(&fixture, 0).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn credentials_replace_no_foreign_secret_and_are_removed_with_a_mirror_that_never_started() -> Result<()>
+{
+    let dir = tempfile::TempDir::new()?;
+    let settings = [("mirror.config.dir", dir.path().to_str().unwrap())];
+    let target = TestBroker::start_with(Flavor::Milena, &settings)?;
+    let (fixture, _operator) = Fixture::with_operator("mirror-files", Some(&target)).await?;
+    fixture.apply("Secret", FILES, json!({"stringData": {"mine": "kept"}})).await?;
+    fixture.apply("Secret", "login", json!({"stringData": {"username": "copy", "password": "hush"}})).await?;
+    apply_with_secret(&fixture, &target.bootstrap()).await?;
+    await_reason(&fixture, "InvalidSecret").await;
+    assert_eq!(text(&fixture.await_object("Secret", FILES).await, "mine")?, "kept");
+
+    fixture.delete("Secret", FILES).await?;
+    await_reason(&fixture, "MirrorStarting").await;
+    await_files(&fixture, 1).await;
+    fixture.delete(KIND, "old").await?;
+    await_files(&fixture, 0).await;
     Ok(())
 }
 

@@ -93,6 +93,8 @@ pub(crate) struct ValidatedCluster {
     pub(crate) resources: Option<ResourceRequirements>,
     pub(crate) template: PodTemplate,
     pub(crate) delete_claims: bool,
+    /// Whether the brokers mount the credentials of mirrors. It is observed, and no part of the spec.
+    pub(crate) has_mirror_files: bool,
 }
 
 impl ValidatedCluster {
@@ -284,6 +286,7 @@ pub(crate) fn validate(
     let metadata_version = spec.metadata_version.as_deref().map(releases::supported_level).transpose();
     Ok(ValidatedCluster {
         is_stopped: spec.stopped == Some(true),
+        has_mirror_files: false,
         metadata_version: metadata_version
             .map_err(|error| ValidationError::InvalidMetadataVersion(error.0))?,
         bootstrap_aliases: listeners::aliases(&key, &spec.bootstrap_aliases)?,

@@ -1,4 +1,4 @@
-//! Executes the planned action for a mirror. Credentials go from the Secrets to the brokers, and are not kept.
+//! Executes the planned action for a mirror. Credentials go from the Secrets to the [`files`] of the brokers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,16 +7,18 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt};
 use milena_client::admin::{ConfigChange, ConfigResource};
 use milena_client::{Admin, ClientError};
+use milena_core::config::mirror::cluster::SOURCE_CONFIG;
 use milena_core::mirror::keys;
 use milena_protocol::ErrorCode;
 
 use super::plan::{Action, CLOSED_PATTERN};
-use super::secret;
 use super::validate::{Rejection, ValidatedMirror};
+use super::{files, secret};
 use crate::conditions::Health;
 use crate::crd::KafkaMirror;
 use crate::error::ResourceError;
 use crate::finalizer;
+use crate::names::ClusterKey;
 use crate::operator::Operator;
 use crate::report::error_message;
 
@@ -82,6 +84,27 @@ fn names(topics: &[String]) -> Vec<&str> {
     topics.iter().map(String::as_str).collect()
 }
 
+/// Removes the credentials of deleted resources. A mirror that outlives its resource keeps its file.
+pub(super) async fn remove_orphans(
+    operator: &Operator,
+    admin: &Admin,
+    key: &ClusterKey,
+) -> Result<(), ApplyError> {
+    let in_use = files_in_use(admin).await?;
+    files::store(operator, key, None, None, &in_use).await
+}
+
+async fn files_in_use(admin: &Admin) -> Result<files::InUse, ClientError> {
+    let (resources, mut in_use) = ([ConfigResource::all_brokers()], BTreeMap::new());
+    for entries in admin.describe_configs(&resources).await?.into_values() {
+        for (key, entry) in entries? {
+            let mirror = keys::split(&key).filter(|(_, setting)| *setting == SOURCE_CONFIG.name);
+            in_use.extend(mirror.map(|(mirror, _)| mirror.to_owned()).zip(entry.value));
+        }
+    }
+    Ok(in_use)
+}
+
 /// Keeps the other settings, so it needs neither the source nor the Secrets.
 async fn close(admin: &Admin, name: &str) -> Result<(), ClientError> {
     let set = |key: &str, value: &str| (keys::setting(name, key), ConfigChange::Set(value.to_owned()));
@@ -104,9 +127,15 @@ async fn configure(
     let api: Api<Secret> = Api::namespaced(operator.client.clone(), &mirror.namespace().unwrap_or_default());
     let credentials = read(&api, source.secret_name.as_deref()).await?;
     let ca = read(&api, source.ca_secret_name.as_deref()).await?;
-    let mut settings = secret::client_settings(credentials.as_ref(), ca.as_ref())?;
-    settings.extend(desired.settings.clone());
+    let client = secret::client_settings(credentials.as_ref(), ca.as_ref())?;
+    let (settings, file) = files::split(&name, desired, client);
+    let (key, mut in_use) = (mirror.cluster(), files_in_use(admin).await?);
+    files::store(operator, &key, Some(name.as_str()), file.as_ref(), &in_use).await?;
     match admin.check_mirror(&name, &settings).await {
+        Err(ClientError::Refused(error)) if error.code == ErrorCode::ResourceNotFound => {
+            let message = "waiting until the brokers have the credentials; the first ones need a rolling restart of the cluster";
+            return Err(ApplyError::Blocked(Health::progressing("MirrorStarting", message)));
+        }
         Err(ClientError::Refused(error)) if error.code == ErrorCode::InvalidConfig => {
             return Err(ApplyError::Blocked(Health::failing(
                 "SourceCheckFailed",
@@ -123,7 +152,8 @@ async fn configure(
     }
     admin.set_mirror(&name, &settings).await?;
     tracing::info!(name, "wrote the settings of a mirror");
-    Ok(())
+    in_use.remove(&name);
+    files::store(operator, &key, Some(name.as_str()), file.as_ref(), &in_use).await
 }
 
 async fn read(api: &Api<Secret>, name: Option<&str>) -> Result<Option<Secret>, ApplyError> {

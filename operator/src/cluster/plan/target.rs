@@ -35,7 +35,8 @@ impl AppliedSpec {
     fn validate(&self, desired: &ValidatedCluster, default_image: &str) -> Option<ValidatedCluster> {
         let mut resource = KafkaCluster::new(&desired.key.name, self.spec.clone());
         resource.metadata.namespace = Some(desired.key.namespace.clone());
-        validate(&resource, &desired.uid, default_image, desired.layout).ok()
+        let cluster = validate(&resource, &desired.uid, default_image, desired.layout).ok()?;
+        Some(ValidatedCluster { has_mirror_files: desired.has_mirror_files, ..cluster })
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A cluster that uses only plaintext needs none of them.
 
+use milena_core::config::mirror::CONFIG_DIR_DEFAULT;
 use serde_json::{Value, json};
 
 use super::config::listener_name;
@@ -11,7 +12,7 @@ use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::plan::tls_migration::Encryption;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{AuthenticationType, Listener};
-use crate::names::{MANAGER, Role};
+use crate::names::{MANAGER, MIRRORS_VOLUME, Role};
 
 /// Mount path of the node certificates.
 const CERTIFICATES_DIR: &str = "/etc/milena-certificates";
@@ -135,7 +136,7 @@ pub(super) fn client(cluster: &ValidatedCluster) -> Option<String> {
     cluster.encryption.connects_with_tls().then(|| lines.join("\n"))
 }
 
-/// Returns the certificate volumes and their mounts.
+/// Returns the volumes with certificates and credentials, and their mounts.
 pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Value)> {
     let volume = |name: &str, secret: String, path: &str| {
         let mount = json!({"name": name, "mountPath": path, "readOnly": true});
@@ -144,6 +145,12 @@ pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Val
     let mut volumes = Vec::new();
     if cluster.has_certificates(role) {
         volumes.push(volume(VOLUME, cluster.key.pods(role), CERTIFICATES_DIR));
+    }
+    if cluster.has_mirror_files && role == Role::Broker {
+        let (mut files, mount) = volume(MIRRORS_VOLUME, cluster.key.mirrors_secret(), CONFIG_DIR_DEFAULT);
+        // A missing Secret must not keep a broker from starting.
+        files["secret"]["optional"] = json!(true);
+        volumes.push((files, mount));
     }
     for listener in cluster.listeners.iter().filter(|_| role == Role::Broker) {
         let secret = provided::secret(&cluster.key, listener);
