@@ -65,11 +65,10 @@ pub(crate) struct KafkaMirrorSpec {
         .message("rate must be a positive quantity such as 50Mi"))]
     pub(crate) rate: Option<String>,
     /// Following keeps the topics read-only. Promoted makes each topic writable once its source is idle and completely copied.
-    /// FailedOver makes all topics writable at once, without the records that are not copied yet. A writable topic never follows
-    /// again.
+    /// FailedOver makes all topics writable without the records that cannot be copied. A writable topic never follows again.
     #[serde(default)]
     pub(crate) state: MirrorTarget,
-    /// Whether a promotion completes although the clusters differ, as with a skipped topic or a group that is ahead here.
+    /// Whether a promotion, failover or deletion continues although the clusters differ, as with a skipped topic or a lag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accept_differences: Option<bool>,
 }

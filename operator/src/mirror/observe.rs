@@ -30,6 +30,14 @@ pub(super) fn has_late_writes(topic: &DescribedTopic) -> bool {
     topic.partitions.iter().any(|it| it.lag().is_some_and(|lag| lag > 0))
 }
 
+/// Returns a topic that is behind a source that it can still read.
+pub(super) fn catching_up(observed: &ObservedMirror) -> Option<&DescribedTopic> {
+    let copying = [TopicState::Following, TopicState::Promoting];
+    observed.topics.iter().filter(|topic| is_in(topic, &copying)).find(|topic| {
+        topic.partitions.iter().any(|it| it.error.is_none() && it.lag().is_some_and(|lag| lag > 0))
+    })
+}
+
 /// Returns the topics that do not accept writes yet.
 pub(super) fn read_only(observed: &ObservedMirror) -> impl Iterator<Item = &DescribedTopic> {
     observed.topics.iter().filter(|topic| !is_in(topic, &[TopicState::Promoted]))

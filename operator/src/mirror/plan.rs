@@ -5,7 +5,7 @@
 //! | Starting | Following | The brokers have completed their first sync. |
 //! | Starting, Following | Promoting | The spec says Promoted, and the settings are applied. |
 //! | Promoting | Following | The spec says Following. Topics that have stopped still become writable. |
-//! | Starting, Following, Promoting | FailingOver | The spec says FailedOver. It needs neither the source nor the Secrets. |
+//! | Starting, Following, Promoting | FailingOver | The spec says FailedOver, and no readable partition has a lag. |
 //! | Any | Promoted | The spec says so, all topics are writable, and the mirror is closed. |
 //! | Any | FailedOver | The spec says so, and all topics are writable. |
 //!
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use milena_core::mirror::TopicState;
 
-use super::observe::{ObservedMirror, has_late_writes, is_in, read_only};
+use super::observe::{ObservedMirror, catching_up, has_late_writes, is_in, read_only};
 use super::validate::{Rejection, ValidatedMirror};
 use crate::conditions::Health;
 use crate::crd::{KafkaMirror, MirrorState, MirrorTarget};
@@ -136,9 +136,7 @@ fn plan_existing(
     let has_synced = observed.last_sync_ms >= 0;
     Ok(match mirror.spec.state {
         MirrorTarget::FailedOver if remaining == 0 => Plan::new(MirrorState::FailedOver, None),
-        MirrorTarget::FailedOver => {
-            Plan::new(MirrorState::FailingOver, topics(&COPYING).map(Action::FailOver))
-        }
+        MirrorTarget::FailedOver => plan_failover(mirror, observed, topics(&COPYING)),
         MirrorTarget::Following if state == MirrorState::Promoting => {
             Plan::new(MirrorState::Following, topics(&COPYING).map(Action::CancelPromotion))
         }
@@ -166,6 +164,20 @@ fn plan_existing(
         }
         MirrorTarget::Promoted => plan_promotion(mirror, observed, topics),
     })
+}
+
+/// Needs neither the source nor the Secrets. A failover that has started is completed.
+fn plan_failover(mirror: &KafkaMirror, observed: &ObservedMirror, topics: Option<Vec<String>>) -> Plan {
+    let is_checked =
+        mirror.spec.accept_differences != Some(true) && mirror.state() != MirrorState::FailingOver;
+    if let Some(topic) = catching_up(observed).filter(|_| is_checked) {
+        let message = format!(
+            "the source responds, and topic {} has a lag: stop the producers there, or set acceptDifferences",
+            topic.name
+        );
+        return Plan::blocked(mirror, Health::progressing("FailingOver", message));
+    }
+    Plan::new(MirrorState::FailingOver, topics.map(Action::FailOver))
 }
 
 /// The brokers compare the topics that they promote, so only the skipped ones are checked here.

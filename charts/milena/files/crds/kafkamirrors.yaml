@@ -53,8 +53,8 @@ spec:
             properties:
               acceptDifferences:
                 description: >-
-                  Whether a promotion completes although the clusters differ, as with a skipped
-                  topic or a group that is ahead here.
+                  Whether a promotion, failover or deletion continues although the clusters differ,
+                  as with a skipped topic or a lag.
                 type: boolean
               acls:
                 default: false
@@ -132,9 +132,8 @@ spec:
                 default: Following
                 description: >-
                   Following keeps the topics read-only. Promoted makes each topic writable once
-                  its source is idle and completely copied. FailedOver makes all topics writable at
-                  once, without the records that are not copied yet. A writable topic never follows
-                  again.
+                  its source is idle and completely copied. FailedOver makes all topics writable
+                  without the records that cannot be copied. A writable topic never follows again.
                 enum:
                 - Following
                 - Promoted

@@ -208,3 +208,24 @@ fn deletion_waits_while_only_the_source_has_records() {
         assert_eq!(summary(planned(&mirror, Some(&late))), expected);
     }
 }
+
+#[test]
+fn failover_waits_for_the_lag_of_a_source_that_responds() {
+    let started = "FailingOver FailOver(following)";
+    for (state, error, accepts, expected) in [
+        ("Following", None, None, "Following"),
+        ("Following", Some("connection refused"), None, started),
+        ("Following", None, Some(true), started),
+        ("FailingOver", None, None, started),
+    ] {
+        let (mut mirror, mut behind) = (resource("FailedOver", state), observed("following"));
+        mirror.spec.accept_differences = accepts;
+        behind.topics[0].partitions = vec![DescribedPartition {
+            source_end: Offset(2),
+            end: Offset(1),
+            error: error.map(Into::into),
+            ..Default::default()
+        }];
+        assert_eq!(summary(planned(&mirror, Some(&behind))), expected, "{state} {error:?} {accepts:?}");
+    }
+}
