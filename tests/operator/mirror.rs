@@ -133,7 +133,7 @@ async fn credentials_replace_no_foreign_secret_and_are_removed_with_a_mirror_tha
     fixture.apply("Secret", FILES, json!({"stringData": {"mine": "kept"}})).await?;
     fixture.apply("Secret", "login", json!({"stringData": {"username": "copy", "password": "hush"}})).await?;
     apply_with_secret(&fixture, &target.bootstrap()).await?;
-    await_reason(&fixture, "InvalidSecret").await;
+    await_reason(&fixture, "SecretFailed").await;
     assert_eq!(text(&fixture.await_object("Secret", FILES).await, "mine")?, "kept");
 
     fixture.delete("Secret", FILES).await?;

@@ -17,7 +17,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::apply::ApplyError;
-use super::validate::{Rejection, Settings, ValidatedMirror};
+use super::validate::{Settings, ValidatedMirror};
 use crate::cluster::resources::metadata;
 use crate::conditions::Health;
 use crate::crd::{KafkaMirror, MirrorState};
@@ -118,8 +118,9 @@ pub(super) async fn store(
         if new.is_none() {
             return Ok(());
         }
-        let problem = "the operator needs this name for the credentials of mirrors".to_owned();
-        return Err(Rejection::InvalidSecret { name: name.clone(), problem }.into());
+        let message =
+            format!("Secret {name} has another owner, but the credentials of mirrors need its name");
+        return Err(ApplyError::Blocked(Health::failing("SecretFailed", message)));
     }
     let version = stored.as_ref().and_then(|it| it.resource_version());
     let before: BTreeMap<String, ByteString> = stored.and_then(|it| it.data).unwrap_or_default();
