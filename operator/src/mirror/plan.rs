@@ -120,11 +120,7 @@ fn plan_existing(
     }
     let (state, remaining) = (mirror.state(), read_only(observed).count());
     if remaining == 0 && (state == MirrorState::FailedOver || mirror.is_terminating()) {
-        let is_checked =
-            mirror.spec.state != MirrorTarget::FailedOver && mirror.spec.accept_differences != Some(true);
-        if let Some(topic) = observed.topics.iter().find(|topic| is_checked && has_late_writes(topic)) {
-            return Err(Rejection::RecordsNotCopied(topic.name.to_string()));
-        }
+        check_all_copied(mirror, observed)?;
         return Ok(Plan::new(state, Some(Action::Delete)));
     }
     let topics = |states: &[TopicState]| {
@@ -164,6 +160,17 @@ fn plan_existing(
         }
         MirrorTarget::Promoted => plan_promotion(mirror, observed, topics),
     })
+}
+
+/// Fails if only the source has some records. The status still has them after a restart of the brokers without the source.
+fn check_all_copied(mirror: &KafkaMirror, observed: &ObservedMirror) -> Result<(), Rejection> {
+    if mirror.spec.state == MirrorTarget::FailedOver || mirror.spec.accept_differences == Some(true) {
+        return Ok(());
+    }
+    let reported = observed.topics.iter().find(|topic| has_late_writes(topic));
+    let reported = reported.map(|topic| format!("topic {}", topic.name));
+    let recorded = mirror.status.as_ref().and_then(|status| status.records_not_copied.clone());
+    reported.or(recorded).map_or(Ok(()), |details| Err(Rejection::RecordsNotCopied(details)))
 }
 
 /// Needs neither the source nor the Secrets. A failover that has started is completed.

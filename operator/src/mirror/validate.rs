@@ -49,7 +49,7 @@ pub(super) enum Rejection {
     )]
     TopicsSkipped(String),
     #[error(
-        "the deletion waits, because only the source has some records of topic {0}: save them, and set acceptDifferences"
+        "the deletion waits, because only the source has some records ({0}): save them, and set acceptDifferences"
     )]
     RecordsNotCopied(String),
     #[error("the brokers do not support mirrors: upgrade the cluster")]

@@ -206,6 +206,8 @@ fn deletion_waits_while_only_the_source_has_records() {
         mirror.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
         mirror.spec.accept_differences = accepts;
         assert_eq!(summary(planned(&mirror, Some(&late))), expected);
+        mirror.status.as_mut().unwrap().records_not_copied = Some("promoted-0".to_owned());
+        assert_eq!(summary(planned(&mirror, Some(&closed("promoted")))), expected);
     }
 }
 
