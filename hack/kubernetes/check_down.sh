@@ -31,7 +31,7 @@ machine() {
   find /sys/fs/cgroup -type d \( -name 'n[0-9]' -o -name '*kubepods*' -o -name '*cri-containerd*' \)
   section kernel settings
   local setting
-  for setting in "${kernel_settings[@]}"; do echo "$setting $(cat "/proc/sys/$setting" 2> /dev/null)"; done
+  for setting in "${!kernel_settings[@]}"; do echo "$setting $(cat "/proc/sys/$setting" 2> /dev/null)"; done
   section directories
   find "${machine_directories[@]}" /var/log/pods /etc/cni /opt/cni "$run" 2> /dev/null || true
 }

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Removes everything that up.sh created. The built tools stay in the cache.
+# Removes everything that up.sh created, and nothing else. The built tools stay in the cache.
 set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 
-if has_docker && [[ -x $bin/kind ]]; then
+if uses_kind; then
+  check_docker
   "$here/kind.sh" down
-fi
-if [[ -d $run ]]; then
+elif [[ -d $run ]]; then
   as_root "$here/native/down.sh"
 fi

@@ -12,26 +12,42 @@ nodes() {
   done
 }
 
-is_up() {
-  kind get clusters 2> /dev/null | grep -qx "$kind_cluster" || return 1
-  [[ $(kind get nodes --name "$kind_cluster" 2> /dev/null | wc -l) -eq ${NODES:-1} ]]
+containers() { kind get nodes --name "$(< "$kind_record")"; }
+
+remove() {
+  ! uses_kind || kind delete cluster --name "$(< "$kind_record")"
+  rm -rf "${run:?}"
+}
+
+create() {
+  mkdir -p "$run"
+  # The random part keeps the name from matching a cluster of the user or of another cache directory.
+  printf 'milena-%04x%04x\n' "$RANDOM" "$RANDOM" > "$kind_record"
+  printf 'kind: Cluster\napiVersion: kind.x-k8s.io/v1alpha4\nnodes:\n%s\n' "$(nodes)" |
+    kind create cluster --name "$(< "$kind_record")" --kubeconfig "$KUBECONFIG" --config - --wait 180s
+  # Allow pods on the control plane node, as in the native cluster.
+  kubectl taint nodes --all node-role.kubernetes.io/control-plane- > /dev/null 2>&1 || true
+  touch "$run/up"
+}
+
+# Starts the containers that are stopped, for example after a reboot.
+resume() {
+  docker start "$@" > /dev/null &&
+    kind export kubeconfig --name "$(< "$kind_record")" --kubeconfig "$KUBECONFIG" > /dev/null &&
+    (wait_for 180 "the nodes" kubectl wait --for=condition=Ready nodes --all --timeout=10s)
 }
 
 case $1 in
   up)
-    mkdir -p "$run"
-    if is_up; then
-      kind export kubeconfig --name "$kind_cluster" --kubeconfig "$KUBECONFIG" > /dev/null
-      exit 0
+    names=''
+    [[ ! -f $run/up ]] || names=$(containers)
+    if [[ $(wc -w <<< "$names") -eq ${NODES:-1} ]]; then
+      # shellcheck disable=SC2086
+      resume $names || die "the kind cluster does not start. Create a new one: make kubernetes-down kubernetes"
+    else
+      remove
+      create
     fi
-    kind delete cluster --name "$kind_cluster" 2> /dev/null || true
-    printf 'kind: Cluster\napiVersion: kind.x-k8s.io/v1alpha4\nnodes:\n%s\n' "$(nodes)" |
-      kind create cluster --name "$kind_cluster" --kubeconfig "$KUBECONFIG" --config - --wait 180s
-    # Allow pods on the control plane node, as in the native cluster.
-    kubectl taint nodes --all node-role.kubernetes.io/control-plane- > /dev/null 2>&1 || true
     ;;
-  down)
-    kind delete cluster --name "$kind_cluster"
-    rm -rf "${run:?}"
-    ;;
+  down) remove ;;
 esac

@@ -5,8 +5,8 @@ set -euo pipefail
 source "$(dirname "$0")/paths.sh"
 
 for archive in "$@"; do
-  if has_docker; then
-    kind load image-archive "$archive" --name "$kind_cluster"
+  if uses_kind; then
+    kind load image-archive "$archive" --name "$(< "$kind_record")"
     continue
   fi
   for node in "$run"/nodes/*; do

@@ -51,7 +51,7 @@ inside() { kubectl -n "$namespace" exec client -- /busybox "$@"; }
 wait_for 30 "DNS inside a pod" inside nslookup "web.$namespace.svc.cluster.local"
 wait_for 30 "the Service from a pod" inside wget -q -O - "http://web.$namespace.svc.cluster.local/"
 [[ $(inside wget -q -O - "http://web.$namespace.svc.cluster.local/") == written ]] || die "the volume has unexpected contents"
-if ! has_docker; then
+if ! uses_kind; then
   cluster_ip=$(kubectl -n "$namespace" get service web -o jsonpath='{.spec.clusterIP}')
   [[ $(busybox wget -q -O - "http://$cluster_ip/") == written ]] || die "the Service is not reachable from the host"
 fi

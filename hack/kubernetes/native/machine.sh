@@ -1,28 +1,81 @@
 #!/usr/bin/env bash
-# Saves and restores the state of the machine: kernel settings and directories.
-# Usage: machine.sh remember | machine.sh restore
+# Checks that the cluster would disturb nothing on this machine, and saves and restores its kernel settings and directories.
+# Usage: machine.sh check NODES | machine.sh remember | machine.sh restore
 set -euo pipefail
 source "$(dirname "$0")/settings.sh"
 
-before=$run/before
+# Lists everything that the cluster would change or use, and that already exists.
+conflicts() {
+  local range port number
+  ip -o link | awk -F ': ' -v bridge="$bridge" '$2 == bridge { print "the link " $2 }'
+  for range in "$pods" "$services"; do ip -4 route show table all root "$range" | sed 's/^/the route /'; done
+  # At its start, kube-proxy deletes the rules of other kube-proxies, and all IPVS services.
+  nft list chains | sed -nE 's/^\s*(table ip6? kube-proxy|chain KUBE-SERVICES) .*/the nftables \1/p'
+  ! grep -qsE '^(TCP|UDP|SCTP|FWM) ' /proc/net/ip_vs || echo "the services of IPVS"
+  # The API server would write to another etcd that has its port.
+  for port in 2379 2380 6443; do ss -Hltn "sport = :$port" | awk '{ print "the listener on " $4 }'; done
+  [[ ! -d /var/lib/kubelet/pods ]] || echo "another kubelet's /var/lib/kubelet"
+  for number in $(seq "$1"); do find /sys/fs/cgroup -ignore_readdir_race -maxdepth 2 -name "n$number" -printf 'the cgroup %p\n'; done
+}
+
+remember() {
+  local setting directory
+  mkdir "$before.new"
+  for setting in "${!kernel_settings[@]}"; do
+    [[ ! -f /proc/sys/$setting ]] || echo "$setting $(cat "/proc/sys/$setting")"
+  done > "$before.new/settings"
+  for directory in "${machine_directories[@]}"; do
+    [[ -e $directory ]] || echo "$directory"
+  done > "$before.new/absent"
+  cat /proc/sys/kernel/random/boot_id > "$before.new/boot"
+  mv "$before.new" "$before"
+}
+
+# Removes a directory of sockets and their state, unless a program has started to listen in it.
+remove_if_unused() {
+  local sockets
+  sockets=$(ss -Hlx)
+  [[ $sockets == *" $1/"* ]] || rm -rf --one-file-system "$1"
+}
+
+# Software that was installed after up.sh uses the same directories, so only the files of this cluster are deleted.
+restore_directories() {
+  local file directory
+  for file in /var/lib/cni/results/*; do
+    ! grep -qsF "$run/" "$file" || rm "$file"
+  done
+  for file in /var/log/containers/*; do
+    [[ $(readlink "$file") != "$run"/* ]] || rm "$file"
+  done
+  while read -r directory; do
+    case $directory in
+      /run/containerd) remove_if_unused "$directory" ;;
+      /var/lib/kubelet) remove_if_unused "$directory/device-plugins" ;;
+    esac
+    [[ ! -d $directory ]] || find "$directory" -xdev -type d -empty -delete
+  done < "$before/absent"
+}
+
+restore_settings() {
+  local setting value current
+  while read -r setting value; do
+    current=$(cat "/proc/sys/$setting")
+    # A third value was set by the user. Docker needs forwarding, and enables it only at its start.
+    [[ $current != "$value" && $current == "${kernel_settings[$setting]}" ]] || continue
+    [[ $setting != net/ipv4/ip_forward ]] || ! has_docker || continue
+    echo "$value" > "/proc/sys/$setting"
+  done < "$before/settings"
+}
 
 case $1 in
-  remember)
-    mkdir -p "$before"
-    for setting in "${kernel_settings[@]}"; do
-      [[ ! -f /proc/sys/$setting ]] || echo "$setting $(cat "/proc/sys/$setting")"
-    done > "$before/settings"
-    for directory in "${machine_directories[@]}"; do
-      [[ -e $directory ]] || echo "$directory"
-    done > "$before/absent"
+  check)
+    shopt -s inherit_errexit
+    found=$(conflicts "$2")
+    [[ -z $found ]] || die "the native cluster would disturb the following. Remove it, or install Docker to use kind:"$'\n'"$found"
     ;;
+  remember) remember ;;
   restore)
-    [[ -d $before ]] || exit 0
-    # In a directory that existed before, delete only the files that are named after this cluster's networks.
-    rm -f /var/lib/cni/results/milena-n[0-9]*
-    while read -r directory; do rm -rf "$directory"; done < "$before/absent"
-    while read -r setting value; do
-      [[ $(cat "/proc/sys/$setting") == "$value" ]] || echo "$value" > "/proc/sys/$setting"
-    done < "$before/settings"
+    [[ ! -d $before ]] || restore_directories
+    ! owns_kernel_state || restore_settings
     ;;
 esac

@@ -81,6 +81,8 @@ enforceNodeAllocatable: [pods]
 oomScoreAdj: 0
 maxOpenFiles: 20000
 failSwapOn: false
+# The tables filter, nat and mangle belong to the machine's firewall.
+makeIPTablesUtilChains: false
 serializeImagePulls: false
 evictionHard: {nodefs.available: "1%", imagefs.available: "1%", memory.available: "100Mi"}
 imageGCHighThresholdPercent: 100

@@ -3,7 +3,7 @@
 
 source "$(dirname "${BASH_SOURCE[0]}")/../paths.sh"
 
-bridge=cni0
+bridge=milena0
 bridge_address=0a:58:0a:f4:00:01
 # The API server, DNS and all kubelets listen on the bridge's address, not on an external interface.
 address=10.244.0.1
@@ -37,7 +37,11 @@ start() {
 }
 
 process_id() { head -n 1 "$run/pid/$1"; }
-alive() { [[ -f $run/pid/$1 && $(birth "$(process_id "$1")") == "$(tail -n 1 "$run/pid/$1")" ]]; }
+alive() {
+  local born
+  [[ -f $run/pid/$1 ]] && born=$(birth "$(process_id "$1")") && [[ $born == "$(tail -n 1 "$run/pid/$1")" ]]
+}
+has_ended() { ! alive "$1"; }
 
 # stop NAME: sends SIGTERM to the process group, waits up to three seconds, then sends SIGKILL.
 stop() {
@@ -48,13 +52,19 @@ stop() {
     sleep 0.1
   done
   kill -9 -- "-$(process_id "$1")" 2> /dev/null || true
+  wait_for 60 "the end of $1" has_ended "$1"
 }
 
 # Directories outside $run that the kubelet, containerd and CNI create. Their paths are not configurable.
 machine_directories=(/var/lib/cni /var/lib/kubelet /usr/libexec/kubernetes /run/containerd /var/log/containers)
-# Kernel settings that the kubelet and the network setup change.
-kernel_settings=(net/ipv4/ip_forward vm/overcommit_memory kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys
-  kernel/keys/root_maxbytes)
+# Kernel settings that the kubelet and the network setup change, with their new values.
+declare -A kernel_settings=([net/ipv4/ip_forward]=1 [vm/overcommit_memory]=1 [vm/panic_on_oom]=0 [kernel/panic]=10
+  [kernel/panic_on_oops]=1 [kernel/keys/root_maxkeys]=1000000 [kernel/keys/root_maxbytes]=25000000)
+# The state of the machine before up.sh. It is written after all names were found unused, and before the first change.
+before=$run/before
+
+# Succeeds if up.sh created the bridge, kube-proxy's tables and the nodes' cgroups. After a reboot, their names prove nothing.
+owns_kernel_state() { [[ -f $before/boot && $(< "$before/boot") == "$(< /proc/sys/kernel/random/boot_id)" ]]; }
 
 # Lists the nodes that were started.
 nodes() { ls "$run/nodes" 2> /dev/null || true; }

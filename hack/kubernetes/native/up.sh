@@ -20,6 +20,7 @@ is_up() {
 "$directory/down.sh"
 
 began=$SECONDS
+"$directory/machine.sh" check "$count"
 mkdir -p "$run"/{log,images,nodes}
 "$directory/machine.sh" remember
 "$directory/network.sh" up
