@@ -19,10 +19,11 @@ python3 -c 'import ensurepip, venv' 2> /dev/null || missing+=(python3-venv)
 
 if ((${#missing[@]})); then
   mapfile -t missing < <(printf '%s\n' "${missing[@]}" | sort -u)
-  echo "setup: installing ${missing[*]}"
-  sudo=$([[ $EUID -eq 0 ]] || echo sudo)
-  $sudo apt-get update -q
   # Kafka needs Java 17 or newer. Releases that no longer have 17 have a newer default.
-  apt-cache show openjdk-17-jdk-headless 2> /dev/null | grep '^Version' > /dev/null || missing=("${missing[@]/openjdk-17/default}")
-  DEBIAN_FRONTEND=noninteractive $sudo apt-get install -q -y --no-install-recommends "${missing[@]}"
+  if [[ ${missing[*]} == *openjdk* ]]; then
+    sudo=$([[ $EUID -eq 0 ]] || echo sudo)
+    $sudo apt-get update -q
+    apt-cache show openjdk-17-jdk-headless 2> /dev/null | grep '^Version' > /dev/null || missing=("${missing[@]/openjdk-17/default}")
+  fi
+  "$(dirname "$0")/kubernetes/packages.sh" "${missing[@]}"
 fi

@@ -39,12 +39,7 @@ install_java() {
   javac -d "$target/java" -cp "$target/../kafka/libs/*" "$here"/java/*
 }
 
-if ! command -v kcat > /dev/null; then
-  echo "clients: installing kcat"
-  sudo=$([[ $EUID -eq 0 ]] || echo sudo)
-  $sudo apt-get update -q
-  DEBIAN_FRONTEND=noninteractive $sudo apt-get install -q -y --no-install-recommends kcat
-fi
+command -v kcat > /dev/null || "$here/../../hack/kubernetes/packages.sh" kcat
 once python "$here/python/requirements.txt"
 once node "$here/node/package-lock.json"
 once go "$here"/go/*

@@ -3,12 +3,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 target=${XDG_CACHE_HOME:-$HOME/.cache}/milena/console
-if ! command -v chromium > /dev/null; then
-  echo "console: installing Chromium"
-  sudo=$([[ $EUID -eq 0 ]] || echo sudo)
-  $sudo apt-get update -q
-  DEBIAN_FRONTEND=noninteractive $sudo apt-get install -q -y --no-install-recommends chromium > /dev/null
-fi
+command -v chromium > /dev/null || "$here/../../hack/kubernetes/packages.sh" chromium
 if ! cmp --silent "$here/package-lock.json" "$target/installed.json"; then
   echo "console: installing playwright-core and axe-core"
   mkdir -p "$target"
