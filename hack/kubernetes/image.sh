@@ -31,3 +31,4 @@ umoci config --image "$work/image:tag" --config.user "$user:$user" --clear=confi
 mkdir -p "$(dirname "$archive")"
 rm -f "$archive"
 skopeo --insecure-policy copy --quiet "oci:$work/image:tag" "oci-archive:$archive:$reference"
+"$here/docker_manifest.py" "$archive"

@@ -22,3 +22,4 @@ umoci config --image "$work/image:tag" --config.user 1000:0 --clear=config.entry
 mkdir -p "$(dirname "$archive")"
 rm -f "$archive"
 skopeo --insecure-policy copy --quiet "oci:$work/image:tag" "oci-archive:$archive:$reference"
+"$here/../../hack/kubernetes/docker_manifest.py" "$archive"
