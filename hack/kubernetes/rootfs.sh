@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Creates the root file system of a container image, with only the given files and the shared libraries they need.
 # Usage: rootfs.sh DIRECTORY USER SOURCE=TARGET... If SOURCE is @NAME, TARGET becomes a symbolic link to NAME.
+# DIRECTORY must not exist, so that no file such as etc/passwd is overwritten.
 set -euo pipefail
 
 root=$1 user=$2
 shift 2
-mkdir -p "$root"/{etc,tmp}
+mkdir "$root"
+mkdir "$root"/{etc,tmp}
 chmod 1777 "$root/tmp"
 printf 'root:x:0:0::/:\nmilena:x:%s:%s::/:\n' "$user" "$user" > "$root/etc/passwd"
 printf 'milena:x:%s:\n' "$user" > "$root/etc/group"
