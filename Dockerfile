@@ -43,7 +43,7 @@ COPY --from=build /broker /
 COPY --from=build --chown=10001:10001 /empty /var/lib/milena
 WORKDIR /var/lib/milena
 USER 10001:10001
-ENV MILENA_ALL_INTERFACES=true SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt
+ENV MILENA_ALL_INTERFACES=true MILENA_DEFAULT_LOG_DIRS=./data SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt
 EXPOSE 9092 9644
 VOLUME /var/lib/milena
 ENTRYPOINT ["/usr/bin/milena-broker"]

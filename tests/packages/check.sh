@@ -66,6 +66,13 @@ export at="env -i PATH=/usr/bin $(command -v chroot) $work/root"
 command=$(sed -n 's/^ExecStart=//p' "$work/root/usr/lib/systemd/system/milena.service")
 unshare --net bash -euo pipefail -c "main_job $command"
 
+echo "packages: the service without log.dirs"
+sed -i '/^log\.dirs=/d' "$work/root/etc/milena/server.properties"
+rm -r "$work/root/var/lib/milena/data"
+at="env -i PATH=/usr/bin $(sed -n 's/^Environment=//p' "$work/root/usr/lib/systemd/system/milena.service") $(command -v chroot) $work/root"
+unshare --net bash -euo pipefail -c "main_job $command"
+[[ -d $work/root/var/lib/milena/data/hello-0 ]] || { echo "the records are not in /var/lib/milena/data" >&2; exit 1; }
+
 echo "packages: the maintainer scripts"
 dpkg-deb --control "$work"/packages/*.deb "$work/control"
 mkdir "$work/mocks"
