@@ -5,7 +5,9 @@ SHELL := /bin/bash
 
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/milena
 export CARGO_TARGET_DIR ?= $(CACHE)/target
-export KUBECONFIG ?= $(CACHE)/kubernetes/run/kubeconfig
+# The demo, the tests and the benchmarks install and delete operators, so they must never reach a cluster of the user.
+export KUBECONFIG := $(CACHE)/kubernetes/run/kubeconfig
+unexport $(filter HELM_KUBE%,$(.VARIABLES))
 export PATH := $(CACHE)/kubernetes/bin:$(PATH)
 # Without it, jemalloc's build generates full debug information.
 export EXTRA_CFLAGS ?= -g0

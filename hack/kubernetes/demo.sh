@@ -1,22 +1,19 @@
 #!/usr/bin/env bash
-# Runs the example on a running Kubernetes, from `helm install` to showing the partition assignments.
+# Runs the example on the Kubernetes of up.sh, from `helm install` to showing the partition assignments.
 #
 # `make demo` runs it after up.sh (starts a cluster) and images.sh (loads the images). Every step waits for a condition with a
 # deadline. On the first failure, the script prints the cluster state and exits with status 1.
 set -euo pipefail
+source "$(dirname "$0")/paths.sh"
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+root=$(cd "$here/../.." && pwd)
 example=$root/examples/truck_gps
 namespace=${DEMO_NAMESPACE:-truck-gps}
 operator_namespace=${DEMO_OPERATOR_NAMESPACE:-milena-system}
 partitions=10
-tools=${XDG_CACHE_HOME:-$HOME/.cache}/milena/kubernetes
-export KUBECONFIG=${KUBECONFIG:-$tools/run/kubeconfig} PATH=$tools/bin:$PATH
 # The end-to-end tests briefly stop the operator, so they and the demo share a lock.
-turn=$tools/turn
-exec 9>> "$turn"
-flock --wait 900 9 || { echo "something else has been using the cluster for 15 minutes ($turn)" >&2; exit 1; }
-kubectl get --raw /readyz > /dev/null 2>&1 || { echo "no Kubernetes responds at $KUBECONFIG: make demo starts one" >&2; exit 1; }
+take_turn
+cluster_runs || die "no Kubernetes responds at $KUBECONFIG: make demo starts one"
 
 started=$SECONDS
 section() { printf '\n== %s   (%d s)\n' "$*" $((SECONDS - started)); }
