@@ -100,7 +100,7 @@ lint-other:
 	cd examples/truck_gps && CGO_ENABLED=0 go vet -trimpath ./...
 	"$$(go env GOROOT)/bin/gofmt" -d tests/ecosystem/keda
 
-TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-operator
+TESTS := test-unit test-sim test-broker test-cluster test-clients test-console test-docs test-monitoring test-packages test-scripts test-operator
 # These targets bind Kafka's fixed ports, so they must be in one lane.
 FIXED_PORTS := test-broker test-operator test-operator-long
 # Runs lists of targets in parallel. The argument lists the prerequisites that are already made.
@@ -281,6 +281,10 @@ test-packages: binaries ## the unpacked image and the installed packages serve a
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh clients'
 	tests/images/check.sh $(DEBUG)/milena
 	tests/packages/check.sh $(DEBUG)/milena
+
+.PHONY: test-scripts
+test-scripts: ## the scripts remove and replace only what they created, on a simulated machine
+	tests/scripts/run.py
 
 .PHONY: test-operator
 test-operator: kafka binaries ## the operator against a real API server
