@@ -104,11 +104,11 @@ pub(super) fn panels(topic: &Topic, forms: &Forms) -> Markup {
     let delete = forms.danger(&action("delete-topic"), "Delete the topic", &confirmation());
     html! {
         (panel("Add partitions", "New records of a key may then go to another partition. Partitions cannot be removed.", &grow))
-        div class="panels" {
-            @if !topic.is_internal {
+        @if !topic.is_internal {
+            div class="panels" {
                 (panel("Empty this topic", "Deletes all records permanently. The topic and its settings remain.", &empty))
+                (panel("Delete this topic", "Deletes the topic, its settings and all records permanently.", &delete))
             }
-            (panel("Delete this topic", "Deletes the topic, its settings and all records permanently.", &delete))
         }
     }
 }

@@ -119,6 +119,7 @@ const SUPPORTED: &[&str] = &[
     "delegation.token.expiry.time.ms",
     "delegation.token.max.lifetime.ms",
     "delegation.token.secret.key",
+    "delete.internal.topic.enable",
     "delete.topic.enable",
     "errors.deadletterqueue.auto.create.topics.enable",
     "errors.deadletterqueue.topic.name.prefix",

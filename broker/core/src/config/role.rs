@@ -49,6 +49,7 @@ const CONTROLLER_PREFIXES: &[&str] = &[
     "controller.quota.",
     "delegation.token.expiry.",
     "delegation.token.max.lifetime.ms",
+    "delete.internal.topic.enable",
     "delete.topic.enable",
     "leader.imbalance.",
     "unclean.leader.election.",

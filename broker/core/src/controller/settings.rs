@@ -35,6 +35,10 @@ impl Settings {
         self.properties.int(&server::NUM_PARTITIONS)
     }
 
+    pub(super) fn delete_internal_topic_enable(&self) -> bool {
+        self.properties.boolean(&server::DELETE_INTERNAL_TOPIC_ENABLE)
+    }
+
     pub(super) fn delete_topic_enable(&self) -> bool {
         self.properties.boolean(&server::DELETE_TOPIC_ENABLE)
     }

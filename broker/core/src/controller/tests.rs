@@ -417,6 +417,22 @@ fn topics_are_deleted_by_name_or_id() {
 }
 
 #[test]
+fn internal_topics_ignore_the_cleanup_policy_and_retention() {
+    for (name, policy, is_compacted) in [
+        ("__consumer_offsets", "delete", true),
+        ("__transaction_state", "compact,delete", true),
+        ("__share_group_state", "compact", false),
+    ] {
+        let mut quorum = Quorum::new();
+        quorum.alter(ResourceType::Broker, "", &[("log.retention.bytes", SET, Some("1"))]).unwrap();
+        quorum.create(with_config(mk_topic(name, 1, 1), "cleanup.policy", Some(policy))).unwrap();
+        let config = quorum.image().topic_config(NodeId(1), name, &Properties::default());
+        assert_eq!((config.cleanup_compact, config.cleanup_delete), (is_compacted, !is_compacted), "{name}");
+        assert_eq!((config.retention_bytes, config.retention_ms), (-1, -1), "{name}");
+    }
+}
+
+#[test]
 fn partitions_grow_and_never_shrink() {
     let mut quorum = Quorum::new();
     quorum.create(mk_topic("a", 3, 1)).unwrap();

@@ -195,6 +195,16 @@ impl Controller {
             (Some((_, id)), _) if deleted.contains(&id.0) => {
                 Err(Rejection::new(ErrorCode::InvalidRequest, "Duplicate topic name or id."))
             }
+            // Only the coordinators know whether their state is in use, and that can change at any time.
+            (Some((name, _)), _)
+                if topic_name::is_internal(name) && !self.settings.delete_internal_topic_enable() =>
+            {
+                let message = format!(
+                    "Cannot delete {name}: its coordinators would lose their state. To delete it anyway, set \
+                     delete.internal.topic.enable=true on the controllers."
+                );
+                Err(Rejection::new(ErrorCode::PolicyViolation, message))
+            }
             (Some(_), _) => Ok(()),
             (None, TopicReference::Name(_)) => Err(ErrorCode::UnknownTopicOrPartition.into()),
             (None, TopicReference::Id(_)) => Err(ErrorCode::UnknownTopicId.into()),

@@ -359,10 +359,20 @@ impl MetadataImage {
         }
     }
 
-    /// Returns the effective configuration of the topic `name` on the broker `node`.
+    /// Returns the effective configuration of the topic `name` on the broker `node`. An internal topic has a fixed cleanup
+    /// policy and no retention.
     pub fn topic_config(&self, node: NodeId, name: &str, file: &Properties) -> TopicConfig {
         let topic = ConfigResource::new(ResourceType::Topic, name);
-        effective::TopicConfig::resolve(&self.layers(node, Some(&topic), file))
+        let mut config = effective::TopicConfig::resolve(&self.layers(node, Some(&topic), file));
+        if topic_name::is_internal(name) {
+            // Only a coordinator knows which of its records are obsolete. The share coordinator deletes them itself, and
+            // needs every update of a key. The others overwrite them.
+            let is_share_state = name == topic_name::SHARE_GROUP_STATE;
+            (config.cleanup_compact, config.cleanup_delete) = (!is_share_state, is_share_state);
+            (config.retention_bytes, config.local_retention_bytes) = (-1, -1);
+            (config.retention_ms, config.local_retention_ms) = (-1, -1);
+        }
+        config
     }
 
     /// Returns the finalized level of each feature.

@@ -31,6 +31,8 @@ keys! {
     CREATE_TOPIC_POLICY_CLASS_NAME "create.topic.policy.class.name" Class = None, Valid::Any, ReadOnly, Low;
     /// Replication factor of topics that are created without one. If it is not set, a topic gets 3 replicas, or one for each broker if there are fewer. CreateTopics uses the controller's value.
     DEFAULT_REPLICATION_FACTOR "default.replication.factor" Int = Some("1"), Valid::Any, ReadOnly, Medium;
+    /// Whether the internal topics may be deleted, with all group offsets, transactions or share group state.
+    DELETE_INTERNAL_TOPIC_ENABLE "delete.internal.topic.enable" Boolean = Some("false"), Valid::Any, ReadOnly, Low internal;
     /// Number of requests between purges of completed delayed DeleteRecords requests.
     DELETE_RECORDS_PURGATORY_PURGE_INTERVAL_REQUESTS "delete.records.purgatory.purge.interval.requests" Int = Some("1"), Valid::Any, ReadOnly, Medium;
     /// Whether topics may be deleted.

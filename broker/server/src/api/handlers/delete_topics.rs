@@ -4,6 +4,7 @@
 //!   background.
 //! - From version 6, a topic is identified by name or by id, but not both. An unknown id gets UNKNOWN_TOPIC_ID.
 //! - With `delete.topic.enable=false`, the error is TOPIC_DELETION_DISABLED, or INVALID_REQUEST before version 3.
+//! - Unlike in Kafka, an internal topic gets POLICY_VIOLATION, unless `delete.internal.topic.enable` is true.
 //! - A client that exceeds its `controller_mutation_rate` is throttled. From version 5, its topics get THROTTLING_QUOTA_EXCEEDED.
 //! - Each topic is accepted or rejected independently. A topic that is listed twice gets INVALID_REQUEST.
 
