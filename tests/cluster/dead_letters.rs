@@ -19,8 +19,8 @@ mod fixture;
 mod scripts;
 
 use fixture::{
-    ACCEPT, ARCHIVING, COPY, ENABLED, EXHAUSTED, REJECT, REJECTED, RELEASE, Source, configure_group,
-    create_topic, metric,
+    ACCEPT, ARCHIVING, COPY, ENABLED, EXHAUSTED, REJECT, REJECTED, RELEASE, Source, TOPIC_NAME,
+    configure_group, create_topic, metric,
 };
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -131,6 +131,30 @@ fn new_leader_writes_the_dead_letters_that_lacked_replicas() {
     // A retry may write a dead letter again.
     letters.dedup();
     assert_eq!(letters, [source.letter(0, 1, REJECTED), source.letter(1, 2, EXHAUSTED)]);
+}
+
+/// The topic has not enabled dead letters, lacks the prefix, or requires a key. Kafka archives the record without a dead letter.
+#[test]
+fn dead_letter_waits_until_the_group_has_a_usable_topic_or_none() {
+    let cluster = start(Flavor::Milena, 1);
+    let retries = || metric(&cluster, "milena_share_dead_letter_retries_total").unwrap_or(0.0);
+    for (name, target, configs, replacement) in [
+        ("disabled", "dlq.off", &[][..], "dlq.disabled"),
+        ("unprefixed", "letters", &[ENABLED][..], "dlq.unprefixed"),
+        ("keyless", "dlq.compacted", &[ENABLED, ("cleanup.policy", "compact")][..], "dlq.keyless"),
+        ("removed", "dlq.unused", &[][..], ""),
+    ] {
+        create_topic(&cluster, target, 1, &[1], configs);
+        let source = Source::create(&cluster, name, &[(TOPIC_NAME, target)]);
+        source.append(&cluster, 0..1, Compression::None);
+        let before = retries();
+        source.reject(&cluster, 1);
+        eventually("an attempt", TIMEOUT, || {
+            (retries() > before || source.state(&cluster, 0) != Some(ARCHIVING)).then_some(())
+        });
+        configure_group(&cluster, name, &[(TOPIC_NAME, replacement)]);
+        assert_eq!(source.letters(&cluster, 1).len(), usize::from(!replacement.is_empty()), "{name}");
+    }
 }
 
 /// The new state has the old state epoch, as it can in a group that was deleted and created again.

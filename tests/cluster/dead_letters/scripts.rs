@@ -5,8 +5,8 @@ use milena_protocol::records::Compression;
 use milena_tests::{ReadRecord, TestCluster, java};
 
 use super::fixture::{
-    ACCEPT, COPY, ENABLED, EXHAUSTED, GAP, REJECT, REJECTED, RELEASE, SOURCE_TIME, Source, TOPIC_NAME,
-    configure_group, create_topic, read_letters,
+    ACCEPT, COPY, ENABLED, EXHAUSTED, GAP, REJECT, REJECTED, RELEASE, SOURCE_TIME, Source, configure_group,
+    create_topic, read_letters,
 };
 use crate::retried::{open_transaction, send};
 
@@ -24,7 +24,6 @@ pub(super) const ALL: &[fn(&TestCluster)] = &[
     size_limit,
     undecided_transaction,
     topic_creation,
-    unusable_topics,
     stored_archiving_state,
     feature_level,
 ];
@@ -140,22 +139,6 @@ fn topic_creation(cluster: &TestCluster) {
         member.acknowledge(offset..offset + 1, &[REJECT]);
         expected.push(without_copy(source.letter(offset, 1, REJECTED)));
         assert_eq!(source.letters(cluster, offset + 1), expected);
-    }
-}
-
-/// The record is archived without a dead letter if the topic has not enabled them, lacks the prefix, or requires a key.
-fn unusable_topics(cluster: &TestCluster) {
-    for (name, target, configs) in [
-        ("disabled", "dlq.disabled", &[][..]),
-        ("unprefixed", "letters", &[ENABLED][..]),
-        ("keyless", "dlq.keyless", &[ENABLED, ("cleanup.policy", "compact")][..]),
-    ] {
-        create_topic(cluster, target, 1, &[1], configs);
-        let source = Source::without_target(cluster, name, &[(TOPIC_NAME, target)]);
-        source.append(cluster, 0..1, Compression::None);
-        source.reject(cluster, 1);
-        source.await_finished(cluster, 1);
-        assert_eq!(read_letters(cluster, (target, 0)), [], "{name}");
     }
 }
 

@@ -59,7 +59,9 @@ pub enum Destination {
     Ready(Target),
     /// The topic must be created first.
     Missing(CreatableTopic),
-    /// The configuration does not allow dead letters, for this reason.
+    /// The group no longer has a dead-letter topic.
+    Removed,
+    /// The configuration does not allow the group's topic, for this reason.
     Invalid(&'static str),
 }
 
@@ -95,7 +97,7 @@ fn configured_name<'a>(image: &'a MetadataImage, group: &ByteString) -> Option<&
 /// Checks the dead-letter topic of a share partition on the broker `node`, whose static configuration is `file`.
 pub fn destination(image: &MetadataImage, node: NodeId, file: &Properties, key: &ShareKey) -> Destination {
     let Some(name) = configured_name(image, &key.group) else {
-        return Destination::Invalid("the group has no dead-letter topic");
+        return Destination::Removed;
     };
     if name.starts_with("__") || topic_name::validate(name).is_err() {
         return Destination::Invalid("the topic name is invalid or reserved");

@@ -1,8 +1,8 @@
 //! Writes the dead letters of a share partition (KIP-1191), and then archives their records.
 //!
 //! - A dead letter is produced with `acks=all`, after the archiving state of its record is stored.
-//! - As in Kafka, it is dropped if the configuration does not allow it, or if the topic rejects its content.
-//! - Every other failure is retried while the share partition exists. Kafka drops the dead letter after at most five attempts.
+//! - Every failure is retried while the share partition exists. Kafka drops the dead letter after at most five attempts.
+//! - It is dropped only if the group no longer has a dead-letter topic.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,7 +42,7 @@ const LETTERS_MAX: usize = 2000;
 const TIMEOUT_MS: i32 = 25_000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Minimum time between two warnings of one kind for a share partition.
+/// Minimum time between two warnings for a share partition.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const ACKS_ALL: i16 = -1;
 
@@ -60,6 +60,8 @@ pub(crate) struct DeadLetters {
 /// A failure that is retried.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
+    #[error("check topic: {0}")]
+    Invalid(&'static str),
     #[error("read source records: {0}")]
     Read(ErrorCode),
     #[error("load source records: the bucket is unavailable, or reads are throttled")]
@@ -111,12 +113,11 @@ pub(super) struct Writer<'a> {
     /// The number of consecutive loads without records, modulo [`LOADS_MAX`].
     loads: u32,
     last_retry_warning: Option<Instant>,
-    last_drop_warning: Option<Instant>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(shares: &'a Shares, source: &'a LeaderSharePartition, state_epoch: i32) -> Self {
-        Self { shares, source, state_epoch, loads: 0, last_retry_warning: None, last_drop_warning: None }
+        Self { shares, source, state_epoch, loads: 0, last_retry_warning: None }
     }
 
     /// Returns only when the share partition must stop.
@@ -162,7 +163,8 @@ impl<'a> Writer<'a> {
         let destination =
             dead_letter::destination(&quorum.image(), config.node_id, &config.properties, &self.source.key);
         match destination {
-            Destination::Invalid(reason) => self.discard(&letters, reason),
+            Destination::Removed => self.archive(&letters, &dead_letters.dropped),
+            Destination::Invalid(reason) => return Err(Failure::Invalid(reason)),
             Destination::Missing(topic) => {
                 dead_letters.create(topic).await?;
                 // This broker's metadata may not contain the topic yet.
@@ -216,7 +218,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Produces `letters`. After a rejected batch, sends them one by one. A rejected letter is sent again with only its headers.
-    async fn send(&mut self, target: &Target, letters: &mut [DeadLetter]) -> Result<(), Failure> {
+    async fn send(&self, target: &Target, letters: &mut [DeadLetter]) -> Result<(), Failure> {
         let (LeaderSharePartition { key, log, .. }, dead_letters) = (self.source, &self.shares.dead_letters);
         let (mut next, mut bytes_max) = (0, target.bytes_max.min(BATCH_BYTES_MAX));
         while next < letters.len() {
@@ -242,22 +244,13 @@ impl<'a> Writer<'a> {
                     } else if sent[0].copied_bytes() > 0 {
                         (sent[0].key, sent[0].value) = (None, None);
                     } else {
-                        self.discard(sent, &code.to_string());
-                        next += 1;
+                        return Err(Failure::Produce(code));
                     }
                 }
                 code => return Err(Failure::Produce(code)),
             }
         }
         Ok(())
-    }
-
-    fn discard(&mut self, letters: &[DeadLetter], reason: &str) {
-        if should_warn(&mut self.last_drop_warning) {
-            let offset = letters.first().map(|letter| letter.offset.0);
-            tracing::warn!(key = %self.source.key, offset, reason, "archiving records without dead letters");
-        }
-        self.archive(letters, &self.shares.dead_letters.dropped);
     }
 
     fn archive(&self, letters: &[DeadLetter], counter: &AtomicU64) {
