@@ -166,7 +166,7 @@ pub(crate) fn plan(
         let message = format!("{left} partitions of internal topics are getting more replicas");
         let progress = Some(("GrowingInternalTopics", message));
         return ScalingPlan {
-            step: step(desired, capacity),
+            step: keep_single_replicas_writable(cluster, view).or_else(|| step(desired, capacity)),
             progress,
             blocker: None,
             balance,
@@ -181,6 +181,19 @@ pub(crate) fn plan(
     };
     let step = step.or_else(|| unthrottle(cluster, view));
     ScalingPlan { step, progress: None, blocker: None, balance, order: RollOrder::Any }
+}
+
+/// Holds `min.insync.replicas` at 1 until step 3. The config files of new brokers raise it as soon as they join, and a single
+/// replica would then reject writes until its first copy is complete. It stays raised if it protects a topic of the user.
+fn keep_single_replicas_writable(cluster: &ValidatedCluster, view: &ClusterView) -> Option<Step> {
+    let has_single = |is_internal| {
+        let partitions = view.partitions.iter();
+        let partitions = partitions.filter(move |it| internal_replicas(cluster, it).is_some() == is_internal);
+        partitions.map(|it| it.replication_factor() == 1)
+    };
+    let is_raised = view.min_in_sync.is_some_and(|count| count > 1);
+    (is_raised && has_single(true).any(|it| it) && has_single(false).all(|it| it))
+        .then_some(Step::SetMinInSync(1))
 }
 
 /// Returns false if the spec has a single voter with ephemeral storage. That voter loses its metadata log when its pod is

@@ -74,6 +74,16 @@ fn cluster_wide_min_insync_replicas_follows_the_spec() {
 }
 
 #[test]
+fn single_replicas_of_internal_topics_stay_writable_while_they_are_copied() {
+    let lowers = |min_in_sync, orders: &[i32]| {
+        let partitions = vec![in_sync("__consumer_offsets", 0, &[0]), in_sync("orders", 0, orders)];
+        let view = ClusterView { min_in_sync: Some(min_in_sync), partitions, ..view(&[0, 1, 2], &[], 3) };
+        plan(&cluster("brokers: 3"), &view).step == Some(Step::SetMinInSync(1))
+    };
+    assert_eq!([lowers(2, &[0]), lowers(1, &[0]), lowers(2, &[0, 1, 2])], [true, false, false]);
+}
+
+#[test]
 fn internal_topics_grow_with_the_brokers_and_never_shrink() {
     let mut view = view(&[0, 1, 2], &[], 3);
     view.partitions = vec![
