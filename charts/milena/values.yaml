@@ -56,6 +56,10 @@ uninstallGuard:
     limits:
       memory: 64Mi
 
+# Makes `helm upgrade` fail if it would close ports of an existing cluster. It uses the resources of uninstallGuard.
+upgradeCheck:
+  enabled: true
+
 metrics:
   service:
     enabled: true

@@ -27,6 +27,8 @@ pub(crate) enum Command {
     },
     /// Fail if there are topics whose deletion needs a running operator, and list them.
     UninstallCheck(Scope),
+    /// Fail if this version would close ports of existing clusters, and print the lines that keep them open.
+    UpgradeCheck(Scope),
     /// Run uninstall-check, scale the operator's Deployment to zero, and remove the operator's finalizers.
     PrepareUninstall {
         #[command(flatten)]

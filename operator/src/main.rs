@@ -46,6 +46,7 @@ mod run;
 mod shutdown;
 mod topic;
 mod uninstall;
+mod upgrade;
 mod user;
 
 use std::io::Write;
@@ -73,6 +74,10 @@ async fn main() -> anyhow::Result<()> {
         Command::UninstallCheck(scope) => {
             init_logging(LogFormat::Text);
             uninstall::check(&scope).await
+        }
+        Command::UpgradeCheck(scope) => {
+            init_logging(LogFormat::Text);
+            upgrade::check(&scope).await
         }
         Command::PrepareUninstall { options } => {
             init_logging(options.log_format);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client, Resource, ResourceExt};
 use serde_json::json;
 
 use crate::cli::{RunOptions, Scope};
@@ -29,7 +29,7 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    pub(crate) fn new<K: Finalized>(client: &Client, scope: &Scope) -> Self {
+    pub(crate) fn new<K: Resource<DynamicType = ()>>(client: &Client, scope: &Scope) -> Self {
         let resource = ApiResource::erase::<K>(&());
         let mut apis: Vec<Api<DynamicObject>> =
             scope.namespaces().iter().map(|it| Api::namespaced_with(client.clone(), it, &resource)).collect();

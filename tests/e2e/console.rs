@@ -15,7 +15,8 @@ fn a_user_of_the_cluster_reads_records_in_its_console() -> Result<()> {
     Fixture::new("console")?.check(|fixture| {
         let (namespace, auth_header) = (&fixture.namespace, "Authorization: Basic YWxpY2U6c2VjcmV0");
         fixture.apply_cluster_with(
-            "brokers: 3, deleteClaims: true, listeners: [{name: tls, port: 9093, tls: true, authentication: {type: scram-sha-512}}]",
+            "brokers: 3, deleteClaims: true, console: {networkPolicyPeers: [{podSelector: {}}]}, \
+             listeners: [{name: tls, port: 9093, tls: true, authentication: {type: scram-sha-512}}]",
         )?;
         namespace.wait(CLUSTER, "Ready", LIMIT)?;
         fixture.topic("orders", 6)?;

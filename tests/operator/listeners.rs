@@ -255,7 +255,9 @@ async fn previous_port_is_served_until_the_pod_restarts() -> Result<()> {
     await_targets(&fixture, "demo-bootstrap", &["1:9095"]).await;
     assert_eq!(targets(&fixture, "demo-broker-0").await?, ["0:9092"]);
     let policy = fixture.await_object("NetworkPolicy", "demo-broker").await;
-    assert!(policy.data["spec"]["ingress"][0].to_string().contains("9092"));
+    let rules = policy.data["spec"]["ingress"].as_array().expect("rules");
+    let peers = |port| rules.iter().find(|it| it["ports"][0]["port"] == port).map(|it| &it["from"][0]);
+    assert_eq!([9092, 9095].map(peers), [Some(&json!({"podSelector": {}})); 2]);
     Ok(())
 }
 

@@ -14,6 +14,29 @@ use crate::kubelet::{Kubelet, Network};
 use crate::security::define;
 
 #[tokio::test]
+async fn ports_without_authentication_admit_only_the_allowed_namespaces_by_default() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("closed", None).await?;
+    let login = json!({"name": "login", "port": 9094, "authentication": {"type": "scram-sha-512"}});
+    let outer = json!({"name": "outer", "port": 9095, "type": "NodePort"});
+    let mut cluster = with("listeners", json!([{"name": "plain", "port": 9092}, login, outer]));
+    cluster["spec"]["allowedNamespaces"] = json!(["shop", "team-*"]);
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
+    for (port, expected) in [(9092, Some(2)), (9645, Some(0)), (9094, None), (9095, None), (9644, None)] {
+        assert_eq!(peers_of(&fixture, port).await, expected, "{port}");
+    }
+    let peer = |index| format!("/spec/ingress/3/from/{index}");
+    let namespace =
+        |name| json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}});
+    fixture.await_field("NetworkPolicy", "demo-broker", &peer(0), json!({"podSelector": {}})).await;
+    fixture.await_field("NetworkPolicy", "demo-broker", &peer(1), namespace("shop")).await;
+    // A list of namespaces does not wait with a change that needs approval.
+    fixture.await_object("StatefulSet", "demo-broker").await;
+    fixture.change(json!({"approval": "Manual", "brokers": 2, "allowedNamespaces": ["bank"]})).await?;
+    fixture.await_field("NetworkPolicy", "demo-broker", &peer(1), namespace("bank")).await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn peers_close_the_ports_to_other_sources_and_the_policy_can_be_omitted() -> Result<()> {
     let (fixture, _operator) = Fixture::with_operator("peers", None).await?;
     let [shop, prometheus] =
@@ -108,7 +131,7 @@ async fn first_policy_closes_only_the_ports_that_wait_for_authentication() -> Re
         "certificate": {"secretName": "missing"},
     });
     fixture.change(json!({"listeners": listeners, "networkPolicy": {"create": true}})).await?;
-    assert_eq!([peers_of(&fixture, 9092).await, peers_of(&fixture, 9094).await], [Some(0), None]);
+    assert_eq!([peers_of(&fixture, 9092).await, peers_of(&fixture, 9094).await], [Some(0), Some(1)]);
     Ok(())
 }
 
@@ -288,7 +311,7 @@ async fn peer_that_equals_the_operator_is_not_repeated_while_its_port_waits() ->
     let policy = fixture.await_object("NetworkPolicy", "demo-broker").await;
     listener["networkPolicyPeers"] = policy.data["spec"]["ingress"][2]["from"].clone();
     fixture.change(json!({"listeners": [listener]})).await?;
-    until("the port has a peer", || async { peers_of(&fixture, 9092).await }).await;
+    fixture.await_field("KafkaCluster", "demo", "/status/observedGeneration", json!(2)).await;
     (listener["tls"], listener["certificate"]) = (json!(true), json!({"secretName": "missing"}));
     fixture.change(json!({"listeners": [listener]})).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "CertificatesPending")).await;

@@ -2,7 +2,7 @@
 
 pub(crate) mod config;
 mod console;
-mod policies;
+pub(crate) mod policies;
 pub(crate) mod replacement;
 mod security;
 mod services;

@@ -88,6 +88,8 @@ pub(crate) struct ValidatedCluster {
     /// The console settings, with the listener name filled in.
     pub(crate) console: Option<Console>,
     pub(crate) network_policy: NetworkAccess,
+    /// The other namespaces that may have topics or users. `*` means all.
+    pub(crate) allowed_namespaces: BTreeSet<String>,
     pub(crate) config: BTreeMap<String, String>,
     pub(crate) topic_names: Option<TopicNames>,
     pub(crate) resources: Option<ResourceRequirements>,
@@ -307,6 +309,12 @@ pub(crate) fn validate(
         storage: spec.storage.clone(),
         object_storage: spec.object_storage.clone(),
         network_policy: security::network_policy(spec, console.as_ref())?,
+        allowed_namespaces: spec
+            .allowed_namespaces
+            .iter()
+            .chain(&spec.allowed_user_namespaces)
+            .cloned()
+            .collect(),
         console,
         listeners,
         encryption: security::encryption(spec, layout)?,

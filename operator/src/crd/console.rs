@@ -25,7 +25,8 @@ pub(crate) struct Console {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 20), inner(length(max = 253), pattern(HOST)))]
     pub(crate) hosts: Vec<String>,
-    /// The sources that may connect, in the format of a NetworkPolicy. Defaults to those of the console's listener.
+    /// The sources that may connect, in the format of a NetworkPolicy. Defaults to those that the console's listener names.
+    /// Without any, only port forwarding works, unless there is a route.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<NetworkPolicyPeer>>")]
     pub(crate) network_policy_peers: Vec<NetworkPolicyPeer>,

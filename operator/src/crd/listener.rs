@@ -67,7 +67,8 @@ pub(crate) struct Listener {
     /// Replaces the addresses that the brokers advertise, for clients that connect through your own proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertised: Option<Advertised>,
-    /// The sources that may connect, in the format of a NetworkPolicy. Empty means all.
+    /// The sources that may connect, in the format of a NetworkPolicy. Defaults to all, but for a ClusterIP listener without
+    /// authentication to the cluster's namespace, allowedNamespaces and allowedUserNamespaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "bare::<Vec<NetworkPolicyPeer>>")]
     pub(crate) network_policy_peers: Vec<NetworkPolicyPeer>,

@@ -87,7 +87,7 @@ impl Target {
                 }
             }
             (_, before) => {
-                // The lists of namespaces can be long, and do not affect the cluster's objects.
+                // The lists of namespaces can be long, and their changes never wait for approval.
                 let spec = KafkaClusterSpec {
                     allowed_namespaces: Vec::new(),
                     allowed_user_namespaces: Vec::new(),
@@ -182,6 +182,7 @@ fn with_immediate_changes(mut held: ValidatedCluster, desired: &ValidatedCluster
         update(&mut held.storage, &desired.storage);
     }
     ValidatedCluster {
+        allowed_namespaces: desired.allowed_namespaces.clone(),
         ca: desired.ca.clone(),
         delete_claims: desired.delete_claims,
         move_rate: desired.move_rate,

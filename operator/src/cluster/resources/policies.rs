@@ -5,10 +5,17 @@ use serde_json::{Value, json};
 
 use super::BuildContext;
 use crate::cluster::validate::ValidatedCluster;
+use crate::crd::{Console, Listener};
 use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
 
-/// Builds the NetworkPolicy of a role. Internal listeners are open only to the cluster's pods and the operator. Other ports are
-/// also open to their peers, or to all sources if they have none. With `enabled: false`, the policy allows all traffic.
+const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
+const NAMESPACE_BYTES_MAX: usize = 63;
+
+/// The sources that a port admits besides the cluster's pods and the operator. `None` means all.
+type Peers = Option<Vec<Value>>;
+
+/// Builds the NetworkPolicy of a role. The ports for replication and controllers are open only to the cluster's pods and the operator.
+/// Other ports are also open to their [`Peers`]. With `enabled: false`, the policy allows all traffic.
 pub(super) fn network(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
     let ingress = match cluster.network_policy.enabled {
         true => ingress(cluster, role, context),
@@ -24,13 +31,13 @@ pub(super) fn network(cluster: &ValidatedCluster, role: Role, context: BuildCont
 fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Vec<Value> {
     let nodes = Role::ALL.map(|role| json!({"podSelector": {"matchLabels": cluster.key.selector(role)}}));
     let operator = json!({
-        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": context.operator_namespace}},
+        "namespaceSelector": {"matchLabels": {NAMESPACE_LABEL: context.operator_namespace}},
         "podSelector": {"matchLabels": {COMPONENT_LABEL: "operator"}},
     });
     let previous = |number| context.routing.previous_peers(number);
     let (open, restricted): (Vec<_>, Vec<_>) = peers_by_port(cluster, role, context)
         .into_iter()
-        .partition(|(number, peers)| peers.is_empty() && previous(*number).is_none());
+        .partition(|(number, peers)| peers.is_none() && previous(*number).is_none());
     let open = Vec::from_iter(open.into_iter().map(|(number, _)| port(number)));
     // A rule without ports would open all of them.
     let mut ingress = Vec::from_iter((!open.is_empty()).then(|| json!({"ports": open})));
@@ -41,10 +48,10 @@ fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) ->
     for (number, peers) in restricted {
         // The console is a client of its listener. The operator probes the Services, and reads pages from the metrics port.
         let own = nodes.iter().chain([&operator]).cloned();
-        let mut from = Vec::from_iter(peers.iter().map(|it| as_stored(json!(it))));
+        let mut from = peers.clone().unwrap_or_default();
         if let Some(previous) = previous(number) {
             let is_kept =
-                |it: &&Value| (peers.is_empty() || from.contains(it)) && own.clone().all(|own| own != **it);
+                |it: &&Value| (peers.is_none() || from.contains(it)) && own.clone().all(|own| own != **it);
             from = previous.iter().filter(is_kept).cloned().collect();
         }
         from.extend(own);
@@ -66,22 +73,48 @@ fn as_stored(value: Value) -> Value {
     }
 }
 
-fn peers_by_port<'a>(
-    cluster: &'a ValidatedCluster,
-    role: Role,
-    context: BuildContext<'_>,
-) -> Vec<(i32, &'a [NetworkPolicyPeer])> {
+fn peers_by_port(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Vec<(i32, Peers)> {
     let listeners = if role == Role::Broker { &*cluster.listeners } else { &[] };
-    let mut ports = Vec::from_iter(listeners.iter().map(|it| (it.port, &*it.network_policy_peers)));
+    let mut ports = Vec::from_iter(listeners.iter().map(|it| (it.port, listener_peers(cluster, it))));
     for listener in listeners {
         let previous = context.routing.previous_ports(&listener.name).into_iter();
-        ports.extend(previous.map(|number| (number, &*listener.network_policy_peers)));
+        ports.extend(previous.map(|number| (number, listener_peers(cluster, listener))));
     }
-    ports.push((HTTP_PORT, &cluster.network_policy.metrics_peers));
+    ports.push((HTTP_PORT, named(&cluster.network_policy.metrics_peers)));
     let console = cluster.console.as_ref().filter(|_| role == Role::Broker);
-    ports.extend(console.map(|it| (CONSOLE_PORT, &*it.network_policy_peers)));
-    ports.extend(cluster.network_policy.ports.iter().map(|number| (*number, &[][..])));
+    ports.extend(console.map(|it| (CONSOLE_PORT, console_peers(it))));
+    ports.extend(cluster.network_policy.ports.iter().map(|number| (*number, None)));
     ports
+}
+
+fn named(peers: &[NetworkPolicyPeer]) -> Peers {
+    (!peers.is_empty()).then(|| peers.iter().map(|it| as_stored(json!(it))).collect())
+}
+
+/// Returns the named peers of a listener. Without any, an internal listener that has no authentication admits the cluster's
+/// namespace and its allowed namespaces.
+pub(crate) fn listener_peers(cluster: &ValidatedCluster, listener: &Listener) -> Peers {
+    let is_restricted = !listener.is_external() && listener.authentication.is_none();
+    named(&listener.network_policy_peers).or_else(|| {
+        let allowed = cluster.allowed_namespaces.iter().filter_map(|name| namespace_peer(name));
+        is_restricted.then(|| [json!({"podSelector": {}})].into_iter().chain(allowed).collect())
+    })
+}
+
+/// Returns `None` for a name that no namespace can have. The API server would reject the whole policy.
+fn namespace_peer(name: &str) -> Option<Value> {
+    if name == "*" {
+        return Some(json!({"namespaceSelector": {}}));
+    }
+    let is_valid = (1..=NAMESPACE_BYTES_MAX).contains(&name.len())
+        && name.trim_matches('-') == name
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    is_valid.then(|| json!({"namespaceSelector": {"matchLabels": {NAMESPACE_LABEL: name}}}))
+}
+
+/// Returns the named peers of the console. Port forwarding needs none. The pods of a route's Gateway can be in any namespace.
+pub(crate) fn console_peers(console: &Console) -> Peers {
+    named(&console.network_policy_peers).or_else(|| console.route.is_none().then(Vec::new))
 }
 
 /// Builds the PodDisruptionBudget of a role. An unhealthy pod may always be evicted, so that it cannot block a node drain.

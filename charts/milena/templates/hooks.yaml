@@ -1,18 +1,30 @@
 {{- /*
-A pre-delete hook. It fails the uninstall if topics with deletionPolicy Delete exist, and lists them. Otherwise it stops the
+The pre-delete hook fails the uninstall if topics with deletionPolicy Delete exist, and lists them. Otherwise it stops the
 operator and removes its finalizers while the permissions for that still exist.
+
+The pre-upgrade hook fails the upgrade if a cluster can lose clients. It needs IsUpgrade, because Argo CD would also run it before
+the first sync, without a ServiceAccount. It runs unless it is disabled, because --reuse-values omits new values.
 */}}
+{{- $hooks := list }}
 {{- if .Values.uninstallGuard.enabled }}
+{{- $hooks = append $hooks (dict "name" "uninstall-guard" "event" "pre-delete" "command" "prepare-uninstall") }}
+{{- end }}
+{{- if and .Release.IsUpgrade (ne (toString (.Values.upgradeCheck).enabled) "false") }}
+{{- $hooks = append $hooks (dict "name" "upgrade-check" "event" "pre-upgrade" "command" "upgrade-check") }}
+{{- end }}
+{{- range $hook := $hooks }}
+{{- with $ }}
+---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "milena.fullname" . }}-uninstall-guard
+  name: {{ include "milena.fullname" . }}-{{ $hook.name }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "milena.selectorLabels" . | nindent 4 }}
-    app.kubernetes.io/component: uninstall-guard
+    app.kubernetes.io/component: {{ $hook.name }}
   annotations:
-    helm.sh/hook: pre-delete
+    helm.sh/hook: {{ $hook.event }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -22,7 +34,7 @@ spec:
     metadata:
       labels:
         {{- include "milena.selectorLabels" . | nindent 8 }}
-        app.kubernetes.io/component: uninstall-guard
+        app.kubernetes.io/component: {{ $hook.name }}
     spec:
       restartPolicy: Never
       serviceAccountName: {{ include "milena.serviceAccountName" . }}
@@ -35,11 +47,11 @@ spec:
       securityContext:
         {{- include "milena.podSecurityContext" . | nindent 8 }}
       containers:
-        - name: uninstall-guard
+        - name: {{ $hook.name }}
           image: {{ include "milena.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/usr/bin/milena-operator]
-          args: [prepare-uninstall]
+          args: [{{ $hook.command }}]
           env:
             - name: MILENA_NAMESPACE
               valueFrom:
@@ -68,4 +80,5 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- end }}
 {{- end }}
