@@ -10,4 +10,4 @@ spec:
   replicationFactor: 1      # default: the smaller of 3 and the number of brokers
   config:
     retention.ms: "604800000"
-  deletionPolicy: Delete    # or Retain: the topic outlives this resource
+  deletionPolicy: Delete    # a day after this resource; Retain keeps the topic

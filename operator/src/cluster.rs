@@ -39,6 +39,7 @@ use crate::names::{ClusterKey, Role};
 use crate::operator::{Operator, is_paused};
 use crate::queue::Requeue;
 use crate::report::{self, ReportError};
+use crate::topic;
 
 /// The longest delay between reconciles while a change to a multi-node cluster is in progress and has not failed.
 const REQUEUE_DELAY: Duration = Duration::from_secs(1);
@@ -120,6 +121,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         let mut status = cluster.status.clone().unwrap_or_default();
         status.conditions =
             conditions::paused(&status.conditions, cluster.metadata.generation, Timestamp::now());
+        status.topic_deletions = topic::deletions(operator, key);
         report::status(operator, &*cluster, status, None).await?;
         return Ok(Requeue::Never);
     }
@@ -153,7 +155,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let mut requeue = outcome.requeue;
     let health = outcome.health.clone();
     let offer = outcome.scaling.as_ref().and_then(status::offer);
-    let status = build_status(&cluster, &observed, outcome);
+    let status = build_status(operator, &cluster, &observed, outcome);
     if !status::object_storage::is_settled(&status.conditions) {
         requeue = requeue.within(BACKUP_POLL_INTERVAL);
     } else if status.object_storage.is_some() {
@@ -233,6 +235,7 @@ async fn update_budgets(
 }
 
 fn build_status(
+    operator: &Operator,
     cluster: &KafkaCluster,
     observed: &ObservedCluster,
     outcome: ReconcileOutcome,
@@ -269,6 +272,7 @@ fn build_status(
         label_selector: Some(selector.join(",")),
         leaving: if outcome.scaling.is_some() { outcome.leaving } else { before.leaving },
         plan: outcome.plan,
+        topic_deletions: topic::deletions(operator, &key),
         certificates: outcome.certificates.unwrap_or(before.certificates),
         undersized_volumes: status::volumes::undersized(&cluster.spec, observed),
         brokers: count.existing,

@@ -18,7 +18,7 @@ use kube::{CustomResourceExt, ResourceExt};
 
 pub(crate) use cluster::{
     Approval, AuditLog, ClusterStatus, Controllers, KafkaCluster, KafkaClusterSpec, Leaving, ListenerStatus,
-    NetworkAccess, Plan, PodTemplate, Storage, TopicNames,
+    NetworkAccess, Plan, PodTemplate, Storage, TopicDeletion, TopicNames,
 };
 pub(crate) use console::Console;
 pub(crate) use listener::{Gateway, Listener, ListenerType, NodeAddressType};
@@ -40,7 +40,7 @@ use crate::names::ClusterKey;
 pub(crate) const GROUP: &str = "kafka.milena.dev";
 /// The operator does not reconcile a resource while this annotation is `true`.
 pub(crate) const PAUSED: &str = "kafka.milena.dev/paused";
-/// Annotation with the id of the approved plan of a cluster.
+/// Annotation with the id of the approved plan of a cluster or a topic.
 pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
 /// Maximum size of one CRD as YAML. `kubectl apply` copies it into an annotation, and Kubernetes limits annotations to 256 KiB.
 #[cfg(test)]

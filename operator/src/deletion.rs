@@ -1,8 +1,8 @@
-//! Decides whether the data of a cluster outlives it, and delays the deletion of topics and users if it does.
+//! Decides whether the data of a cluster outlives it, and delays the deletion of users if it does.
 //!
-//! A namespace or a set of manifests is deleted in no fixed order. If the operator deleted the topics and users just before their
-//! cluster, the kept volumes and the newest backup would be empty. Once the cluster is deleted, their finalizers are removed without
-//! changing Kafka.
+//! A namespace or a set of manifests is deleted in no fixed order. If the operator deleted the users just before their
+//! cluster, the kept volumes and the newest backup would lack them. Once the cluster is deleted, their finalizers are removed without
+//! changing Kafka. Topics have their own, longer delay in `topic/deletion.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,20 +12,16 @@ use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ObjectMeta, PostParams};
-use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 
 use crate::conditions::Health;
-use crate::crd::{KafkaCluster, KafkaTopic};
+use crate::crd::KafkaCluster;
 use crate::finalizer::{self, Finalized};
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_alive, is_namespace_terminating};
 use crate::queue::Requeue;
-use crate::report;
 
 const DELAY_SECONDS: i64 = 10;
-/// The least time between the reported restore time and a topic's deletion. It allows for clock differences and late journals.
-const MARGIN_SECONDS: i64 = 3;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The status codes with which a quota, an admission policy or an existing object rejects a ConfigMap.
 const REJECTED: [u16; 4] = [400, 403, 409, 422];
@@ -101,12 +97,8 @@ impl DelayedDeletions {
                 None => {}
             }
         }
-        if !due.is_empty() {
-            let stays = stays(operator, cluster).await;
-            if !stays.inspect_err(|error| tracing::warn!(%error, "cannot check the cluster")).unwrap_or(false)
-            {
-                delayed.extend(due);
-            }
+        if !due.is_empty() && !stays(operator, cluster).await {
+            delayed.extend(due);
         }
         Self(delayed)
     }
@@ -127,7 +119,12 @@ impl DelayedDeletions {
 }
 
 /// Returns true if the API server confirms that neither the cluster nor its namespace is being deleted.
-async fn stays(operator: &Operator, cluster: &KafkaCluster) -> Result<bool, kube::Error> {
+pub(crate) async fn stays(operator: &Operator, cluster: &KafkaCluster) -> bool {
+    let stays = ask_whether_it_stays(operator, cluster).await;
+    stays.inspect_err(|error| tracing::warn!(%error, "cannot check the cluster")).unwrap_or(false)
+}
+
+async fn ask_whether_it_stays(operator: &Operator, cluster: &KafkaCluster) -> Result<bool, kube::Error> {
     let key = cluster.key();
     // A terminating namespace rejects new objects. A dry run shows this without a permission to read namespaces.
     let api: Api<ConfigMap> = Api::namespaced(operator.client.clone(), &key.namespace);
@@ -140,16 +137,4 @@ async fn stays(operator: &Operator, cluster: &KafkaCluster) -> Result<bool, kube
         Ok(_) => {}
     }
     is_alive::<KafkaCluster>(&operator.client, &key, &cluster.uid().unwrap_or_default()).await
-}
-
-/// Reports how a deleted topic can be restored. The log keeps this information after the namespace and its Events are gone.
-pub(crate) async fn report_topic(operator: &Operator, topic: &KafkaTopic) {
-    let key = topic.cluster();
-    let backs_up = operator.caches.clusters.get(&key.namespace, &key.name).is_some_and(|it| it.backs_up());
-    let Some(time) = topic.metadata.deletion_timestamp.as_ref().filter(|_| backs_up) else { return };
-    // The topic has accepted records during the delay.
-    let time = Timestamp::from_second(time.0.as_second() + DELAY_SECONDS - MARGIN_SECONDS).unwrap_or(time.0);
-    let note = format!("the topic {} is deleted; to get it back, restore the time {time}", topic.topic());
-    tracing::warn!(cluster = %key, "{note}");
-    report::publish(operator, topic, EventType::Warning, "TopicDeleted", &note).await;
 }

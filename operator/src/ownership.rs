@@ -78,11 +78,19 @@ impl OwnershipStore {
             Some(_) => Some(Vec::new()),
             None => None,
         };
+        let mut store = Self::read(operator, key, kind);
+        store.shards.iter_mut().for_each(|shard| shard.owners.clone_from(&owners));
+        store.save(operator).await;
+        store
+    }
+
+    /// Reads the entries from the cache, for a caller that does not change them.
+    pub(crate) fn read(operator: &Operator, key: &ClusterKey, kind: &str) -> Self {
         let shard = |index: usize| {
             let name = format!("{}-{kind}-owners-{index}", key.name);
             Shard {
                 cluster: key.clone(),
-                owners: owners.clone(),
+                owners: None,
                 stored: operator.caches.config_maps.get(&key.namespace, &name),
                 name,
                 changes: Changes::new(),
@@ -90,9 +98,7 @@ impl OwnershipStore {
                 has_failed: false,
             }
         };
-        let mut store = Self { shards: (0..SHARDS).map(shard).collect() };
-        store.save(operator).await;
-        store
+        Self { shards: (0..SHARDS).map(shard).collect() }
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {

@@ -16,7 +16,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use crate::conditions::{self, Health, find};
-use crate::crd::{ClusterStatus, KafkaCluster, KafkaTopic, KafkaUser, MirrorStatus, TopicStatus, UserStatus};
+use crate::crd::{ClusterStatus, KafkaCluster, KafkaUser, MirrorStatus, TopicStatus, UserStatus};
 use crate::names::MANAGER;
 use crate::operator::Operator;
 
@@ -197,9 +197,9 @@ pub(crate) async fn offer(operator: &Operator, cluster: &KafkaCluster, message: 
 }
 
 /// Publishes an Event for a topic that stays in Kafka although its resource is deleted.
-pub(crate) async fn topic_kept(operator: &Operator, topic: &KafkaTopic, cause: &str) {
-    let message = format!("Kafka keeps the topic {} and its records: {cause}", topic.topic());
-    publish(operator, topic, EventType::Warning, "TopicKept", &message).await;
+pub(crate) async fn topic_kept<K: Reporting>(operator: &Operator, resource: &K, topic: &str, cause: &str) {
+    let message = format!("Kafka keeps the topic {topic} and its records: {cause}");
+    publish(operator, resource, EventType::Warning, "TopicKept", &message).await;
 }
 
 /// Publishes an Event for ACLs that stay in Kafka although the user's resource is deleted.

@@ -4,8 +4,10 @@
 //! reconcile that finds no differences writes nothing.
 
 mod apply;
+mod approval;
 mod claim;
 mod create;
+mod deletion;
 mod observe;
 mod plan;
 mod status;
@@ -26,8 +28,7 @@ use self::observe::Reassignments;
 use self::status::{Attempt, TopicOutcome};
 use self::validate::{Ownership, Rejection, ValidatedTopic};
 use crate::conditions::Health;
-use crate::crd::{KafkaCluster, KafkaTopic};
-use crate::deletion::{self, DelayedDeletions};
+use crate::crd::{KafkaCluster, KafkaTopic, TopicDeletion};
 use crate::finalizer;
 use crate::mirror;
 use crate::names::ClusterKey;
@@ -39,6 +40,9 @@ use crate::report::{self, ReportError};
 
 /// Requeue delay while replicas are being reassigned.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The kind of the ownership entries.
+const KIND: &str = "topic";
+const DELETION_DISABLED: &str = "delete.topic.enable is false";
 
 /// An error that aborted the reconcile of a cluster's topics. The variant's name is the metric's label.
 #[derive(Debug, Error)]
@@ -78,8 +82,8 @@ struct Reconciler<'a> {
     operator: &'a Operator,
     store: OwnershipStore,
     owners: Vec<Owner>,
-    /// The topics that have a released ownership entry and no resource.
-    unreferenced: Vec<String>,
+    /// The topics that have a released ownership entry and no owner.
+    unreferenced: BTreeSet<String>,
     /// False if some KafkaTopics cannot be listed or decoded.
     is_complete: bool,
     /// The first failed write for a single resource. It is returned after all other resources are reconciled.
@@ -88,7 +92,7 @@ struct Reconciler<'a> {
 
 /// Reconciles all topics that refer to the cluster `key`.
 pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, TopicError> {
-    let mut store = OwnershipStore::open(operator, key, "topic").await;
+    let mut store = OwnershipStore::open(operator, key, KIND).await;
     // A watch can fail or recover while the resources are read.
     let was_complete = operator.caches.topics.is_complete();
     let topics = operator.caches.topics.filter(|topic| topic.cluster() == *key);
@@ -98,8 +102,14 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         validate::resolve_ownership(key, cluster.as_deref(), &topics, |topic| Claim::find(&store, topic));
     claim::refresh(&mut store, &topics, &ownerships, &operator.caches.topics.deleted_uids());
     store.save(operator).await;
-    let unreferenced = unreferenced(&store, &topics);
-    let delayed = DelayedDeletions::find(operator, cluster.as_deref(), &topics).await;
+    let owning = || topics.iter().zip(&ownerships).filter(|(_, it)| matches!(it, Ownership::Owner(_)));
+    if let Some(cluster) = cluster.as_deref().filter(|it| it.metadata.deletion_timestamp.is_none()) {
+        let keeps = |it: &KafkaTopic| it.metadata.deletion_timestamp.is_none() || !validate::deletes(it);
+        let wanted = owning().filter(|(it, _)| keeps(it)).map(|(it, _)| it.topic());
+        deletion::refresh(&mut store, cluster, &wanted.collect());
+        store.save(operator).await;
+    }
+    let unreferenced = unreferenced(&store, &owning().map(|(it, _)| it.topic()).collect());
     let (mut owners, mut others, mut paused) = (Vec::new(), Vec::new(), Vec::new());
     for (resource, ownership) in topics.into_iter().zip(ownerships) {
         match ownership {
@@ -121,15 +131,13 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let others = run_all(others.into_iter().map(settle).collect()).await;
     paused.retain(|topic| topic.metadata.deletion_timestamp.is_none());
     let paused = run_all(paused.iter().map(|topic| report::pause(operator, &**topic)).collect()).await;
-    let (waiting, owners): (Vec<_>, Vec<_>) =
-        owners.into_iter().partition(|it| delayed.contains(&*it.resource));
-    let health = DelayedDeletions::health();
-    let waiting =
-        run_all(waiting.iter().map(|it| report::wait(operator, &*it.resource, &health)).collect()).await;
-    let error = others.and(paused.and(waiting).map_err(TopicError::from)).err();
+    let error = others.and(paused.map_err(TopicError::from)).err();
     let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, error };
+    let has_work = !reconciler.owners.is_empty() || !deletion::list(&reconciler.store).is_empty();
     let requeue = match cluster {
-        Some(cluster) if !reconciler.owners.is_empty() => reconciler.run(key, &cluster).await?,
+        Some(cluster) if has_work && cluster.metadata.deletion_timestamp.is_none() => {
+            reconciler.run(key, &cluster).await?
+        }
         // Keep the connection: the cluster reconciler also uses it for clusters with several nodes.
         Some(cluster) if !cluster.is_single() => Requeue::Never,
         _ => {
@@ -140,12 +148,16 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     match reconciler.error {
         Some(error) => Err(error),
         None if reconciler.store.has_failed() => Ok(Requeue::Backoff),
-        None => Ok(delayed.requeue(requeue)),
+        None => Ok(requeue),
     }
 }
 
-fn unreferenced(store: &OwnershipStore, topics: &[Arc<KafkaTopic>]) -> Vec<String> {
-    let referenced: BTreeSet<_> = topics.iter().map(|topic| topic.topic()).collect();
+/// Returns the next topics that the operator will delete in the cluster `key`.
+pub(crate) fn deletions(operator: &Operator, key: &ClusterKey) -> Vec<TopicDeletion> {
+    deletion::list(&OwnershipStore::read(operator, key, KIND))
+}
+
+fn unreferenced(store: &OwnershipStore, referenced: &BTreeSet<String>) -> BTreeSet<String> {
     let is_released = |name: &String| store.get::<Claim>(name).is_none_or(|claim| claim.uid.is_none());
     // A longer key is the hash of a name, which Kafka cannot look up.
     let names = store.names().into_iter().filter(|name| name.len() <= validate::NAME_BYTES_MAX);
@@ -170,7 +182,7 @@ async fn without_topic(operator: &Operator, topic: &KafkaTopic, health: Health) 
         && is_terminating
         && finalizer::is_set(topic)
     {
-        report::topic_kept(operator, topic, message).await;
+        report::topic_kept(operator, topic, &topic.topic(), message).await;
     }
     if !finalizer::set(operator, topic, false).await? || is_terminating {
         return Ok(());
@@ -189,8 +201,15 @@ impl Reconciler<'_> {
             return Ok(Requeue::Never);
         }
         let admin = operator.admin(key, cluster.brokers());
-        match self.reconcile_in_kafka(&admin, key, cluster.is_single()).await {
-            Ok(requeue) => Ok(requeue),
+        let result = self.reconcile_in_kafka(&admin, key, cluster).await;
+        let deletions = deletion::list(&self.store);
+        if cluster.status.as_ref().is_some_and(|status| status.topic_deletions != deletions) {
+            operator.queues.clusters.push(key.clone());
+        }
+        match result {
+            Ok(requeue) => {
+                Ok(deletions.first().map_or(requeue, |next| requeue.within(deletion::wait_for(next))))
+            }
             Err(source) => {
                 admin.move_on().await;
                 let message = format!("KafkaCluster {key}: {source}");
@@ -205,10 +224,11 @@ impl Reconciler<'_> {
         &mut self,
         admin: &Admin,
         key: &ClusterKey,
-        single: bool,
+        cluster: &KafkaCluster,
     ) -> Result<Requeue, ClientError> {
-        let operator = self.operator;
-        let mut names = self.unreferenced.clone();
+        let (operator, single) = (self.operator, cluster.is_single());
+        self.delete_due(admin, cluster).await?;
+        let mut names = Vec::from_iter(self.unreferenced.iter().cloned());
         names.extend(self.owners.iter().map(|owner| owner.name.clone()));
         let configured: Vec<_> =
             self.owners.iter().filter(|owner| owner.has_config()).map(|owner| owner.name.clone()).collect();
@@ -216,10 +236,13 @@ impl Reconciler<'_> {
         self.check_claims(&topics);
         self.wait_for_mirrors(admin, key, &topics).await;
         self.prepare_owners(&topics).await;
+        self.schedule_deletions(admin, cluster, &topics).await;
         let (mut batch, mut rejections) = plan_all(&self.owners, &topics, &reassignments);
         let new = batch.take_new_topics();
-        let mut outcomes = create::create(operator, admin, &mut self.store, &mut self.owners, new).await?;
-        outcomes.extend(batch.run(admin).await?);
+        // Deletions come first, so that a topic without records has little time to get one.
+        let changed_at = Timestamp::now();
+        let mut outcomes = batch.run(admin).await?;
+        outcomes.extend(create::create(operator, admin, &mut self.store, &mut self.owners, new).await?);
         let touched: Vec<_> = outcomes.keys().cloned().collect();
         if !touched.is_empty() {
             let (newer, latest) = observe_topics(admin, &touched, &[], single).await?;
@@ -246,10 +269,14 @@ impl Reconciler<'_> {
         self.store.save(operator).await;
         let mut writes = Vec::with_capacity(assessed.len());
         for (owner, mut topic_outcome) in self.owners.iter().zip(assessed) {
-            if let Some(health) = self.store.failure(&owner.name).filter(|_| !owner.is_terminating()) {
+            let failure = self.store.failure(&owner.name);
+            // A resource stays until the deletion of its topic is recorded.
+            let is_deleted =
+                owner.is_terminating() && (failure.is_none() || owner.scheduled_deletion().is_none());
+            if let Some(health) = failure.filter(|_| !is_deleted) {
                 topic_outcome.health = health.clone();
             }
-            writes.push(finish(operator, owner, topic_outcome));
+            writes.push(finish(operator, owner, topic_outcome, is_deleted.then_some(changed_at)));
         }
         let finished = run_all(writes).await;
         self.error = self.error.take().or(finished.err());
@@ -386,6 +413,7 @@ fn plan_all(
         let present = observed.get(&owner.name);
         if owner.is_terminating() {
             if owner.must_delete_topic()
+                && owner.scheduled_deletion().is_none()
                 && let Some(Ok(Some(existing))) = present
                 && owner.owns(existing)
             {
@@ -401,7 +429,11 @@ fn plan_all(
         let planned = owner
             .desired
             .clone()
-            .and_then(|desired| plan::plan(&desired, present.as_ref(), &applied, spread.as_mut()));
+            .and_then(|desired| plan::plan(&desired, present.as_ref(), &applied, spread.as_mut()))
+            .and_then(|actions| match present {
+                Some(existing) => approval::check(&owner.resource, existing, &actions).map(|()| actions),
+                None => Ok(actions),
+            });
         match planned {
             Ok(actions) => actions.into_iter().for_each(|action| batch.add(&owner.name, action)),
             Err(rejection) => drop(rejections.insert(owner.name.clone(), rejection)),
@@ -411,18 +443,34 @@ fn plan_all(
     (batch, rejections)
 }
 
-/// Finishes the reconcile of one resource. If the resource is terminating, removes its finalizer once the topic is gone or is
-/// known to stay in Kafka. In all other cases, writes the status.
-async fn finish(operator: &Operator, owner: &Owner, topic_outcome: TopicOutcome) -> Result<(), TopicError> {
-    if owner.is_terminating() && topic_outcome.is_kept {
-        report::topic_kept(operator, &owner.resource, "delete.topic.enable is false").await;
-    }
-    if owner.is_terminating()
-        && (!owner.must_delete_topic() || topic_outcome.is_kept || topic_outcome.is_gone(owner))
+/// Finishes the reconcile of one resource. `deleted_at` is set if the resource may go. Its finalizer is then removed once the topic
+/// is gone, is scheduled for deletion, or is known to stay in Kafka. In all other cases, writes the status.
+async fn finish(
+    operator: &Operator,
+    owner: &Owner,
+    topic_outcome: TopicOutcome,
+    deleted_at: Option<Timestamp>,
+) -> Result<(), TopicError> {
+    let (resource, schedule) = (&*owner.resource, owner.scheduled_deletion());
+    if let Some(time) = deleted_at
+        && (!owner.must_delete_topic()
+            || schedule.is_some()
+            || topic_outcome.is_kept
+            || topic_outcome.is_gone(owner))
     {
-        let is_released = finalizer::set(operator, &*owner.resource, false).await?;
-        if is_released && owner.must_delete_topic() && topic_outcome.observed.is_none() {
-            deletion::report_topic(operator, &owner.resource).await;
+        if topic_outcome.is_kept {
+            report::topic_kept(operator, resource, &owner.name, DELETION_DISABLED).await;
+        }
+        if !finalizer::set(operator, resource, false).await? || !owner.must_delete_topic() {
+            return Ok(());
+        }
+        let key = resource.cluster();
+        let backs_up =
+            operator.caches.clusters.get(&key.namespace, &key.name).is_some_and(|it| it.backs_up());
+        if let Some(schedule) = schedule {
+            deletion::report_scheduled(operator, resource, schedule).await;
+        } else if backs_up && topic_outcome.observed.is_none() {
+            deletion::report_deleted(operator, resource, &owner.name, time).await;
         }
         return Ok(());
     }

@@ -10,8 +10,8 @@ use crate::api::until;
 use crate::cluster::{small, with};
 use crate::fixture::Fixture;
 use crate::running::Running;
-use crate::tenants::topic;
 use crate::topic::{create, describe, kafka};
+use crate::topic_safety::used_topic;
 use crate::user::user;
 
 const STOPPED: (&str, &str, &str) = ("Ready", "False", "Stopped");
@@ -24,19 +24,18 @@ async fn check_deletion(is_operator_down: bool) -> Result<()> {
     let (fixture, mut operator) = Fixture::with_operator("outlives", Some(&broker)).await?;
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kinds = ["KafkaTopic", "KafkaUser"];
-    for (kind, manifest) in kinds.into_iter().zip([topic(&fixture, 1), user(json!([]))]) {
-        fixture.apply(kind, "kept", manifest).await?;
-        fixture.await_ready(kind, "kept").await;
-    }
+    used_topic(&fixture, &broker, "kept", None).await?;
+    fixture.apply("KafkaUser", "kept", user(json!([]))).await?;
+    fixture.await_ready("KafkaUser", "kept").await;
     let created = Timestamp::now().as_second();
     if is_operator_down {
         operator.kill();
     }
     for kind in kinds {
         fixture.delete(kind, "kept").await?;
-        if !is_operator_down {
-            fixture.await_condition(kind, "kept", ("Ready", "False", "DeletionDelayed")).await;
-        }
+    }
+    if !is_operator_down {
+        fixture.await_condition("KafkaUser", "kept", ("Ready", "False", "DeletionDelayed")).await;
     }
     fixture.remove("KafkaCluster", "demo").await?;
     until("the next second", || async { (Timestamp::now().as_second() > created).then_some(()) }).await;

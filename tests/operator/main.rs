@@ -29,5 +29,7 @@ mod security;
 mod strimzi;
 mod tenants;
 mod topic;
+mod topic_safety;
+mod upgrade;
 mod user;
 mod volumes;

@@ -16,8 +16,8 @@ use crate::cluster::with;
 use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network};
 use crate::mirror::mirror;
-use crate::tenants::topic;
 use crate::topic::{create, describe, kafka};
+use crate::topic_safety::used_topic;
 use crate::user::{SecuredBroker, user};
 
 const CURRENT: (&str, &str, &str) = ("BackupCurrent", "True", "Current");
@@ -57,25 +57,21 @@ async fn topics_and_users_stay_in_kafka_if_their_cluster_is_deleted_right_after_
     let (fixture, bucket, broker) = (Fixture::new("delayed").await?, TempDir::new()?, TestBroker::start()?);
     let _operator = fixture.operator(Some(&broker))?;
     fixture.apply("KafkaCluster", "demo", cluster(&bucket)).await?;
-    for (kind, name, manifest) in [
-        ("KafkaTopic", "deleted", topic(&fixture, 1)),
-        ("KafkaTopic", "kept", topic(&fixture, 1)),
-        ("KafkaUser", "kept", user(json!([]))),
-    ] {
-        fixture.apply(kind, name, manifest).await?;
-        fixture.await_ready(kind, name).await;
-    }
-    fixture.delete("KafkaTopic", "deleted").await?;
+    used_topic(&fixture, &broker, "deleted", Some(0)).await?;
+    used_topic(&fixture, &broker, "kept", None).await?;
+    fixture.apply("KafkaUser", "kept", user(json!([]))).await?;
+    fixture.await_ready("KafkaUser", "kept").await;
     let requested = Timestamp::now();
+    fixture.delete("KafkaTopic", "deleted").await?;
     fixture.await_event("deleted", "TopicDeleted").await;
     let notes = fixture.notes("deleted").await;
-    let time = notes.iter().find_map(|note| note.split_once("the time ")?.1.parse::<Timestamp>().ok());
+    let time = notes.iter().find_map(|note| note.split_once("deleted at ")?.1.parse::<Timestamp>().ok());
     assert!(time.is_some_and(|time| requested < time && time < Timestamp::now()), "{notes:?}");
 
     for kind in ["KafkaTopic", "KafkaUser"] {
         fixture.delete(kind, "kept").await?;
-        fixture.await_condition(kind, "kept", ("Ready", "False", "DeletionDelayed")).await;
     }
+    fixture.await_condition("KafkaUser", "kept", ("Ready", "False", "DeletionDelayed")).await;
     fixture.delete("KafkaCluster", "demo").await?;
     for kind in ["KafkaTopic", "KafkaUser"] {
         fixture.await_gone(kind, "kept").await;

@@ -27,7 +27,7 @@ async fn force_delete(fixture: &Fixture, namespace: &str, kind: &str, name: &str
 }
 
 /// Replaces an object with a copy that has only its labels and its spec or data. No operator may be running.
-async fn restore(fixture: &Fixture, namespace: &str, kind: &str, name: &str) -> Result<()> {
+pub(crate) async fn restore(fixture: &Fixture, namespace: &str, kind: &str, name: &str) -> Result<()> {
     let object = force_delete(fixture, namespace, kind, name).await?;
     let field = if object.data["spec"].is_null() { "data" } else { "spec" };
     let mut copy = json!({"metadata": {"labels": object.labels()}});
@@ -36,7 +36,7 @@ async fn restore(fixture: &Fixture, namespace: &str, kind: &str, name: &str) -> 
     Ok(())
 }
 
-async fn restore_ownership(fixture: &Fixture) -> Result<()> {
+pub(crate) async fn restore_ownership(fixture: &Fixture) -> Result<()> {
     for object in fixture.api(&fixture.namespace, "ConfigMap").list(&ownership_config_maps()).await?.items {
         restore(fixture, &fixture.namespace, "ConfigMap", &object.name_any()).await?;
     }

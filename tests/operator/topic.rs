@@ -38,7 +38,7 @@ pub(crate) async fn create(kafka: &Admin, name: &str, partitions: i32) -> Result
     Ok(())
 }
 
-async fn config(kafka: &Admin, topic: &str, key: &str) -> Option<String> {
+pub(crate) async fn config(kafka: &Admin, topic: &str, key: &str) -> Option<String> {
     let resource = ConfigResource::topic(topic);
     let mut described =
         kafka.describe_configs(std::slice::from_ref(&resource)).await.expect("the broker responds");
@@ -350,7 +350,7 @@ async fn reverting_a_rejected_config_keeps_a_value_that_a_tool_has_set() -> Resu
     let original = topic(1);
     fixture.apply("KafkaTopic", "orders", original.clone()).await?;
     fixture.await_ready("KafkaTopic", "orders").await;
-    configure(&kafka, "orders", "retention.ms", ConfigChange::Set("-1".to_owned())).await?;
+    configure(&kafka, "orders", "retention.ms", ConfigChange::Set("1000".to_owned())).await?;
     for (partitions, value) in [(1, "7d"), (20_000, "60000")] {
         fixture
             .apply("KafkaTopic", "orders", topic_with(partitions, "config", json!({"retention.ms": value})))
@@ -358,7 +358,7 @@ async fn reverting_a_rejected_config_keeps_a_value_that_a_tool_has_set() -> Resu
         fixture.await_condition("KafkaTopic", "orders", ("Ready", "False", "RefusedByKafka")).await;
         fixture.apply("KafkaTopic", "orders", original.clone()).await?;
         fixture.await_ready("KafkaTopic", "orders").await;
-        assert_eq!(config(&kafka, "orders", "retention.ms").await.as_deref(), Some("-1"));
+        assert_eq!(config(&kafka, "orders", "retention.ms").await.as_deref(), Some("1000"));
     }
     Ok(())
 }

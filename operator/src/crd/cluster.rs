@@ -386,6 +386,9 @@ pub(crate) struct ClusterStatus {
     /// The operator's pending changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plan: Option<Plan>,
+    /// The next 100 topics to be deleted. Their KafkaTopics are gone; a new one cancels the deletion.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) topic_deletions: Vec<TopicDeletion>,
     /// Progress of a scale-down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Option<Leaving>>")]
@@ -410,13 +413,22 @@ pub(crate) enum Approval {
 }
 
 /// The operator's pending changes.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Plan {
     /// The id to put in the approval annotation.
     pub(crate) id: String,
     /// The steps, in order.
     pub(crate) steps: Vec<String>,
+}
+
+/// A scheduled deletion.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TopicDeletion {
+    /// Name of the topic in Kafka.
+    pub(crate) topic: String,
+    /// When the topic and its records will be deleted.
+    pub(crate) time: Time,
 }
 
 /// Progress of a scale-down.

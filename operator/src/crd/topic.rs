@@ -7,6 +7,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cluster::Plan;
 use super::schema::{ConfigValue, bare};
 use crate::names::ClusterKey;
 
@@ -73,6 +74,11 @@ pub(crate) struct KafkaTopicSpec {
     /// Whether the topic and its records are deleted or retained when this resource is deleted.
     #[serde(default)]
     pub(crate) deletion_policy: DeletionPolicy,
+    /// Seconds for which a topic with records keeps working after this resource is deleted. A KafkaTopic that names it in this
+    /// time cancels the deletion. Defaults to 86400, one day. 0 deletes the topic at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", range(min = 0, max = 2_147_483_647))]
+    pub(crate) deletion_delay_seconds: Option<u32>,
 }
 
 /// A cluster in the same namespace, or in another namespace if that cluster allows it.
@@ -141,6 +147,9 @@ pub(crate) struct TopicStatus {
     /// The config keys that this resource has set. They are reset when they are removed from the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) config_keys: Vec<String>,
+    /// Changes that delete records or replicas. The spec waits until the annotation kafka.milena.dev/approved-plan has this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) plan: Option<Plan>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]

@@ -18,6 +18,7 @@ use milena_client::admin::NewTopic;
 use serde::{Deserialize, Serialize};
 
 use super::Owner;
+use super::deletion::Schedule;
 use super::plan::{ObservedTopic, normalise};
 use super::validate::{self, Ownership, Rejection};
 use crate::crd::KafkaTopic;
@@ -43,6 +44,9 @@ pub(super) struct Claim {
     pub(super) config_keys: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) creating: Option<Creation>,
+    /// Set if the resource was deleted, and its topic will follow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deletion: Option<Schedule>,
 }
 
 /// A CreateTopics request whose result is not known.
@@ -74,6 +78,7 @@ impl Claim {
             id,
             config_keys: resource.spec.config.keys().cloned().collect(),
             creating: None,
+            deletion: None,
         }
     }
 
@@ -91,7 +96,7 @@ impl Claim {
         self.has_namespace_of(resource) && resource.metadata.name.as_ref() == Some(&self.name)
     }
 
-    fn released(self) -> Self {
+    pub(super) fn released(self) -> Self {
         Self { uid: None, deletes: false, config_keys: Vec::new(), ..self }
     }
 }
@@ -184,6 +189,10 @@ impl Owner {
         self.claim_on(existing).is_some_and(|claim| {
             claim.is_for(&self.resource) && (claim.deletes || reported == Some(&existing.id))
         })
+    }
+
+    pub(super) fn scheduled_deletion(&self) -> Option<&Schedule> {
+        self.claim.as_ref()?.deletion.as_ref()
     }
 
     /// Records that the resource is not creating a topic.

@@ -10,6 +10,7 @@ use milena_client::{Admin, ClientError, Refused};
 use milena_core::mirror::{TopicState, keys};
 use milena_protocol::{ErrorCode, NodeId};
 
+use super::approval::{CLEANUP_POLICY, RETENTION_MS};
 use super::plan::ObservedTopic;
 use crate::cluster::observe::kafka::{BrokerView, MIN_IN_SYNC_KEY, PartitionView, min_in_sync};
 
@@ -87,7 +88,7 @@ pub(super) async fn observe(
     Ok(topics)
 }
 
-/// Reads the mirror state of each existing topic, and its effective `min.insync.replicas` if the cluster is replicated.
+/// Reads the mirror state and the retention of each existing topic, and its effective `min.insync.replicas` if the cluster is replicated.
 async fn observe_common_keys(
     admin: &Admin,
     topics: &mut Topics,
@@ -98,11 +99,19 @@ async fn observe_common_keys(
     if resources.is_empty() {
         return Ok(());
     }
-    for (resource, entries) in
-        admin.describe_config_keys(&resources, Some(&[MIN_IN_SYNC_KEY, keys::STATE])).await?
-    {
+    let common = [MIN_IN_SYNC_KEY, keys::STATE, CLEANUP_POLICY, RETENTION_MS];
+    for (resource, entries) in admin.describe_config_keys(&resources, Some(&common)).await? {
+        let entries = match entries {
+            Ok(entries) => entries,
+            Err(error) => {
+                topics.insert(resource.name, Err(error));
+                continue;
+            }
+        };
         let Some(Ok(Some(topic))) = topics.get_mut(&resource.name) else { continue };
-        let Ok(entries) = entries else { continue };
+        let value = |key: &str| entries.get(key).and_then(|entry| entry.value.as_deref()).unwrap_or_default();
+        topic.cleanup_policy = value(CLEANUP_POLICY).to_owned();
+        topic.has_unlimited_retention = value(RETENTION_MS) == "-1";
         topic.min_in_sync = min_in_sync(&entries).filter(|_| is_replicated);
         let state = entries.get(keys::STATE).and_then(|entry| TopicState::parse(entry.value.as_deref()?));
         topic.is_mirrored = state.is_some_and(|state| state != TopicState::Promoted);
@@ -118,9 +127,7 @@ fn observed(topic: &TopicDescription, reassignments: &Reassignments) -> Observed
     ObservedTopic {
         id: topic.id.to_string(),
         partitions: topic.partitions.iter().map(view).collect(),
-        min_in_sync: None,
-        config: BTreeMap::new(),
-        is_mirrored: false,
+        ..ObservedTopic::default()
     }
 }
 

@@ -24,6 +24,10 @@ pub(crate) struct ObservedTopic {
     pub(crate) config: BTreeMap<String, String>,
     /// True if a mirror has created the topic, and the topic is not promoted.
     pub(crate) is_mirrored: bool,
+    /// The effective `cleanup.policy`.
+    pub(crate) cleanup_policy: String,
+    /// True if the effective `retention.ms` is -1.
+    pub(crate) has_unlimited_retention: bool,
 }
 
 impl ObservedTopic {

@@ -9,7 +9,7 @@ use super::claim::Claim;
 use super::plan::ObservedTopic;
 use super::validate::Rejection;
 use crate::conditions::Health;
-use crate::crd::{KafkaTopic, TopicStatus};
+use crate::crd::{KafkaTopic, Plan, TopicStatus};
 
 /// The condition reason while replicas are being reassigned.
 const MOVING: &str = "MovingReplicas";
@@ -24,14 +24,16 @@ pub(super) struct TopicOutcome {
     configured: bool,
     /// True if Kafka rejected the deletion because of `delete.topic.enable=false`.
     pub(super) is_kept: bool,
+    /// The changes that wait for approval.
+    plan: Option<Plan>,
 }
 
 impl TopicOutcome {
-    /// Returns true if the reconcile should be retried soon. A running reassignment needs no retry.
+    /// Returns true if the reconcile should be retried soon. A running reassignment and a pending approval need no retry.
     pub(super) fn needs_retry(&self) -> bool {
         match &self.health {
             Health::Failing { .. } => true,
-            Health::Progressing { reason, .. } => *reason != MOVING,
+            Health::Progressing { reason, .. } => *reason != MOVING && self.plan.is_none(),
             Health::Ready { .. }
             | Health::ReadyWithWarning { .. }
             | Health::Rejected { .. }
@@ -78,12 +80,16 @@ pub(super) fn assess(
         Ok(observed) => observed.flatten(),
         Err(kafka_error) => {
             let health = Health::failing("DescribeFailed", kafka_error.to_string());
-            return TopicOutcome { health, observed: None, configured: false, is_kept: false };
+            return TopicOutcome { health, observed: None, configured: false, is_kept: false, plan: None };
         }
     };
     let is_kept = attempt
         .outcome
         .is_some_and(|it| matches!(it, Err(error) if error.code == ErrorCode::TopicDeletionDisabled));
+    let plan = match &attempt.rejection {
+        Some(Rejection::ApprovalPending(plan)) => Some(plan.clone()),
+        _ => None,
+    };
     let health = match (attempt.rejection, attempt.outcome) {
         (Some(rejection), _) if rejection.is_temporary() => {
             Health::progressing(rejection.reason(), rejection.to_string())
@@ -101,7 +107,7 @@ pub(super) fn assess(
     };
     let is_moving = matches!(&health, Health::Progressing { reason, .. } if *reason == MOVING);
     let configured = is_moving || matches!(health, Health::Ready { .. } | Health::ReadyWithWarning { .. });
-    TopicOutcome { health, observed, configured, is_kept }
+    TopicOutcome { health, observed, configured, is_kept, plan }
 }
 
 /// The next reconcile observes the topic, and decides whether the resource may change it.
@@ -191,6 +197,7 @@ pub(super) fn status(topic: &KafkaTopic, topic_outcome: TopicOutcome, now: Times
         replication_factor: observed.map(ObservedTopic::replication_factor),
         partitions_moving: observed.map_or(0, |topic| i32::try_from(topic.moving()).unwrap_or(i32::MAX)),
         config_keys,
+        plan: topic_outcome.plan,
     }
 }
 

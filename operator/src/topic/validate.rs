@@ -14,7 +14,7 @@ use milena_protocol::STRING_BYTES_MAX;
 use thiserror::Error;
 
 use super::claim::Claim;
-use crate::crd::{DeletionPolicy, KafkaCluster, KafkaTopic};
+use crate::crd::{APPROVED_PLAN, DeletionPolicy, KafkaCluster, KafkaTopic, Plan};
 use crate::deletion::is_for_earlier_cluster;
 use crate::names::ClusterKey;
 
@@ -74,6 +74,8 @@ pub(crate) enum Rejection {
         "the topic is mirrored, and the spec differs from its source in {0}; the spec is applied after the promotion"
     )]
     Mirrored(String),
+    #[error("the spec would {}; waiting for the annotation {APPROVED_PLAN}: {}", .0.steps.join(" and "), .0.id)]
+    ApprovalPending(Plan),
     #[error("config: {0} is reserved for reassignments and mirrors")]
     OperatorOwnedKey(String),
     #[error(
@@ -98,6 +100,7 @@ impl Rejection {
             Self::WaitingForBrokers { .. } => "WaitingForBrokers",
             Self::WaitingForMirror(_) => "WaitingForMirror",
             Self::Mirrored(_) => "Mirrored",
+            Self::ApprovalPending(_) => "ApprovalPending",
             Self::OperatorOwnedKey(_) => "OperatorOwnedKey",
             Self::InvalidConfig { .. } => "InvalidConfig",
             Self::RefusedByKafka { .. } => "RefusedByKafka",
@@ -108,7 +111,13 @@ impl Rejection {
 impl Rejection {
     /// Returns true if the problem can resolve without a change to the spec.
     pub(crate) fn is_temporary(&self) -> bool {
-        matches!(self, Self::WaitingForBrokers { .. } | Self::WaitingForMirror(_) | Self::Mirrored(_))
+        matches!(
+            self,
+            Self::WaitingForBrokers { .. }
+                | Self::WaitingForMirror(_)
+                | Self::Mirrored(_)
+                | Self::ApprovalPending(_)
+        )
     }
 }
 

@@ -23,7 +23,7 @@
 
 - KafkaCluster/demo: {allowedNamespaces: ["*"], allowedUserNamespaces: ["*"]}
   KafkaTopic/tenant-kept: &kept {clusterRef: &shared {name: demo, namespace: $NAMESPACE}, partitions: 1, deletionPolicy: Retain}
-  KafkaTopic/tenant-deleted: {clusterRef: *shared, partitions: 1, topicName: tenant-deleted}
+  KafkaTopic/tenant-deleted: {clusterRef: *shared, partitions: 1, topicName: tenant-deleted, deletionDelaySeconds: 0}
   KafkaUser/tenant: {clusterRef: *shared, authentication: *scram, authorization: *acls}
 - KafkaUser/tenant: {authentication: {password: {valueFrom: {secretKeyRef: {name: provided, key: password}}}}}
 - {KafkaTopic/tenant-kept: null, KafkaTopic/tenant-deleted: null, KafkaUser/tenant: null}

@@ -18,13 +18,7 @@ fn desired_topic(partitions: i32, config: &[(&str, &str)]) -> ValidatedTopic {
 
 fn observed(partitions: i32, config: &[(&str, &str)]) -> ObservedTopic {
     let partitions = (0..partitions).map(|index| partition(index, &[0])).collect();
-    ObservedTopic {
-        id: "id".to_owned(),
-        partitions,
-        min_in_sync: None,
-        config: pairs(config),
-        is_mirrored: false,
-    }
+    ObservedTopic { id: "id".to_owned(), partitions, config: pairs(config), ..ObservedTopic::default() }
 }
 
 fn partition(index: i32, replicas: &[i32]) -> PartitionView {
