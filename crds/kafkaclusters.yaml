@@ -245,7 +245,8 @@ spec:
                   networkPolicyPeers:
                     description: >-
                       The sources that may connect, in the format of a NetworkPolicy. Defaults to
-                      those of the console's listener.
+                      those that the console's listener names. Without any, only port forwarding works,
+                      unless there is a route.
                     items:
                       properties:
                         ipBlock:
@@ -706,7 +707,10 @@ spec:
                       - message: controller, replication and http are reserved names
                         rule: "!(self in ['controller', 'replication', 'http'])"
                     networkPolicyPeers:
-                      description: The sources that may connect, in the format of a NetworkPolicy. Empty means all.
+                      description: >-
+                        The sources that may connect, in the format of a NetworkPolicy. Defaults to
+                        all, but for a ClusterIP listener without authentication to the cluster's namespace,
+                        allowedNamespaces and allowedUserNamespaces.
                       items:
                         properties:
                           ipBlock:
@@ -2114,6 +2118,25 @@ spec:
                 maximum: 2147483647
                 minimum: -2147483648
                 type: integer
+              topicDeletions:
+                description: >-
+                  The next 100 topics to be deleted. Their KafkaTopics are gone; a new one
+                  cancels the deletion.
+                items:
+                  description: A scheduled deletion.
+                  properties:
+                    time:
+                      description: When the topic and its records will be deleted.
+                      format: date-time
+                      type: string
+                    topic:
+                      description: Name of the topic in Kafka.
+                      type: string
+                  required:
+                  - time
+                  - topic
+                  type: object
+                type: array
               undersizedVolumes:
                 description: >-
                   Number of volumes that are missing, unbound or smaller than the size in the

@@ -78,6 +78,15 @@ spec:
                 description: Kafka topic configuration. Keys that are not listed keep their current value.
                 maxProperties: 256
                 type: object
+              deletionDelaySeconds:
+                description: >-
+                  Seconds for which a topic with records keeps working after this resource is
+                  deleted. A KafkaTopic that names it in this time cancels the deletion. Defaults to
+                  86400, one day. 0 deletes the topic at once.
+                format: int32
+                maximum: 2147483647.0
+                minimum: 0.0
+                type: integer
               deletionPolicy:
                 default: Delete
                 description: >-
@@ -171,6 +180,23 @@ spec:
                 maximum: 2147483647.0
                 minimum: 0.0
                 type: integer
+              plan:
+                description: >-
+                  Changes that delete records or replicas. The spec waits until the annotation
+                  kafka.milena.dev/approved-plan has this id.
+                properties:
+                  id:
+                    description: The id to put in the approval annotation.
+                    type: string
+                  steps:
+                    description: The steps, in order.
+                    items:
+                      type: string
+                    type: array
+                required:
+                - id
+                - steps
+                type: object
               replicationFactor:
                 description: Replicas that each partition has.
                 format: int32

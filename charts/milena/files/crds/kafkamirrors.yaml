@@ -53,8 +53,8 @@ spec:
             properties:
               acceptDifferences:
                 description: >-
-                  Whether a promotion, failover or deletion continues although the clusters differ,
-                  as with a skipped topic or a lag.
+                  Whether a promotion, failover or deletion continues although the clusters
+                  differ, as with a skipped topic or a lag.
                 type: boolean
               acls:
                 default: false
