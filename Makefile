@@ -416,8 +416,8 @@ bench-scale: bench-build ## three brokers with many partitions, beside Apache Ka
 	$(BENCH_RUN) --rows "$(or $(ROWS),active-partitions idle-partitions)"
 
 .PHONY: bench-synced
-bench-synced: bench-build ## latency with flush.messages=1 and three replicas, beside Apache Kafka
-	$(BENCH_RUN) --rows synced
+bench-synced: bench-build ## a single replica with default settings, and three with flush.messages=1, beside Apache Kafka
+	$(BENCH_RUN) --rows "single-replica synced"
 
 .PHONY: bench-mirror
 bench-mirror: bench-build ## the mirror beside MirrorMaker 2: rate, memory and lag; the times of promotion and failover

@@ -18,6 +18,7 @@ mod produce;
 mod scale;
 mod scrubber;
 mod security;
+mod single_replica;
 mod streams;
 mod synced;
 mod transactions;
@@ -86,6 +87,7 @@ pub(crate) const OPTIONAL_ROWS: &[(&str, Row)] = &[
     ("scrubber", scrubber::produce),
     ("scrubber-idle", scrubber::idle),
     ("tools", calls::calls),
+    ("single-replica", single_replica::single_replica),
     ("synced", synced::synced),
     ("streams", streams::streams),
     ("mirror", mirror::mirror),

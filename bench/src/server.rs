@@ -29,12 +29,13 @@ pub(crate) const KAFKA_JVM: &[&str] = &[
     "-XX:+ExplicitGCInvokesConcurrent",
     "-Djava.awt.headless=true",
 ];
-/// The settings of a single broker.
+/// The settings of a single broker. Like Kafka, which ignores the last key, it does not wait for the disk.
 const SETTINGS: &str = "offsets.topic.replication.factor=1\noffsets.topic.num.partitions=5\n\
     transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
     share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n\
     group.consumer.min.session.timeout.ms=12000\n\
-    group.initial.rebalance.delay.ms=0\nlog.segment.delete.delay.ms=1000\n";
+    group.initial.rebalance.delay.ms=0\nlog.segment.delete.delay.ms=1000\n\
+    log.flush.single.replica.enable=false\n";
 
 /// The broker implementation that is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
