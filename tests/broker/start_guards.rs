@@ -90,6 +90,14 @@ fn assert_stops(command: Command, parts: &[&str]) {
 }
 
 #[test]
+fn file_without_a_log_directory_stops_the_start() {
+    let node = Node::new();
+    let (command, file) = (node.command(""), node.dir.path().join("server.properties"));
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("log.dir=data\n", "")).unwrap();
+    assert_stops(command, &["log.dirs is not set"]);
+}
+
+#[test]
 fn volume_of_another_cluster_stops_the_start() {
     let node = Node::new();
     let (first, second) = (format!("cluster.id={FIRST_ID}"), format!("cluster.id={SECOND_ID}"));

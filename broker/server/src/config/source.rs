@@ -70,13 +70,16 @@ pub(super) const OTHER_KEYS: [&str; 16] = [
     ALLOW_IF_NO_ACL,
 ];
 /// Defaults for a standalone broker, as in Kafka's sample file.
-const SAMPLE: [(&str, &str); 10] = [
+const SAMPLE: [(&str, &str); 5] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
     ("controller.listener.names", "CONTROLLER"),
     // `log.dir` has lower priority than `log.dirs`, so the user can override it with either key.
     ("log.dir", "./data"),
+];
+/// Further defaults for a standalone broker, unless its overrides name several controllers.
+const UNREPLICATED: [(&str, &str); 5] = [
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
@@ -368,6 +371,9 @@ pub(super) fn read(
     {
         entries.push(default(("listeners", value.to_owned())));
     }
+    if is_standalone && entries.iter().any(|it| QUORUM_KEYS.contains(&&*it.name) && it.value.contains(',')) {
+        entries.drain(..UNREPLICATED.len());
+    }
     merged.set_all(&entries);
     for (variable, value) in &environment.jvm_options {
         merged.errors.extend(java_options::errors(variable, value, &merged.properties));
@@ -389,9 +395,13 @@ fn standalone_listeners(entries: &[Entry], binds_all_interfaces: bool) -> Option
     }
 }
 
-/// Returns the default values, which any other source overrides.
+/// Returns the default values, which any other source overrides. [`UNREPLICATED`] is first.
 fn defaults(environment: &mut Environment, is_standalone: bool) -> Vec<(&'static str, String)> {
-    let sample = SAMPLE.iter().filter(|_| is_standalone).map(|(name, value)| (*name, (*value).to_owned()));
+    let sample = UNREPLICATED
+        .iter()
+        .chain(&SAMPLE)
+        .filter(|_| is_standalone)
+        .map(|(name, value)| (*name, (*value).to_owned()));
     // Store the default in `log.dir`, which has lower priority than `log.dirs`. The user can then override it with either key.
     let directories =
         environment.keys.remove(DEFAULT_LOG_DIRS).map(|setting_value| ("log.dir", setting_value.value));

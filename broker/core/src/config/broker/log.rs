@@ -39,7 +39,7 @@ keys! {
     LOG_CLEANER_THREADS "log.cleaner.threads" Int = Some("1"), Valid::AtLeast(1), ClusterWide, Medium;
     /// Cleanup policy for old segments: `delete`, `compact`, or both.
     LOG_CLEANUP_POLICY "log.cleanup.policy" List = Some("delete"), Valid::Entries(&["compact", "delete"]), ClusterWide, Medium;
-    /// The log directory to use if `log.dirs` is not set.
+    /// The log directory to use if `log.dirs` is not set. A node does not start with this default.
     LOG_DIR "log.dir" List = Some("/tmp/kafka-logs"), Valid::SomeEntry, ReadOnly, High;
     /// Time after which a broker shuts down if it cannot report a failed log directory to the controller.
     LOG_DIR_FAILURE_TIMEOUT_MS "log.dir.failure.timeout.ms" Long = Some("30000"), Valid::AtLeast(1), ReadOnly, Low;

@@ -7,9 +7,17 @@ use super::super::{Valid, table::keys};
 
 /// Returns true if `name` is a key that Apache Kafka does not have.
 pub fn is_own_key(name: &str) -> bool {
-    ["backup.", "delete.internal.", "log.flush.single.replica.", "log.scrub.", "memory.", "object.storage.", "restore."]
-        .into_iter()
-        .any(|prefix| name.starts_with(prefix))
+    [
+        "backup.",
+        "delete.internal.",
+        "log.flush.single.replica.",
+        "log.scrub.",
+        "memory.",
+        "object.storage.",
+        "restore.",
+    ]
+    .into_iter()
+    .any(|prefix| name.starts_with(prefix))
 }
 
 keys! {
