@@ -13,7 +13,7 @@ fn commands_show_the_defaults_and_enable_a_wal_of_16_mib() {
     let cluster = TestCluster::start(1, &[]).unwrap();
     let node = cluster.node(1);
     create_topic(&cluster, "orders", &[]);
-    let [describe, sync] = ["Recommended settings", "Sync every write to disk"].map(|heading| {
+    let [describe, sync] = ["Defaults", "Sync every write to disk"].map(|heading| {
         let [block] = manual::blocks("operations/durability.md", heading);
         block.replace("localhost:9092", &node.bootstrap())
     });
