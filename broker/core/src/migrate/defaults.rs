@@ -8,6 +8,20 @@ use crate::config::Key;
 use crate::config::broker::{log, server};
 use crate::config::effective::Source;
 
+/// The checks that Kafka does not make by default, each with its related key.
+const STRICTER: [(&str, &str); 4] = [
+    ("allow.unenforced.acls", "A node without an authorizer does not start if the cluster has ACLs."),
+    (
+        "connections.max.reauth.ms",
+        "Connections close within ten seconds after their user is deleted, and within ten minutes after its password changes.",
+    ),
+    (
+        "delete.internal.topic.enable",
+        "Internal topics cannot be deleted, and ignore their cleanup policy and retention.",
+    ),
+    ("errors.deadletterqueue.topic.name", "A share group waits while its dead-letter topic is unusable."),
+];
+
 impl Report {
     /// Names the defaults that change with the move, given the DescribeConfigs result of one broker.
     pub(super) fn check_defaults(&mut self, configs: &[DescribeConfigsResourceResult]) {
@@ -33,9 +47,15 @@ impl Report {
                 "Kafka acknowledges records that are only in the memory of one broker. Use more replicas, or flush.messages=1.",
             );
         }
+        if target == Target::Kafka {
+            return;
+        }
+        for (key, change) in STRICTER {
+            self.add(Code::ChangedDefault, key, change);
+        }
         // Kafka stores a 1 for all brokers by itself.
         let min_isr = config(&log::MIN_INSYNC_REPLICAS).filter(|config| config.value.as_deref() == Some("1"));
-        if target == Target::Milena && min_isr.is_some_and(|config| in_file(config) != Some("1")) {
+        if min_isr.is_some_and(|config| in_file(config) != Some("1")) {
             let remedy = "The value of the properties files applies, or else 2 for topics with at least 3 replicas. To keep 1, \
                           set this key to 1 in the properties files.";
             self.add(Code::ChangedDefault, log::MIN_INSYNC_REPLICAS.name, remedy);

@@ -125,7 +125,8 @@ fn changed_defaults_are_named_unless_the_file_decides() {
                 ..Default::default()
             });
         let found = findings(target, |report| report.check_broker_configs(1, &configs));
-        found.into_iter().map(|finding| finding.subject).collect::<Vec<_>>().join(" ")
+        let subjects = found.into_iter().map(|finding| finding.subject);
+        subjects.filter(|subject| subject.contains("replica")).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(
         check(Target::Milena, Source::Default),
