@@ -34,7 +34,8 @@ fn append_alone(node: &Node, topic: &str) -> Result<(), ErrorCode> {
     eventually("a response of the only replica", TIMEOUT, || {
         node.reports_all(topic, |it| it.isr_nodes == [node.id()]).then_some(())?;
         let appended = node.append((topic, 0), &["record".to_owned()]).ok()?.map(drop);
-        let is_early = [ErrorCode::NotLeaderOrFollower, ErrorCode::RequestTimedOut].map(Err).contains(&appended);
+        let is_early =
+            [ErrorCode::NotLeaderOrFollower, ErrorCode::RequestTimedOut].map(Err).contains(&appended);
         (!is_early).then_some(appended)
     })
 }
@@ -49,7 +50,8 @@ fn three_replicas_need_two_in_sync_and_fewer_need_one() {
     create_on(cluster.node(2), "two", &[2, 3]);
     cluster.stop(4);
     assert_eq!(create(cluster.node(2), "default", 1, -1), ErrorCode::None);
-    let replicas = |name| cluster.node(2).metadata(&[name]).unwrap().topics[0].partitions[0].replica_nodes.len();
+    let replicas =
+        |name| cluster.node(2).metadata(&[name]).unwrap().topics[0].partitions[0].replica_nodes.len();
     assert_eq!(["early", "default"].map(replicas), [1, 3]);
     cluster.stop(3);
     let results = ["early", "two", "default"].map(|topic| append_alone(cluster.node(2), topic));

@@ -71,7 +71,8 @@ impl Defaults {
 
     fn assert_nothing_is_lost(&self) {
         let acknowledged = self.acknowledged();
-        let read = eventually("the records", TIMEOUT, || self.cluster.leader(PARTITION)?.read(PARTITION).ok()?.ok());
+        let read =
+            eventually("the records", TIMEOUT, || self.cluster.leader(PARTITION)?.read(PARTITION).ok()?.ok());
         let read: BTreeSet<String> = read.into_iter().filter_map(|record| record.value).collect();
         assert_eq!(acknowledged.difference(&read).count(), 0, "lost records of {}", acknowledged.len());
         self.await_more_records();
@@ -105,7 +106,8 @@ fn three_nodes_keep_records_through_a_replaced_disk_and_a_power_loss() {
         let leader = defaults.leader();
         fail(&mut defaults, leader);
         defaults.assert_nothing_is_lost();
-        let is_whole = || defaults.cluster.node(leader).reports_all(PARTITION.0, |it| it.isr_nodes.len() == 3);
+        let is_whole =
+            || defaults.cluster.node(leader).reports_all(PARTITION.0, |it| it.isr_nodes.len() == 3);
         eventually("three in-sync replicas", TIMEOUT, || is_whole().then_some(()));
     }
 }

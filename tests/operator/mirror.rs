@@ -47,8 +47,8 @@ async fn mount_until(fixture: &Fixture, dir: &Path, reason: &str) {
     until(&format!("the mirror reports {reason}"), || async {
         if let Some(secret) = fixture.get("Secret", FILES).await {
             for name in secret.data["data"].as_object().into_iter().flat_map(|files| files.keys()) {
-                fs::write(dir.join("next"), text(&secret, name).unwrap()).unwrap();
-                fs::rename(dir.join("next"), dir.join(name)).unwrap();
+                fs::write(dir.join("next"), text(&secret, name).expect("a text")).expect("write the file");
+                fs::rename(dir.join("next"), dir.join(name)).expect("rename the file");
             }
         }
         let mirror = fixture.get(KIND, "old").await?;

@@ -22,7 +22,7 @@ const BUFFER_BYTES: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a string of {bytes} bytes exceeds the protocol's limit of {STRING_BYTES_MAX} bytes")]
 pub struct EncodeError {
-    bytes: usize,
+    bytes: u32,
 }
 
 /// A byte range of a file, to be sent to a socket.
@@ -239,7 +239,7 @@ impl Encoder {
     pub fn string(&mut self, value: Option<&str>) {
         let Some(value) = value else { return self.string_length(None) };
         if value.len() > STRING_BYTES_MAX {
-            self.failure = Some(EncodeError { bytes: value.len() });
+            self.failure = Some(EncodeError { bytes: u32::try_from(value.len()).unwrap_or(u32::MAX) });
             return;
         }
         self.string_length(Some(value.len()));

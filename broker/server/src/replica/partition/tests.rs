@@ -77,7 +77,7 @@ fn open_without_leadership(
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     Partition::open(PartitionParams {
         disk: &disk,
-        path: Path::new("/data/truck_gps-0"), 
+        path: Path::new("/data/truck_gps-0"),
         node_id: NodeId(1),
         topic: "truck_gps".into(),
         topic_id: TopicId(Uuid::max()),

@@ -87,7 +87,7 @@ fn only_partition(partitions: &Partitions) -> Arc<Partition> {
     partitions.by_name(TOPIC, PartitionIndex(0)).unwrap()
 }
 
-fn configure(partition: &Partition, change: impl Fn(&mut TopicConfig)) {
+fn configure(partition: &Arc<Partition>, change: impl Fn(&mut TopicConfig)) {
     let mut config = MetadataImage::default().topic_config(NodeId(1), TOPIC, &Properties::default());
     change(&mut config);
     partition.configure(Arc::new(config));

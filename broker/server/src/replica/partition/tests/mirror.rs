@@ -34,7 +34,7 @@ fn mk_copy(disk: &MemDisk) -> Arc<Partition> {
     mk_partition(disk, mirrored(Following, 0))
 }
 
-fn change(partition: &Partition, edit: impl Fn(&mut TopicConfig)) {
+fn change(partition: &Arc<Partition>, edit: impl Fn(&mut TopicConfig)) {
     let mut config = TopicConfig::clone(&partition.config.load());
     edit(&mut config);
     partition.configure(Arc::new(config));

@@ -15,7 +15,7 @@ fn tiered(config: &mut TopicConfig) {
     (config.remote_storage_enable, config.segment_bytes, config.local_retention_bytes) = (true, 100, 100);
 }
 
-fn change(partition: &Partition, edit: impl Fn(&mut TopicConfig)) {
+fn change(partition: &Arc<Partition>, edit: impl Fn(&mut TopicConfig)) {
     let mut config = TopicConfig::clone(&partition.config.load());
     edit(&mut config);
     partition.configure(Arc::new(config));

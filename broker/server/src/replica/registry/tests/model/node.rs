@@ -29,12 +29,15 @@ const INDEX: PartitionIndex = PartitionIndex(0);
 const BROKER_EPOCH: i64 = 7;
 
 /// By `is_backed_up` and `commits_appends`.
-static CONFIGS: LazyLock<[[Config; 2]; 2]> =
-    LazyLock::new(|| [false, true].map(|is_backed_up| [false, true].map(|syncs| load_config(is_backed_up, syncs))));
+static CONFIGS: LazyLock<[[Config; 2]; 2]> = LazyLock::new(|| {
+    [false, true].map(|is_backed_up| [false, true].map(|syncs| load_config(is_backed_up, syncs)))
+});
 
 fn load_config(is_backed_up: bool, syncs: bool) -> Config {
-    let mut settings =
-        vec!["num.recovery.threads.per.data.dir=1".to_owned(), format!("log.flush.single.replica.enable={syncs}")];
+    let mut settings = vec![
+        "num.recovery.threads.per.data.dir=1".to_owned(),
+        format!("log.flush.single.replica.enable={syncs}"),
+    ];
     // The partitions never open this URL.
     settings.extend(is_backed_up.then(|| "object.storage.url=file:///unused".to_owned()));
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();

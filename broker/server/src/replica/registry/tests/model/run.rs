@@ -199,7 +199,10 @@ impl Run {
     /// Runs the background flush for which a leader waits. A power loss must keep all records that it has then committed.
     fn complete_flush(&self) {
         let progress = self.partition().progress();
-        if self.topic.commits_appends && progress.is_leader && progress.high_watermark < self.partition().log_end_offset() {
+        if self.topic.commits_appends
+            && progress.is_leader
+            && progress.high_watermark < self.partition().log_end_offset()
+        {
             self.commit();
         }
     }
