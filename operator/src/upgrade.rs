@@ -13,7 +13,7 @@ use crate::cluster::resources::policies::{console_peers, listener_peers};
 use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
 use crate::crd::{Approval, KafkaCluster};
-use crate::names::CONSOLE_PORT;
+use crate::names::{CONSOLE_PORT, HTTP_PORT};
 use crate::shutdown::Pages;
 
 const ALL_SOURCES: &str = "networkPolicyPeers: [{namespaceSelector: {}}, {ipBlock: {cidr: 0.0.0.0/0}}]";
@@ -46,14 +46,15 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
 
 /// Describes the ports that `policy` opens to all sources, and that this operator would restrict.
 fn closed_ports(resource: &KafkaCluster, policy: &NetworkPolicy) -> Vec<String> {
-    let access = &resource.spec.network_policy;
+    let (access, open_ports) = (&resource.spec.network_policy, open_ports(policy));
     let closes = |port| {
-        access.enabled && access.is_created() && !access.ports.contains(&port) && is_open(policy, port)
+        access.enabled && access.is_created() && !access.ports.contains(&port) && open_ports.contains(&port)
     };
     let layouts = [Layout::for_new_cluster(&resource.spec.listeners), Layout::FIRST];
     let Some(cluster) = layouts.into_iter().find_map(|it| validate(resource, "", "", it).ok()) else {
         // A rejected spec closes the ports as soon as it is corrected.
-        return Vec::from_iter(is_open(policy, CONSOLE_PORT).then(|| "correct its spec first".to_owned()));
+        let may_close = open_ports.iter().any(|port| *port != HTTP_PORT);
+        return Vec::from_iter(may_close.then(|| "its spec is rejected; correct it first".to_owned()));
     };
     // Peers take effect only after their approval. Until then, the default applies.
     let unapproved = (resource.spec.approval == Approval::Manual)
@@ -86,8 +87,10 @@ fn closed_ports(resource: &KafkaCluster, policy: &NetworkPolicy) -> Vec<String> 
     problems
 }
 
-fn is_open(policy: &NetworkPolicy, port: i32) -> bool {
+fn open_ports(policy: &NetworkPolicy) -> Vec<i32> {
     let rules = policy.spec.iter().flat_map(|spec| spec.ingress.iter().flatten());
-    let mut ports = rules.filter(|rule| rule.from.is_none()).flat_map(|rule| rule.ports.iter().flatten());
-    ports.any(|it| it.port == Some(IntOrString::Int(port)))
+    let ports = rules.filter(|rule| rule.from.is_none()).flat_map(|rule| rule.ports.iter().flatten());
+    ports
+        .filter_map(|it| if let Some(IntOrString::Int(port)) = it.port { Some(port) } else { None })
+        .collect()
 }
