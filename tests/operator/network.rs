@@ -64,7 +64,9 @@ async fn peers_close_the_ports_to_other_sources_and_the_policy_can_be_omitted() 
 async fn peers_stay_until_the_brokers_have_the_authentication_that_replaces_them() -> Result<()> {
     let (fixture, _operator) = Fixture::with_operator("widen", None).await?;
     let listeners = json!([{"name": "a", "port": 9092, "networkPolicyPeers": [{"podSelector": {}}]}]);
-    fixture.apply("KafkaCluster", "demo", with("listeners", listeners)).await?;
+    let mut cluster = with("listeners", listeners);
+    cluster["spec"]["console"] = json!({"enabled": false});
+    fixture.apply("KafkaCluster", "demo", cluster).await?;
     fixture.pretend_ready("demo-broker-0").await?;
     fixture.await_ready("KafkaCluster", "demo").await;
     let before = fixture.await_object("NetworkPolicy", "demo-broker").await.data;

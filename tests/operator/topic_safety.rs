@@ -165,9 +165,9 @@ async fn next_operator_deletes_a_topic_after_its_delay_but_no_other_of_that_name
     for (name, delay) in [("at-once", 0), ("replaced", 5), ("returned", 5), ("due", 5)] {
         used_topic(&fixture, &broker, name, Some(delay)).await?;
     }
-    for name in ["at-once", "replaced", "returned", "due"] {
-        fixture.remove("KafkaTopic", name).await?;
-    }
+    fixture.remove("KafkaTopic", "at-once").await?;
+    let remove = |name| fixture.remove("KafkaTopic", name);
+    tokio::try_join!(remove("replaced"), remove("returned"), remove("due"))?;
     operator.kill();
     assert_eq!(describe(&kafka, "at-once").await, None);
     assert!(describe(&kafka, "due").await.is_some());

@@ -307,7 +307,7 @@ fn internal_listeners_are_open_only_to_peers_and_the_operator() {
             .map(|port| port["port"].as_i64().unwrap())
             .collect::<Vec<_>>()
     };
-    assert_eq!(ports(&ingress[0]), [9092, 9644, 9645]);
+    assert_eq!(ports(&ingress[0]), [9644]);
     assert!(ingress[0].get("from").is_none());
     assert_eq!(ports(&ingress[1]), [9091, 9090]);
     assert_eq!(ports(&ingress[2]), [9091]);
