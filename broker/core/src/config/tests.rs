@@ -17,8 +17,8 @@ fn every_default_is_valid_and_every_name_is_declared_once() {
     let mut names: Vec<_> = broker::keys().map(|key| key.name).collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!((names.len(), broker::keys().count()), (400, 400));
-    assert_eq!(names.iter().filter(|name| broker::tier::is_own_key(name)).count(), 21);
+    assert_eq!((names.len(), broker::keys().count()), (401, 401));
+    assert_eq!(names.iter().filter(|name| broker::tier::is_own_key(name)).count(), 22);
     assert_eq!((topic::KEYS.len(), group::KEYS.len(), client_metrics::KEYS.len()), (38, 27, 3));
 }
 

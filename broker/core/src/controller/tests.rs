@@ -28,6 +28,7 @@ mod client_quotas;
 mod controllers;
 mod features;
 mod lost;
+mod min_isr;
 mod mirrors;
 mod oracle;
 mod partitions;

@@ -294,6 +294,7 @@ fn sessions_restart_after_a_controller_change_or_pause() {
     let cluster = Cluster::new(2);
     let settings = cluster.quorum.0.settings.clone();
     let mut next = Controller::new(settings, cluster.image().clone(), Timestamp(50_000), 1);
+    assert_eq!(next.on_deadline(Timestamp(50_000)).records, []);
     assert_eq!(next.next_deadline(), Some(Timestamp(59_001)));
     assert_eq!(next.on_deadline(Timestamp(70_000)).records, [], "the controller was paused");
     assert_eq!(next.next_deadline(), Some(Timestamp(79_001)));

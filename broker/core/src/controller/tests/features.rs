@@ -193,6 +193,7 @@ fn elr_of_an_empty_isr_survives_min_isr_and_feature_changes() {
 fn controller_with_followers_writes_no_op_records() {
     let mut cluster = Cluster::new(0);
     cluster.quorum.0.set_alone(false);
+    assert_eq!(cluster.quorum.0.on_deadline(Timestamp(0)).records, []);
     assert_eq!(cluster.quorum.0.next_deadline(), Some(Timestamp(500)));
     assert_eq!(
         cluster.wait_until(1_600),

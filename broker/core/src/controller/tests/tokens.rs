@@ -79,6 +79,7 @@ fn owners_and_renewers_alone_change_tokens() {
 #[test]
 fn expired_tokens_are_removed_while_others_stay() {
     let mut quorum = Quorum::new();
+    assert_eq!(quorum.0.on_deadline(Timestamp(0)).records, []);
     let deadline = quorum.0.next_deadline();
     let (short, long) = (quorum.issue_token(1000, &[]), quorum.issue_token(-1, &[]));
     assert!(quorum.0.next_deadline() < deadline, "an expiry check is scheduled");

@@ -109,9 +109,12 @@ impl LogDir {
 
     /// Runs the steps of a requested sync on the calling thread.
     #[cfg(test)]
-    pub(crate) fn commit_now(&self, partition: &dyn SyncTarget) -> Result<(), Failure> {
+    pub(crate) fn commit_now(&self, partition: Arc<dyn SyncTarget>) -> Result<(), Failure> {
         maintain(self);
-        if commit(self, &[partition.current_log()])[0] { Ok(()) } else { partition.sync_directly() }
+        let synced =
+            if commit(self, &[partition.current_log()])[0] { Ok(()) } else { partition.sync_directly() };
+        partition.end_sync(Waiter::Fetcher(oneshot::channel().0), synced);
+        synced
     }
 }
 

@@ -91,27 +91,9 @@ impl Partition {
         if self.is_sync_due() { self.flush() } else { Ok(()) }
     }
 
-    /// Syncs a log that was just opened, if its role will require that. `is_single` is true if it may lead alone. Blocks.
-    pub(crate) fn flush_recovered(&self, is_single: bool) -> Result<(), Failure> {
-        let is_unsynced = self.log().durable_end() < self.log().end_offset();
-        if is_single && is_unsynced && self.config.load().syncs_single_replica {
-            self.flush()
-        } else {
-            self.flush_if_due()
-        }
-    }
-
     /// Syncs the log's own files. Blocks.
     pub(crate) fn flush(&self) -> Result<(), Failure> {
         let synced = self.change_log(Log::flush);
-        self.release_synced(synced);
-        synced
-    }
-
-    /// Runs a background flush on the calling thread.
-    #[cfg(test)]
-    pub(crate) fn commit_now(&self) -> Result<(), Failure> {
-        let synced = self.dir().commit_now(self);
         self.release_synced(synced);
         synced
     }

@@ -110,7 +110,10 @@ impl Inner {
                 // A follower needs this sync before it fetches, and a single replica before it serves its last records. Here the
                 // syncs run in parallel. `follow` and `lead` retry a failed one.
                 let assigned = image.partition(partition.topic(), partition.index());
-                partition.flush_recovered(assigned.is_some_and(|it| it.isr.len() <= 1)).ok();
+                let is_single =
+                    partition.config().syncs_single_replica && assigned.is_some_and(|it| it.isr.len() <= 1);
+                let is_unsynced = partition.log().durable_end() < partition.log_end_offset();
+                if is_single && is_unsynced { partition.flush() } else { partition.flush_if_due() }.ok();
             }
             progress.opened(partition.as_ref().map_or(0, |it| it.log().scanned_bytes()));
             partition

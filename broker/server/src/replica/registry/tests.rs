@@ -69,8 +69,11 @@ pub(crate) async fn open(disk: &MemDisk, image: &MetadataImage) -> Partitions {
     try_open(disk, image).await.unwrap()
 }
 
+/// With this setting, an append of the only replica is committed when it returns.
+const NO_SYNCS: &str = "log.flush.single.replica.enable=false";
+
 async fn try_open(disk: &MemDisk, image: &MetadataImage) -> anyhow::Result<Partitions> {
-    let mut config = Config::load(None, &[], std::iter::empty()).unwrap();
+    let mut config = Config::load(None, &[NO_SYNCS.to_owned()], std::iter::empty()).unwrap();
     config.log_dirs = vec!["/memory/data".into()];
     config.metadata_dir = "/memory/data".into();
     let live = LiveProperties::new(&config, image);
@@ -89,6 +92,7 @@ fn only_partition(partitions: &Partitions) -> Arc<Partition> {
 
 fn configure(partition: &Arc<Partition>, change: impl Fn(&mut TopicConfig)) {
     let mut config = MetadataImage::default().topic_config(NodeId(1), TOPIC, &Properties::default());
+    config.syncs_single_replica = false;
     change(&mut config);
     partition.configure(Arc::new(config));
 }

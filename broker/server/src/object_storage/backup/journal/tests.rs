@@ -131,6 +131,7 @@ async fn idle_partition_is_listed_only_in_a_full_tick() {
 async fn large_tick_has_several_journals_and_an_entry_can_span_segments() {
     let mut node = Node::new(TOPIC).await;
     let mut config = node.image.topic_config(NodeId(1), TOPIC, &Properties::default());
+    config.syncs_single_replica = false;
     config.segment_bytes = 100;
     node.partition.configure(Arc::new(config));
     node.produce(3);
@@ -302,6 +303,7 @@ async fn entry_follows_the_cleanup_policy_of_the_leader() {
     let mut node = Node::new(TOPIC).await;
     assert!(!node.entry().await.is_compacted);
     let mut config = node.image.topic_config(NodeId(1), TOPIC, &Properties::default());
+    config.syncs_single_replica = false;
     config.cleanup_compact = true;
     node.partition.configure(Arc::new(config));
     assert!(node.entry().await.is_compacted);

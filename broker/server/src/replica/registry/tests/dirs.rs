@@ -53,7 +53,8 @@ pub(super) fn unrecovered_on(
     settings: &[&str],
     ids: [Option<Uuid>; 2],
 ) -> anyhow::Result<Partitions> {
-    let settings: Vec<String> = settings.iter().map(|entry| (*entry).to_owned()).collect();
+    let settings: Vec<String> =
+        settings.iter().chain(&[super::NO_SYNCS]).map(|entry| (*entry).to_owned()).collect();
     let mut config = Config::load(None, &settings, std::iter::empty()).unwrap();
     config.log_dirs = DIR_PATHS.map(Into::into).to_vec();
     config.metadata_dir = DIR_PATHS[0].into();

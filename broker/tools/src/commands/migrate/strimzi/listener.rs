@@ -61,6 +61,10 @@ impl Converter<'_> {
             source.report(false, "left out, because it has a blocker");
             return None;
         }
+        let is_open = |key: &str| listener.get(key).is_none();
+        if is_open("networkPolicyPeers") && is_open("authentication") && exposed == listener {
+            source.report(false, "admits only its own and its allowed namespaces; set networkPolicyPeers for other clients");
+        }
         if self.arguments.mirror {
             if exposed != listener {
                 source.report(false, "has only internal addresses while Strimzi runs");

@@ -162,6 +162,7 @@ impl Run {
                 node.elect(leader);
             }
         }
+        self.complete_flush();
         self.log_dir.replace(self.partition().dir().path.clone());
         if let Operation::Damage(damage) = operation {
             self.damage(*damage);

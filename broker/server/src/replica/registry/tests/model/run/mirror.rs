@@ -64,9 +64,12 @@ impl Run {
             if self.succeeded(MirroredLog(&partition).append_blocking(records, epoch)).is_none() {
                 return self.allow_end(offset.0);
             }
+            // The log start cannot pass the high watermark.
+            if self.commit_append().is_none() {
+                return;
+            }
         }
         assert!(partition.log_start_offset() >= second, "the copy keeps records below the source's start");
-        self.commit_append();
     }
 
     pub(super) fn promote(&self, is_delayed: bool) {
@@ -81,6 +84,7 @@ impl Run {
         if self.succeeded(MirroredLog(&partition).stop_blocking(epoch)).is_none() {
             return self.allow_end(offset.0);
         }
+        self.complete_flush();
         let Some(end) = self.succeeded(MirroredLog(&partition).final_end().ok_or("the end is not final"))
         else {
             return;

@@ -134,7 +134,7 @@ impl Run {
     pub(super) fn commit(&self) -> Option<()> {
         let partition = self.partition();
         let end = partition.log_end_offset().0;
-        self.succeeded(partition.commit_now())?;
+        self.succeeded(partition.dir().commit_now(partition.clone()))?;
         self.expected.borrow_mut().durable_end = end;
         Some(())
     }
