@@ -27,8 +27,8 @@ const WAL_BYTES: usize = match (cfg!(test), cfg!(feature = "simulation")) {
 };
 /// Maximum number of threads that sync single logs of one directory.
 const DIRECT_SYNCS_MAX: usize = 16;
-/// If requests arrived during a commit, the next commit waits for the same duration, up to this limit. The fetchers and producers
-/// that were just answered can then share it.
+/// If requests arrived during a commit for a fetcher, the next commit waits for the same duration, up to this limit. The fetchers
+/// that were just answered can then share it. Without fetchers, the wait would only lower the rate of pipelined producers.
 const COMMIT_DELAY_MAX: Duration = Duration::from_micros(500);
 /// The pause after a failed maintenance of the WAL, for example on a full disk.
 const MAINTENANCE_BACKOFF_MS: i64 = 10_000;
@@ -126,6 +126,7 @@ fn commit_waiting(dir: &Arc<LogDir>) {
         let are_durable = commit(dir, &logs);
         debug_assert!(are_durable.len() == group.len(), "each request gets a result");
         let delays_next = are_durable.contains(&true)
+            && group.iter().any(|request| matches!(request.waiter, Waiter::Fetcher(_)))
             && flusher.waiting.lock().as_ref().is_some_and(|waiting| !waiting.is_empty());
         for (SyncRequest { partition, waiter }, is_durable) in group.into_iter().zip(are_durable) {
             if is_durable {

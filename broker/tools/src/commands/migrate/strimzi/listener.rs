@@ -63,7 +63,10 @@ impl Converter<'_> {
         }
         let is_open = |key: &str| listener.get(key).is_none();
         if is_open("networkPolicyPeers") && is_open("authentication") && exposed == listener {
-            source.report(false, "admits only its own and its allowed namespaces; set networkPolicyPeers for other clients");
+            source.report(
+                false,
+                "admits only its own and its allowed namespaces; set networkPolicyPeers for other clients",
+            );
         }
         if self.arguments.mirror {
             if exposed != listener {
