@@ -205,9 +205,9 @@ fn automatic_topics_have_the_brokers_defaults_or_else_the_controllers() {
     let nodes = [Role::Controller, Role::Broker, Role::Broker].map(|role| (role, Flavor::Milena));
     let mut cluster = TestCluster::prepare(&nodes, &[("auto.create.topics.enable", "true")]).unwrap();
     cluster.configure(1, &[("num.partitions", "5")]).unwrap();
-    cluster.configure(2, &[("num.partitions", "3"), ("default.replication.factor", "2")]).unwrap();
+    cluster.configure(2, &[("num.partitions", "3"), ("default.replication.factor", "1")]).unwrap();
     cluster.start_all().unwrap();
-    for (id, expected) in [(2, (3, 2)), (3, (5, 1))] {
+    for (id, expected) in [(2, (3, 1)), (3, (5, 2))] {
         let request = request::metadata(&format!("by-{id}"), true);
         let created = eventually("the topic", TIMEOUT, || {
             let partitions = cluster.node(id).send(12, &request).unwrap().topics.remove(0).partitions;

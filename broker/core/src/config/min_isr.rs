@@ -8,8 +8,8 @@
 //! |---|---|
 //! | `+2` | The controller |
 //! | `1`, for all brokers | The creation of the cluster, with no value in the file |
-//! | `01`, for all brokers | A user |
-//! | any other | A user |
+//! | `02`, for all brokers | A user |
+//! | any other | A user, or the file at the creation of the cluster |
 
 use bytestring::ByteString;
 
@@ -38,7 +38,7 @@ pub(crate) fn is_automatic(stored: &str) -> bool {
 
 /// Spells a user's value for all brokers.
 pub(crate) fn by_user(count: i32) -> ByteString {
-    if count == 1 { "01".into() } else { count.to_string().into() }
+    format!("{count:02}").into()
 }
 
 /// Returns true if a user has chosen the value that is stored for all brokers.

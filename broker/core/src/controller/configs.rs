@@ -92,7 +92,14 @@ impl Controller {
             stored.into_iter().filter(|(name, _)| !is_mirror_key(name) && !is_state_key(name)).collect();
         let value = |config: &Replacement| Some((config.name.clone(), config.value.clone()?));
         let after: Values = replaced.into_iter().filter_map(value).collect();
-        let after = mark_min_isr(&resource, after);
+        let mut after = mark_min_isr(&resource, after);
+        // Clients send back the values that they have read, so an unchanged number keeps its origin.
+        let key = topic::MIN_INSYNC_REPLICAS.name;
+        if let (Some(stored), Some(value)) = (before.get(key), after.get_mut(key))
+            && min_isr::unmarked(stored) == min_isr::unmarked(value)
+        {
+            value.clone_from(stored);
+        }
         check_sizes(after.values())?;
         self.validate(&resource, &after, &after.keys().collect())?;
         self.check_min_isr(&resource, &before, &after)?;

@@ -21,7 +21,7 @@ use super::Controller;
 use super::topics::DEFAULT_REPLICAS;
 use crate::config::min_isr::{self, FILE_FEATURE};
 use crate::config::topic::MIN_INSYNC_REPLICAS;
-use crate::metadata::{BrokerImage, ConfigResource, MetadataImage, ResourceType, TopicImage};
+use crate::metadata::{BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage};
 
 /// The default for a topic with at least [`DEFAULT_REPLICAS`] replicas.
 const DEFAULT: i16 = 2;
@@ -107,11 +107,11 @@ impl Controller {
 
     fn topic_min_isr_record(&self, topic: &TopicImage, wanted: Wanted) -> Option<MetadataRecord> {
         let resource = ConfigResource::new(ResourceType::Topic, topic.name.clone());
-        // A replica that is still being copied does not count, or writes would wait for that copy.
+        // A replica that is still being copied does not count, or the writes of a single replica would wait for that copy.
+        let count = |it: &PartitionImage| it.replicas.len().saturating_sub(it.adding_replicas.len());
         let has_few_replicas = || {
-            let mut counts =
-                topic.partitions().map(|(_, it)| it.replicas.len().saturating_sub(it.adding_replicas.len()));
-            counts.any(|count| count < DEFAULT_REPLICAS)
+            topic.partitions().all(|(_, it)| count(it) < DEFAULT_REPLICAS)
+                || topic.partitions().any(|(_, it)| count(it) == 1 && !it.adding_replicas.is_empty())
         };
         match self.stored_min_isr(&resource) {
             None => (wanted == Wanted::ByDefault(DEFAULT) && has_few_replicas())

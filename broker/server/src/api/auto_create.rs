@@ -1,13 +1,15 @@
 //! Settings of automatically created topics. Internal topics have dedicated settings; other topics use the broker's defaults.
 
 use bytestring::ByteString;
-use milena_core::config::broker::{coordinators as keys, server};
+use milena_core::config::broker::{coordinators as keys, quorum, server};
 use milena_core::config::{Key, Properties};
-use milena_core::metadata::topic_name;
+use milena_core::controller::default_replicas;
+use milena_core::metadata::{MetadataImage, topic_name};
+use milena_protocol::NodeId;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
 /// Returns the definition of the topic that is created automatically when a client looks up `name`.
-pub(crate) fn topic_definition(properties: &Properties, name: ByteString) -> CreatableTopic {
+pub(crate) fn topic_definition(properties: &Properties, image: &MetadataImage, name: ByteString) -> CreatableTopic {
     let (partitions, replicas, segment_bytes) = match &*name {
         topic_name::CONSUMER_OFFSETS => (
             &keys::OFFSETS_TOPIC_NUM_PARTITIONS,
@@ -48,17 +50,21 @@ pub(crate) fn topic_definition(properties: &Properties, name: ByteString) -> Cre
         config("compression.type", codec.to_owned()),
         config("segment.bytes", properties.int(segment_bytes).to_string()),
     ];
+    let follows_brokers = properties.explicit(replicas).is_none() && has_one_combined_voter(properties, image);
+    let min_isr = |key: &'static Key| {
+        let is_set = !follows_brokers || properties.explicit(key).is_some();
+        is_set.then(|| config("min.insync.replicas", properties.int(key).to_string()))
+    };
     if is_transaction_state {
-        let replicas_min = properties.int(&keys::TRANSACTION_STATE_LOG_MIN_ISR);
-        configs.push(config("min.insync.replicas", replicas_min.to_string()));
+        configs.extend(min_isr(&keys::TRANSACTION_STATE_LOG_MIN_ISR));
         configs.push(config("unclean.leader.election.enable", "false".to_owned()));
     }
     if is_share_state {
-        let replicas_min = properties.int(&keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR);
-        configs.push(config("min.insync.replicas", replicas_min.to_string()));
+        configs.extend(min_isr(&keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR));
         configs.push(config("retention.ms", "-1".to_owned()));
     }
-    let replication_factor = i16::try_from(properties.int(replicas)).unwrap_or(i16::MAX);
+    let configured = i16::try_from(properties.int(replicas)).unwrap_or(i16::MAX);
+    let replication_factor = if follows_brokers { default_replicas(image, 0) } else { configured };
     CreatableTopic {
         name,
         num_partitions: properties.int(partitions),
@@ -66,4 +72,14 @@ pub(crate) fn topic_definition(properties: &Properties, name: ByteString) -> Cre
         configs,
         ..CreatableTopic::default()
     }
+}
+
+/// Returns true if the only controller is also a broker. Other clusters are expected to get three brokers, so their internal topics
+/// wait for them.
+fn has_one_combined_voter(properties: &Properties, image: &MetadataImage) -> bool {
+    let keys = [&quorum::CONTROLLER_QUORUM_VOTERS, &quorum::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS];
+    let is_single = keys.iter().all(|key| properties.list(key).len() <= 1) && image.controllers().count() <= 1;
+    let is_combined = properties.list(&quorum::PROCESS_ROLES).contains(&"controller")
+        || image.controllers().any(|it| image.broker(NodeId(it.controller_id)).is_some());
+    is_single && is_combined
 }

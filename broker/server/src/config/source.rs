@@ -78,14 +78,6 @@ const SAMPLE: [(&str, &str); 5] = [
     // `log.dir` has lower priority than `log.dirs`, so the user can override it with either key.
     ("log.dir", "./data"),
 ];
-/// Further defaults for a standalone broker, unless its overrides name several controllers.
-const UNREPLICATED: [(&str, &str); 5] = [
-    ("offsets.topic.replication.factor", "1"),
-    ("transaction.state.log.replication.factor", "1"),
-    ("transaction.state.log.min.isr", "1"),
-    ("share.coordinator.state.topic.replication.factor", "1"),
-    ("share.coordinator.state.topic.min.isr", "1"),
-];
 /// The listeners of a standalone broker that no other machine needs to reach.
 const LOCAL_LISTENERS: &str = "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093";
 /// The listeners of a standalone broker whose clients are on other machines.
@@ -371,9 +363,6 @@ pub(super) fn read(
     {
         entries.push(default(("listeners", value.to_owned())));
     }
-    if is_standalone && entries.iter().any(|it| QUORUM_KEYS.contains(&&*it.name) && it.value.contains(',')) {
-        entries.drain(..UNREPLICATED.len());
-    }
     merged.set_all(&entries);
     for (variable, value) in &environment.jvm_options {
         merged.errors.extend(java_options::errors(variable, value, &merged.properties));
@@ -395,12 +384,9 @@ fn standalone_listeners(entries: &[Entry], binds_all_interfaces: bool) -> Option
     }
 }
 
-/// Returns the default values, which any other source overrides. [`UNREPLICATED`] is first.
+/// Returns the default values, which any other source overrides.
 fn defaults(environment: &mut Environment, is_standalone: bool) -> Vec<(&'static str, String)> {
-    let sample = UNREPLICATED
-        .iter()
-        .chain(&SAMPLE)
-        .filter(|_| is_standalone)
+    let sample = SAMPLE.iter()        .filter(|_| is_standalone)
         .map(|(name, value)| (*name, (*value).to_owned()));
     // Store the default in `log.dir`, which has lower priority than `log.dirs`. The user can then override it with either key.
     let directories =

@@ -39,8 +39,10 @@ const CRITICAL_KEYS: [&str; 26] = [
 ];
 const OBJECT_STORAGE_PREFIXES: [&str; 3] = ["backup.", "object.storage.", "restore."];
 /// Names that differ from a critical key by a whole word.
-const OTHER_WORDS: [(&str, &str); 5] = [
+const OTHER_WORDS: [(&str, &str); 7] = [
     ("authorizer.class", "authorizer.class.name"),
+    ("flush.messages", "log.flush.interval.messages"),
+    ("flush.ms", "log.flush.interval.ms"),
     ("log.directories", "log.dirs"),
     ("log.directory", "log.dirs"),
     ("log.retention.days", "log.retention.hours"),
@@ -54,6 +56,12 @@ const LONG_KEY_LETTERS: usize = 12;
 /// Returns the critical key that the unknown `name` is a misspelled form of.
 pub(super) fn intended_critical_key(name: &str) -> Option<String> {
     if let Some((_, key)) = OTHER_WORDS.iter().find(|(other, _)| *other == name) {
+        return Some((*key).to_owned());
+    }
+    // The keys of topics have no prefix.
+    if let Some(key) = CRITICAL_KEYS.iter().find(|key| key.strip_prefix("log.") == Some(name))
+        && name.contains('.')
+    {
         return Some((*key).to_owned());
     }
     let others = broker::keys().map(|key| key.name).filter(|key| {
@@ -133,6 +141,9 @@ mod tests {
             ("log.dris", "log.dirs"),
             ("LOG_DIRS", "log.dirs"),
             ("log.retention.days", "log.retention.hours"),
+            ("retention.ms", "log.retention.ms"),
+            ("cleanup.policy", "log.cleanup.policy"),
+            ("flush.messages", "log.flush.interval.messages"),
             ("log.retension.hour", "log.retention.hours"),
             ("authoriser.class.name", "authorizer.class.name"),
             ("ssl.clients.auth", "ssl.client.auth"),

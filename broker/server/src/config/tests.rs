@@ -226,12 +226,6 @@ fn missing_settings_are_derived_as_in_other_images() {
     ] {
         assert_eq!(load(&[], variables).unwrap().log_dirs, [Path::new(directory)]);
     }
-    for (voters, replicas) in [("1@a:9093", 1), ("1@a:9093,2@b:9093,3@c:9093", 3)] {
-        let config =
-            Config::load(None, &[format!("controller.quorum.voters={voters}")], std::iter::empty()).unwrap();
-        let key = &milena_core::config::broker::coordinators::OFFSETS_TOPIC_REPLICATION_FACTOR;
-        assert_eq!(config.properties.int(key), replicas);
-    }
     for allows in ["true", "false"] {
         let access =
             [("KAFKA_AUTHORIZER_CLASS_NAME", "a.B"), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", allows)];

@@ -52,6 +52,40 @@ fn default_follows_the_replicas_that_are_not_being_copied() {
 }
 
 #[test]
+fn smaller_partition_lowers_the_default_only_while_its_single_replica_is_copied() {
+    let mut cluster = Cluster::new(0);
+    (1..=3).for_each(|id| cluster.start_with_file(id, 0));
+    cluster.quorum.create(manual("t", &[(0, &[1, 2, 3]), (1, &[1, 2, 3])])).unwrap();
+    cluster.reassign(0, Some(&[1]), true).unwrap();
+    assert_eq!(cluster.min_isr(), 2);
+    cluster.reassign(0, Some(&[1, 2, 3]), true).unwrap();
+    assert_eq!(cluster.min_isr(), 1);
+}
+
+#[test]
+fn value_that_a_client_sends_back_is_not_a_users() {
+    for (kind, name, replicas, sent) in
+        [(ResourceType::Broker, "", [1, 2, 3].as_slice(), "2"), (ResourceType::Topic, "t", &[1, 2], "1")]
+    {
+        let mut cluster = mk_cluster(replicas);
+        assert_eq!(cluster.min_isr().to_string(), sent);
+        cluster.quorum.replace(kind as i8, name, &[(KEY, Some(sent))]).unwrap();
+        cluster.start_with_file(1, 3);
+        assert_eq!(cluster.min_isr(), 3);
+    }
+}
+
+#[test]
+fn users_value_stays_although_it_equals_that_of_the_files() {
+    let mut cluster = mk_cluster(&[1, 2, 3]);
+    cluster.start_with_file(1, 2);
+    cluster.quorum.alter(ResourceType::Broker, "", &set(KEY, "2")).unwrap();
+    assert_eq!(cluster.min_isr(), 2);
+    cluster.start_with_file(1, 1);
+    assert_eq!(cluster.min_isr(), 2);
+}
+
+#[test]
 fn highest_value_of_the_files_applies_until_it_is_removed() {
     let mut cluster = mk_cluster(&[1, 2]);
     for (id, in_file, expected) in [(1, 2, 2), (2, 1, 2), (1, 0, 1), (2, 3, 3), (2, 0, 1)] {

@@ -77,7 +77,8 @@ pub(crate) async fn auto_create(
     names: Vec<ByteString>,
 ) -> Vec<(ByteString, ErrorCode)> {
     let properties = &broker.config.properties;
-    let topics = names.into_iter().map(|name| auto_create::topic_definition(properties, name)).collect();
+    let define = |name| auto_create::topic_definition(properties, &broker.image(), name);
+    let topics = names.into_iter().map(define).collect();
     let results = create_on_controller(broker, context, topics, Creator::Client).await;
     let failed = results.into_iter().map(|result| {
         let code = ErrorCode::from(result.error_code);
