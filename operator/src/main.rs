@@ -24,6 +24,7 @@
 
 mod ca;
 mod cache;
+mod cleanup;
 mod cli;
 mod cluster;
 mod conditions;

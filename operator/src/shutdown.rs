@@ -26,6 +26,8 @@ pub(crate) const NOT_FOUND: u16 = 404;
 /// Lists the resources of one kind in the watched namespaces. They are untyped, so that one invalid resource cannot fail a list.
 pub(crate) struct Pages {
     remaining: Vec<(Api<DynamicObject>, ListParams)>,
+    /// True if a list was skipped for lack of permission.
+    pub(crate) was_forbidden: bool,
 }
 
 impl Pages {
@@ -37,7 +39,7 @@ impl Pages {
             apis.push(Api::all_with(client.clone(), &resource));
         }
         let params = ListParams::default().limit(PAGE_ITEMS_MAX);
-        Self { remaining: apis.into_iter().map(|api| (api, params.clone())).collect() }
+        Self { remaining: apis.into_iter().map(|api| (api, params.clone())).collect(), was_forbidden: false }
     }
 
     /// Returns the next page. It is empty for a forbidden namespace or a missing CRD. After an error, the next namespace follows.
@@ -53,6 +55,7 @@ impl Pages {
                 Ok(page.items)
             }
             Err(kube::Error::Api(status)) if [FORBIDDEN, NOT_FOUND].contains(&status.code) => {
+                self.was_forbidden |= status.code == FORBIDDEN;
                 tracing::warn!(error = status.message, "skipping resources that cannot be listed");
                 Ok(Vec::new())
             }

@@ -82,7 +82,7 @@ struct Reconciler<'a> {
     operator: &'a Operator,
     store: OwnershipStore,
     owners: Vec<Owner>,
-    /// The topics that have a released ownership entry and no owner.
+    /// The topics that have a released ownership entry, and that no resource names.
     unreferenced: BTreeSet<String>,
     /// False if some KafkaTopics cannot be listed or decoded.
     is_complete: bool,
@@ -105,11 +105,14 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let owning = || topics.iter().zip(&ownerships).filter(|(_, it)| matches!(it, Ownership::Owner(_)));
     if let Some(cluster) = cluster.as_deref().filter(|it| it.metadata.deletion_timestamp.is_none()) {
         let keeps = |it: &KafkaTopic| it.metadata.deletion_timestamp.is_none() || !validate::deletes(it);
-        let wanted = owning().filter(|(it, _)| keeps(it)).map(|(it, _)| it.topic());
-        deletion::refresh(&mut store, cluster, &wanted.collect());
+        let may_take = |it: &KafkaTopic| {
+            validate::may_adopt(cluster, it) || Claim::find(&store, it).is_some_and(|claim| claim.has_namespace_of(it))
+        };
+        let wanted = owning().filter(|(it, _)| keeps(it) && may_take(it)).map(|(it, _)| it.topic()).collect();
+        deletion::refresh(&mut store, cluster, &wanted);
         store.save(operator).await;
     }
-    let unreferenced = unreferenced(&store, &owning().map(|(it, _)| it.topic()).collect());
+    let unreferenced = unreferenced(&store, &topics.iter().map(|it| it.topic()).collect());
     let (mut owners, mut others, mut paused) = (Vec::new(), Vec::new(), Vec::new());
     for (resource, ownership) in topics.into_iter().zip(ownerships) {
         match ownership {

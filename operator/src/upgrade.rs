@@ -16,7 +16,7 @@ use crate::crd::{Approval, KafkaCluster};
 use crate::names::{CONSOLE_PORT, HTTP_PORT};
 use crate::shutdown::Pages;
 
-const ALL_SOURCES: &str = "networkPolicyPeers: [{namespaceSelector: {}}, {ipBlock: {cidr: 0.0.0.0/0}}]";
+const ALL_SOURCES: &str = "networkPolicyPeers: [{namespaceSelector: {}}, {ipBlock: {cidr: 0.0.0.0/0}}, {ipBlock: {cidr: '::/0'}}]";
 
 /// Fails if a cluster can lose clients. The error names the line to add to each of these clusters.
 pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
@@ -36,6 +36,10 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
         }
     }
     ensure!(
+        !pages.was_forbidden || !scope.namespaces().is_empty(),
+        "not allowed to list the KafkaClusters of all namespaces; name yours with --watch-namespaces"
+    );
+    ensure!(
         problems.is_empty(),
         "the upgrade would close ports that admit all sources now.\n\n{}\n\nThese lines keep all sources. You can name only your \
          clients instead. If no client needs these ports, upgrade with --set upgradeCheck.enabled=false.",
@@ -50,10 +54,16 @@ fn closed_ports(resource: &KafkaCluster, policy: &NetworkPolicy) -> Vec<String> 
     let closes = |port| {
         access.enabled && access.is_created() && !access.ports.contains(&port) && open_ports.contains(&port)
     };
+    let may_close = open_ports.iter().any(|port| *port != HTTP_PORT);
+    // Until the approval, the operator applies the previous spec, whose ports may lack authentication.
+    let mut steps = resource.status.iter().flat_map(|it| &it.plan).flat_map(|plan| &plan.steps);
+    let changes_access = |step: &String| ["listeners", "console", "networkPolicy"].iter().any(|it| step.ends_with(it));
+    if may_close && resource.spec.approval == Approval::Manual && steps.any(changes_access) {
+        return vec!["its plan changes the access to its ports; approve or revert it first".to_owned()];
+    }
     let layouts = [Layout::for_new_cluster(&resource.spec.listeners), Layout::FIRST];
     let Some(cluster) = layouts.into_iter().find_map(|it| validate(resource, "", "", it).ok()) else {
         // A rejected spec closes the ports as soon as it is corrected.
-        let may_close = open_ports.iter().any(|port| *port != HTTP_PORT);
         return Vec::from_iter(may_close.then(|| "its spec is rejected; correct it first".to_owned()));
     };
     // Peers take effect only after their approval. Until then, the default applies.
@@ -68,7 +78,7 @@ fn closed_ports(resource: &KafkaCluster, policy: &NetworkPolicy) -> Vec<String> 
         };
         if !listener.network_policy_peers.is_empty() {
             problems.extend(unapproved.clone());
-        } else if listener_peers(&cluster, listener).is_some() && !cluster.allowed_namespaces.contains("*") {
+        } else if listener_peers(&cluster, listener).is_some() {
             problems.push(format!(
                 "the listener {name} would admit only its own and its allowed namespaces. Add to {line}"
             ));

@@ -18,7 +18,7 @@ use crate::fixture::Fixture;
 use crate::kubelet::{Kubelet, Network};
 use crate::replicated::{pretend_all_ready, three};
 use crate::restore::{restore, restore_ownership};
-use crate::tenants::topic;
+use crate::tenants::{remove, topic};
 use crate::topic::{await_config, config, create, describe, kafka};
 
 const DELETIONS: &str = "/status/topicDeletions";
@@ -212,6 +212,7 @@ async fn each_edit_that_lets_kept_records_expire_waits_for_its_own_approval() ->
         ("cleanup.policy", "compact", json!("delete"), "delete"),
         ("cleanup.policy", "compact", Value::Null, "delete"),
         ("retention.ms", "-1", Value::Null, "604800000"),
+        ("cleanup.policy", "", json!("delete"), "delete"),
     ] {
         edit(&fixture, json!({"config": {key: kept}})).await?;
         await_config(&kafka, "orders", key, kept).await;
@@ -220,6 +221,52 @@ async fn each_edit_that_lets_kept_records_expire_waits_for_its_own_approval() ->
         assert_eq!(approve(&fixture, id).await?["plan"], Value::Null);
         await_config(&kafka, "orders", key, expected).await;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn cluster_keeps_its_unlimited_retention_until_the_approval() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("keep-all", None).await?;
+    let mut manifest = small();
+    manifest["spec"]["config"] = json!({"log.retention.ms": -1});
+    fixture.apply("KafkaCluster", "demo", manifest).await?;
+    let _kubelet = Kubelet::start(&fixture, Network::new())?;
+    fixture.await_ready("KafkaCluster", "demo").await;
+    let keeps_all = async || {
+        fixture.await_object("ConfigMap", "demo-broker").await.data.to_string().contains("log.retention.ms=-1")
+    };
+    fixture.change(json!({"config": null})).await?;
+    let id = until("a plan", || async {
+        Some(fixture.get("KafkaCluster", "demo").await?.data.pointer("/status/plan/id")?.clone())
+    })
+    .await;
+    assert!(keeps_all().await);
+    let annotations = json!({"kafka.milena.dev/approved-plan": id});
+    fixture.merge("KafkaCluster", "demo", json!({"metadata": {"annotations": annotations}})).await?;
+    until("the new retention", || async { (!keeps_all().await).then_some(()) }).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn resource_of_a_namespace_that_is_not_allowed_postpones_the_deletion() -> Result<()> {
+    let broker = TestBroker::start()?;
+    let fixture = Fixture::with_others("moved", &["a"]).await?;
+    let (mut operator, tenant) = (fixture.operator(Some(&broker))?, fixture.other("a"));
+    fixture.apply("KafkaCluster", "demo", small()).await?;
+    for name in ["moved", "witness"] {
+        used_topic(&fixture, &broker, name, Some(5)).await?;
+    }
+    fixture.remove("KafkaTopic", "moved").await?;
+    fixture.remove("KafkaTopic", "witness").await?;
+    operator.kill();
+    fixture.apply_in(&tenant, "KafkaTopic", "moved", topic(&fixture, 2)).await?;
+
+    let _operator = fixture.operator(Some(&broker))?;
+    let kafka = kafka(&broker);
+    until("the later deletion", || async { describe(&kafka, "witness").await.is_none().then_some(()) }).await;
+    assert!(describe(&kafka, "moved").await.is_some());
+    remove(&fixture, &tenant, "KafkaTopic", "moved").await?;
+    until("the deletion", || async { describe(&kafka, "moved").await.is_none().then_some(()) }).await;
     Ok(())
 }
 

@@ -129,7 +129,11 @@ class Native(Machine):
         for path, text in added.items():
             write(path, text)
         write(self.state / "sockets", "u_str LISTEN 0 4096 /run/containerd/containerd.sock 1 * 0")
+        empty = [Path("/var/lib/kubelet/pods/a/volumes/cache"), Path("/run/containerd/moby/a/rootfs")]
+        for directory in empty:
+            directory.mkdir(parents=True)
         self.succeed(DOWN)
+        self.assertEqual([directory for directory in empty if not directory.exists()], [])
         self.assertEqual({path: system_files().get(path) for path in added}, {path: f"{text}\n" for path, text in added.items()})
 
     def test_down_after_a_reboot_keeps_the_rules_of_another_kubernetes(self):

@@ -31,11 +31,11 @@ remember() {
   mv "$before.new" "$before"
 }
 
-# Removes a directory of sockets and their state, unless a program has started to listen in it.
-remove_if_unused() {
+# Succeeds if a program listens in a directory, or another kubelet keeps its pods there.
+is_in_use() {
   local sockets
-  sockets=$(ss -Hlx)
-  [[ $sockets == *" $1/"* ]] || rm -rf --one-file-system "$1"
+  sockets=$(ss -Hlx) || return 0
+  [[ $sockets == *" $1/"* || -d $1/pods ]]
 }
 
 # Software that was installed after up.sh uses the same directories, so only the files of this cluster are deleted.
@@ -48,9 +48,10 @@ restore_directories() {
     [[ $(readlink "$file") != "$run"/* ]] || rm "$file"
   done
   while read -r directory; do
+    ! is_in_use "$directory" || continue
     case $directory in
-      /run/containerd) remove_if_unused "$directory" ;;
-      /var/lib/kubelet) remove_if_unused "$directory/device-plugins" ;;
+      /run/containerd) rm -rf --one-file-system "$directory" ;;
+      /var/lib/kubelet) rm -rf --one-file-system "$directory/device-plugins" ;;
     esac
     [[ ! -d $directory ]] || find "$directory" -xdev -type d -empty -delete
   done < "$before/absent"

@@ -2,12 +2,13 @@
 //!
 //! Transitions of a topic whose resource is deleted:
 //!
-//! - owned -> deleted: the delay is 0, or every partition has the end offset 0.
+//! - owned -> deleted: the delay is 0, or every partition has a full ISR and the end offset 0.
 //! - owned -> scheduled: all other cases. The entry is written before the finalizer is removed.
-//! - scheduled -> released: a KafkaTopic names the topic again, or Kafka does not allow deletions.
+//! - scheduled -> released: a KafkaTopic that may change the topic names it again, or Kafka does not allow deletions.
 //! - scheduled -> scheduled: the delay starts again if the KafkaCluster was created again, or if the time has long passed. The entry
 //!   may then come from a backup, and a KafkaTopic may be about to return.
-//! - scheduled -> deleted: the time has come. The request names the topic's id, so it cannot delete another topic of that name.
+//! - scheduled -> deleted: the time has come, and no KafkaTopic names the topic. The request has the topic's id, so it cannot
+//!   delete another topic of that name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -180,7 +181,11 @@ async fn used_topics(admin: &Admin, topics: &BTreeMap<String, &ObservedTopic>) -
         let end = |partition| Some(ends.get(partition)?.as_ref().ok()?.offset.0);
         attempts += 1;
         if attempts == OFFSET_ATTEMPTS_MAX || specs.keys().all(|it| end(it).is_some()) {
-            return specs.keys().filter(|it| end(it) != Some(0)).map(|(name, _)| name.clone()).collect();
+            // The end offset does not include the records that wait for other replicas.
+            let lags = |it: &ObservedTopic| it.partitions.iter().any(|it| it.isr.len() < it.replicas.len());
+            let lagging = topics.iter().filter(|(_, topic)| lags(topic)).map(|(name, _)| name);
+            let written = specs.keys().filter(|it| end(it) != Some(0)).map(|(name, _)| name);
+            return written.chain(lagging).cloned().collect();
         }
         tokio::time::sleep(OFFSET_RETRY_DELAY).await;
     }

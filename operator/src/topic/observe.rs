@@ -10,8 +10,9 @@ use milena_client::{Admin, ClientError, Refused};
 use milena_core::mirror::{TopicState, keys};
 use milena_protocol::{ErrorCode, NodeId};
 
-use super::approval::{CLEANUP_POLICY, RETENTION_MS};
+use super::approval::{CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
 use super::plan::ObservedTopic;
+use crate::cleanup::{Cleanup, is_limit};
 use crate::cluster::observe::kafka::{BrokerView, MIN_IN_SYNC_KEY, PartitionView, min_in_sync};
 
 /// The topics by name: `None` if the topic does not exist, or an error if Kafka cannot describe it.
@@ -99,7 +100,7 @@ async fn observe_common_keys(
     if resources.is_empty() {
         return Ok(());
     }
-    let common = [MIN_IN_SYNC_KEY, keys::STATE, CLEANUP_POLICY, RETENTION_MS];
+    let common = [MIN_IN_SYNC_KEY, keys::STATE, CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS];
     for (resource, entries) in admin.describe_config_keys(&resources, Some(&common)).await? {
         let entries = match entries {
             Ok(entries) => entries,
@@ -110,8 +111,11 @@ async fn observe_common_keys(
         };
         let Some(Ok(Some(topic))) = topics.get_mut(&resource.name) else { continue };
         let value = |key: &str| entries.get(key).and_then(|entry| entry.value.as_deref()).unwrap_or_default();
-        topic.cleanup_policy = value(CLEANUP_POLICY).to_owned();
-        topic.has_unlimited_retention = value(RETENTION_MS) == "-1";
+        topic.cleanup = Cleanup {
+            policy: value(CLEANUP_POLICY).to_owned(),
+            has_time_limit: is_limit(value(RETENTION_MS)),
+            has_size_limit: is_limit(value(RETENTION_BYTES)),
+        };
         topic.min_in_sync = min_in_sync(&entries).filter(|_| is_replicated);
         let state = entries.get(keys::STATE).and_then(|entry| TopicState::parse(entry.value.as_deref()?));
         topic.is_mirrored = state.is_some_and(|state| state != TopicState::Promoted);

@@ -6,6 +6,7 @@ use milena_client::admin::{ConfigChange, NewTopic};
 use milena_core::config::topic;
 
 use super::validate::{Rejection, ValidatedTopic};
+use crate::cleanup::Cleanup;
 use crate::cluster::observe::kafka::PartitionView;
 use crate::replicas::{Assignments, Spread};
 
@@ -24,10 +25,7 @@ pub(crate) struct ObservedTopic {
     pub(crate) config: BTreeMap<String, String>,
     /// True if a mirror has created the topic, and the topic is not promoted.
     pub(crate) is_mirrored: bool,
-    /// The effective `cleanup.policy`.
-    pub(crate) cleanup_policy: String,
-    /// True if the effective `retention.ms` is -1.
-    pub(crate) has_unlimited_retention: bool,
+    pub(crate) cleanup: Cleanup,
 }
 
 impl ObservedTopic {

@@ -1,9 +1,10 @@
 //! Describes the pending changes to a running cluster for its status, and checks whether they are approved. This module does no
 //! I/O.
 //!
-//! With `approval: Manual`, the operator waits until an annotation contains the plan id. The id is derived from the desired
-//! state, so an approval covers all steps towards that state and nothing else. Repairs do not wait for approval: objects are
-//! restored, pods that are not running are replaced, and a voter that lost its metadata log is added again.
+//! With `approval: Manual`, or before new defaults delete records, the operator waits until an annotation contains the plan id.
+//! The id is derived from the desired state, so an approval covers all steps towards that state and nothing else. Repairs do not
+//! wait for approval: objects are restored, pods that are not running are replaced, and a voter that lost its metadata log is
+//! added again.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +29,14 @@ const RELEASED_SETTINGS: usize = 9;
 
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
 pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
+    (resource.spec.approval == Approval::Manual).then(|| missing_annotation(cluster, resource))?
+}
+
+/// Returns a message unless an annotation has the plan id.
+pub(super) fn missing_annotation(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
     let id = id(cluster);
     let approved = resource.metadata.annotations.as_ref().and_then(|all| all.get(APPROVED_PLAN));
-    let waits = resource.spec.approval == Approval::Manual && approved != Some(&id);
-    waits.then(|| format!("waiting for the annotation {APPROVED_PLAN}: {id}"))
+    (approved != Some(&id)).then(|| format!("waiting for the annotation {APPROVED_PLAN}: {id}"))
 }
 
 /// Returns the plan id: a hash of everything that needs approval.

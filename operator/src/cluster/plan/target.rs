@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::approval;
 use super::served::ServedRecord;
+use crate::cleanup::Cleanup;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::resources::{Kind, hash_of};
 use crate::cluster::status::FAILURE_REASONS;
@@ -68,13 +69,20 @@ impl Target {
         default_image: &str,
         observed: &ObservedCluster,
     ) -> Self {
-        let pending_approval = approval::pending_approval(&desired, resource);
         let before: Option<AppliedSpec> = observed
             .record(&desired.key, SPEC_ANNOTATION)
             .filter(|_| !has_earlier_objects(&desired, observed));
+        let destructive = before.as_ref().and_then(|it| {
+            Cleanup::of_cluster(&it.spec.config).destructive_step(&Cleanup::of_cluster(&resource.spec.config))
+        });
+        let pending_approval = match &destructive {
+            Some(step) => approval::missing_annotation(&desired, resource)
+                .map(|message| format!("the new config would {step} for all topics; {message}")),
+            None => approval::pending_approval(&desired, resource),
+        };
         let unapproved = before.as_ref().filter(|_| pending_approval.is_some());
         let held = unapproved.and_then(|it| it.validate(&desired, &it.default_image));
-        match (held.filter(|held| must_wait(held, &desired, resource)), before) {
+        match (held.filter(|held| destructive.is_some() || must_wait(held, &desired, resource)), before) {
             (Some(held), Some(applied)) => {
                 let cluster = with_immediate_changes(held, &desired);
                 Self {

@@ -1,0 +1,80 @@
+//! Detects changes of the cleanup settings that delete records which a log has kept. This module does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::crd::ConfigValue;
+
+/// The effective cleanup settings of a topic, or their defaults in a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Cleanup {
+    pub(crate) policy: String,
+    pub(crate) has_time_limit: bool,
+    pub(crate) has_size_limit: bool,
+}
+
+/// Returns false if the value of a retention key turns its limit off.
+pub(crate) fn is_limit(value: &str) -> bool {
+    !value.trim().starts_with('-')
+}
+
+impl Cleanup {
+    /// Returns the defaults for topics that the `config` of a KafkaCluster sets.
+    pub(crate) fn of_cluster(config: &BTreeMap<String, ConfigValue>) -> Self {
+        let value = |key: &str| config.get(key)?.text();
+        let time = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"].into_iter().find_map(value);
+        Self {
+            policy: value("log.cleanup.policy").unwrap_or_else(|| "delete".to_owned()),
+            has_time_limit: time.is_none_or(|it| is_limit(&it)),
+            has_size_limit: value("log.retention.bytes").is_some_and(|it| is_limit(&it)),
+        }
+    }
+
+    /// Describes the change to `new` if it needs an approval.
+    pub(crate) fn destructive_step(&self, new: &Self) -> Option<String> {
+        let (before, after) = (self.policies(), new.policies());
+        let is_destructive = if before.contains("compact") {
+            after != before && after != BTreeSet::from(["compact"])
+        } else {
+            !self.expires() && after.contains("compact")
+        };
+        if is_destructive {
+            return Some(format!("change the cleanup policy from '{}' to '{}'", self.policy, new.policy));
+        }
+        (!self.expires() && new.expires()).then(|| "limit a retention that is unlimited".to_owned())
+    }
+
+    fn policies(&self) -> BTreeSet<&str> {
+        self.policy.split(',').map(str::trim).collect()
+    }
+
+    fn expires(&self) -> bool {
+        self.policies().contains("delete") && (self.has_time_limit || self.has_size_limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changes_that_delete_records_which_were_kept_need_approval() {
+        let cleanup = |text: &str| Cleanup::of_cluster(&serde_saphyr::from_str(&format!("{{{text}}}")).unwrap());
+        for (old, new, expected) in [
+            ("log.cleanup.policy: compact", "", true),
+            ("log.cleanup.policy: compact", "log.cleanup.policy: 'compact, delete'", true),
+            ("log.cleanup.policy: 'compact,delete'", "log.cleanup.policy: 'delete, compact'", false),
+            ("log.cleanup.policy: 'compact,delete'", "log.cleanup.policy: compact", false),
+            ("log.cleanup.policy: compact, log.retention.ms: -1", "log.cleanup.policy: compact", false),
+            ("log.cleanup.policy: ''", "", true),
+            ("", "log.cleanup.policy: compact", false),
+            ("", "log.retention.ms: 1", false),
+            ("log.retention.hours: -1", "", true),
+            ("log.retention.hours: -1", "log.retention.hours: -1, log.retention.ms: 1", true),
+            ("log.retention.hours: -1", "log.retention.ms: -1", false),
+            ("log.retention.ms: -1", "log.retention.ms: -1, log.retention.bytes: 1", true),
+            ("log.retention.ms: -1", "log.retention.ms: -1, log.cleanup.policy: compact", true),
+        ] {
+            assert_eq!(cleanup(old).destructive_step(&cleanup(new)).is_some(), expected, "{old} to {new}");
+        }
+    }
+}
