@@ -5,11 +5,13 @@
 //!
 //! | The journals after the point span | Result |
 //! |---|---|
-//! | at most `restore.discard.max.ms` and the point's margin | discarded |
+//! | at most `restore.discard.max.ms` and the point's margin | discarded; for an offline partition, the key's default is 0 |
 //! | at most a minute | discarded if `restore.partial` would restore no further records, except those of internal topics |
 //! | more than a minute | error |
 
-use milena_core::remote::{PartitionCut, Plan, Point};
+use milena_core::config::Properties;
+use milena_core::config::broker::tier::RESTORE_DISCARD_MAX_MS;
+use milena_core::remote::{NO_LEADER, PartitionCut, Plan, Point};
 use milena_protocol::Offset;
 
 use super::search::{DISCARDED_MS_MAX, Search};
@@ -28,7 +30,14 @@ pub(super) async fn check_discarded(
         return Ok(());
     };
     let span_ms = last.ms_since(first);
-    if span_ms <= settings.discard_ms_max.saturating_add(point.map_or(0, |point| point.margin_ms)) {
+    let is_offline = search.reason.ends_with(NO_LEADER);
+    let default_ms = if is_offline { 0 } else { Properties::default().long(&RESTORE_DISCARD_MAX_MS) };
+    if span_ms
+        <= settings
+            .discard_ms_max
+            .unwrap_or(default_ms)
+            .saturating_add(point.map_or(0, |point| point.margin_ms))
+    {
         return Ok(());
     }
     let reason = search.reason.clone();

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{join, join_all, try_join, try_join3};
 use milena_bucket::{Bucket, BucketError, Opener};
-use milena_core::config::Properties;
-use milena_core::config::broker::tier::RESTORE_DISCARD_MAX_MS;
 use milena_core::metadata::MetadataImage;
 use milena_core::remote::{Plan, Timeline};
 use milena_protocol::{LeaderEpoch, Timestamp};
@@ -26,7 +24,7 @@ const PRODUCER_ID_MAX: i64 = i64::MAX / 2;
 const PROBES_PREFIX: &str = "probes/";
 
 /// The values of the `restore.*` keys that select a backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RestoreSettings {
     /// The URL of the backup, if it is not the cluster's own.
     pub from: Option<String>,
@@ -37,14 +35,7 @@ pub struct RestoreSettings {
     /// Whether to restore all records that exist, even if transactions become incomplete.
     pub is_partial: bool,
     /// Records after the point are discarded without a choice only if the journals after the point span at most this time.
-    pub discard_ms_max: i64,
-}
-
-impl Default for RestoreSettings {
-    fn default() -> Self {
-        let discard_ms_max = Properties::default().long(&RESTORE_DISCARD_MAX_MS);
-        Self { from: None, timeline: None, time: None, is_partial: false, discard_ms_max }
-    }
+    pub discard_ms_max: Option<i64>,
 }
 
 impl RestoreSettings {

@@ -280,7 +280,7 @@ async fn records_after_the_point_need_a_choice_unless_they_are_from_the_last_sec
     }
     let choices = [
         (100, until(taken_at(5)), 0),
-        (200, RestoreSettings { discard_ms_max: 20_000, ..latest() }, 0),
+        (200, RestoreSettings { discard_ms_max: Some(20_000), ..latest() }, 0),
         (300, RestoreSettings { is_partial: true, ..latest() }, 40),
     ];
     for (second, settings, end) in choices {
@@ -288,6 +288,18 @@ async fn records_after_the_point_need_a_choice_unless_they_are_from_the_last_sec
         let plan = restore(&memory, second, settings).await.unwrap().unwrap();
         assert_eq!(plan.point.partitions[&key(0)].end, Offset(end));
     }
+}
+
+#[tokio::test]
+async fn partition_that_was_offline_for_a_moment_discards_no_records_of_others() {
+    let memory = MemoryBucket::new(0);
+    let backup = mk_filled(&memory, [0..9, 0..6]).await;
+    put_records(&backup, 7).await;
+    for second in 6..9 {
+        let name = JournalName { node: NodeId(1), time: at(second), run: 1, sequence: second.unsigned_abs() };
+        put_journal(&backup, Journal { is_full: true, ..mk_journal(name) }).await;
+    }
+    assert_fails(restore(&memory, 100, latest()).await, "orders-1 has no leader), but it has later records");
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ pub use metadata::{
 };
 pub(crate) use metadata::{is_state_key, state_record, timeline_records};
 pub use plan::{PartitionCut, Plan, Point};
-pub use window::{MARGIN_MS_MAX, NoPoint, Window};
+pub use window::{MARGIN_MS_MAX, NO_LEADER, NoPoint, Window};
 
 /// A chunk ends when its batches reach this size.
 pub const CHUNK_BYTES: usize = 16 << 20;

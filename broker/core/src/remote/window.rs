@@ -23,6 +23,8 @@ use crate::mirror::TopicState;
 
 /// If the clocks of the brokers can differ by more than this, the backup has no point.
 pub const MARGIN_MS_MAX: i64 = 10_000;
+/// The end of the reason for a partition that is offline.
+pub const NO_LEADER: &str = "has no leader";
 /// The smallest margin. It allows for errors in the measured differences between clocks.
 const MARGIN_MS_MIN: i64 = 50;
 
@@ -94,7 +96,7 @@ impl Window {
                 NoPoint::Uncovered(format!("partition {}-{} {reason}", target.topic, target.key.partition))
             };
             let track =
-                claims.get(&target.key).and_then(|it| it.last()).ok_or_else(|| uncovered("has no leader"))?;
+                claims.get(&target.key).and_then(|it| it.last()).ok_or_else(|| uncovered(NO_LEADER))?;
             check_claim(track, &chains, time.plus_ms(-3 * margin_ms)).map_err(uncovered)?;
             partitions.insert(target.key, target.restore(track, Some(&committed)).map_err(uncovered)?);
         }
@@ -271,7 +273,7 @@ fn check_claim(
     since_max: Timestamp,
 ) -> Result<(), &'static str> {
     match track.claim {
-        Claim::Released => Err("has no leader"),
+        Claim::Released => Err(NO_LEADER),
         Claim::Pending => Err("is not backed up to its high watermark"),
         Claim::Covered if track.entry.since > since_max.max(Timestamp(0)) => {
             Err("has just changed its leader or compacted copy")

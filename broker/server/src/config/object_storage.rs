@@ -157,7 +157,9 @@ pub(crate) fn restore_settings(properties: &Properties) -> anyhow::Result<Restor
         timeline: timeline(properties, &tier::RESTORE_TIMELINE)?,
         time: time.transpose()?,
         is_partial: properties.boolean(&tier::RESTORE_PARTIAL),
-        discard_ms_max: properties.long(&tier::RESTORE_DISCARD_MAX_MS),
+        discard_ms_max: properties
+            .explicit(&tier::RESTORE_DISCARD_MAX_MS)
+            .map(|_| properties.long(&tier::RESTORE_DISCARD_MAX_MS)),
     })
 }
 

@@ -235,7 +235,8 @@ impl Backup {
             Event::Clone => (self.tier.clone(), self.earlier_time().await?),
         };
         let time = (self.event == Event::Clone).then_some(until);
-        let settings = RestoreSettings { time, discard_ms_max: DISCARD_MS_MAX, ..RestoreSettings::default() };
+        let settings =
+            RestoreSettings { time, discard_ms_max: Some(DISCARD_MS_MAX), ..RestoreSettings::default() };
         let planned = plan_restore(&tier.snapshot().objects(), &tier.opener(), &settings).await;
         let planned = planned.map_err(|error| format!("no plan at {}: {error}", clock::format(until)))?;
         if planned.is_none_or(|(_, image)| [TOPIC, LEDGER].iter().any(|name| image.topic(name).is_none())) {

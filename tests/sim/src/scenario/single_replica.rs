@@ -46,7 +46,8 @@ async fn produce(client: Client) {
         configs: [("min.insync.replicas".to_owned(), "1".to_owned())].into(),
     }];
     let (admin, names) = (client.admin("creator"), [TOPIC.to_owned()]);
-    while !admin.describe_topics(&names).await.is_ok_and(|found| found.get(TOPIC).is_some_and(Result::is_ok)) {
+    while !admin.describe_topics(&names).await.is_ok_and(|found| found.get(TOPIC).is_some_and(Result::is_ok))
+    {
         admin.create_topics(&topic, false).await.ok();
         sleep(Duration::from_millis(200)).await;
     }

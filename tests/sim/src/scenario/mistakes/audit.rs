@@ -95,7 +95,8 @@ impl Cluster {
 
 /// Reads the last point up to `time` as `milena backup verify` does. Returns the logs by lane.
 async fn read_backup(tier: &Tier, time: Option<Timestamp>) -> Result<[Log; 2], BackupError> {
-    let settings = RestoreSettings { time, discard_ms_max: DISCARD_MS_MAX, ..RestoreSettings::default() };
+    let settings =
+        RestoreSettings { time, discard_ms_max: Some(DISCARD_MS_MAX), ..RestoreSettings::default() };
     let planned = plan_restore(&tier.objects(), &tier.opener(), &settings).await?;
     let (plan, image) = planned.ok_or_else(|| BackupError::Rejected("there is no backup".to_owned()))?;
     let source = Source::open(tier.objects(), &tier.opener(), plan).await?;
