@@ -111,13 +111,14 @@ fn peak_resident_bytes(process_id: u32) -> u64 {
 #[test]
 fn sole_replica_on_a_full_disk_serves_reads_and_retention_frees_space() {
     let mount_point = TempDir::with_prefix("milena-disk-").unwrap();
-    let disk = SmallDisk::mount(mount_point.path(), 16 * MIB);
+    // The write-ahead log takes half of it.
+    let disk = SmallDisk::mount(mount_point.path(), 32 * MIB);
     let log_dirs = mount_point.path().join("data").display().to_string();
     let settings = [("log.dirs", log_dirs.as_str()), ("log.retention.check.interval.ms", "100")];
     let mut broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
     create_topic(&broker, TOPIC, &[("segment.bytes", "1048576"), ("file.delete.delay.ms", "0")]);
     let large = batch(TIMESTAMP, "key", &vec![b'x'; 300_000]);
-    let acknowledged: Vec<_> = (0..100).map_while(|_| produce(&broker, TOPIC, &large).ok()).collect();
+    let acknowledged: Vec<_> = (0..200).map_while(|_| produce(&broker, TOPIC, &large).ok()).collect();
     // The rejected append has left some free space, which retention must not need.
     disk.fill();
     assert_eq!(produce(&broker, TOPIC, &large), Err(ErrorCode::KafkaStorageError));

@@ -391,7 +391,7 @@ impl Replica {
     }
 
     /// Returns the offset up to which this replica's own copy allows a commit.
-    fn synced_end(&self) -> Offset {
+    pub fn synced_end(&self) -> Offset {
         let is_single = self.settings.syncs_single_replica && self.isr().len() == 1;
         let end = self.unsynced_from.unwrap_or(self.log_end);
         if is_single { end.min(self.durable_end) } else { end }

@@ -285,7 +285,7 @@ impl Partition {
             is_follower: state.is_follower(),
             epoch_start: state.epoch_start(),
             followers_start: state.followers_start(),
-            unsynced_from: state.unsynced_from(),
+            unsynced_from: state.awaits_sync().then(|| state.synced_end()),
             has_failed: false,
         };
         debug_assert!(progress.high_watermark <= progress.log_end, "committed records are in the log");

@@ -337,7 +337,7 @@ async fn await_appends(attempts: &mut [TopicAttempt]) {
 }
 
 /// Waits for every append, at most until `deadline`. With `acks=all`, an append must be replicated to the ISR. With other `acks`
-/// values, it only waits for a sync, if the topic's configuration requires one. Waiting in sequence is as fast as waiting
+/// values, it only waits for a sync, if the leader's commit requires one. Waiting in sequence is as fast as waiting
 /// concurrently, because the response needs all results.
 async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) {
     for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {

@@ -2,7 +2,7 @@
 //!
 //! If `flush.messages` requires a sync, or the leader is the only in-sync replica, the high watermark stays below the new records
 //! and a background flush starts. One flush covers all earlier appends; appends that arrive during a flush are covered by the next
-//! one. Unsynced records are not visible to consumers, and `acks=all` waits for them. `acks=1` waits only for `flush.messages`.
+//! one. Unsynced records are neither acknowledged nor visible to consumers, so a client can read its own writes at once.
 //! Followers can fetch them at once, so all replicas sync at the same time. A failed sync fails the whole log directory.
 
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Partition {
         if state.has_enough_in_sync() { Ok(()) } else { Err(ErrorCode::NotEnoughReplicasAfterAppend) }
     }
 
-    /// Waits until the records of an append are synced to disk, if the topic's configuration requires that.
+    /// Waits until the records of an append are synced to disk, if a commit requires that.
     pub(crate) async fn durable(&self, appended: &Appended) -> Result<(), ErrorCode> {
         let is_durable =
             |progress: &Progress| progress.unsynced_from.is_none_or(|from| from > appended.last_offset);
