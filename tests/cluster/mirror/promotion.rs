@@ -158,7 +158,6 @@ fn mirror_is_not_deleted_while_only_the_source_has_records() {
     let pair = Pair::following();
     pair.run("failover", &[]);
     append(&pair.source, PARTITION, 3..5);
-    pair.await_row(PARTITION, |row| row.lag == Some(2));
     let output = pair.command("delete", &[]).output().unwrap();
     assert_contains(&String::from_utf8_lossy(&output.stderr), "records that were not copied");
     assert!(!output.status.success() && pair.rows().is_ok());
@@ -179,6 +178,17 @@ fn failover_does_not_leave_records_at_a_source_that_responds() {
     assert_contains(&String::from_utf8_lossy(&output.stderr), "are not copied yet");
     pair.assert_read_only();
     pair.run("failover", &["--accept-differences"]);
+}
+
+#[test]
+fn paused_mirror_does_not_fail_over_by_default() {
+    let pair = Pair::following();
+    let pause = "--entity-type brokers --entity-default --add-config mirror.old.paused=true";
+    super::verify::tool(&pair.target, &format!("kafka-configs --alter {pause}"));
+    pair.await_row(PARTITION, |row| row.error.is_some());
+    let output = pair.command("failover", &[]).output().unwrap();
+    assert_contains(&String::from_utf8_lossy(&output.stderr), "the lag of a paused mirror is unknown");
+    pair.assert_read_only();
 }
 
 #[test]

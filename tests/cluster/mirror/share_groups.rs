@@ -40,6 +40,10 @@ fn promotion_keeps_the_waiting_records_of_a_share_group() {
     pair.create(&[]);
     pair.await_copy(PARTITION);
     set_start(&pair.source, 0, 10);
+    let isolate = "kafka-configs --alter --group workers --add-config share.isolation.level=read_committed";
+    tool(&pair.source, isolate);
+    assert_contains(&pair.run_failing("promote", &[]), "share.isolation.level=read_committed at the source");
+    tool(&pair.target, isolate);
     pair.run("promote", &[]);
     assert_eq!(starts(&pair.target), [10]);
 }

@@ -10,6 +10,8 @@ pub const GROUPS: i8 = 0;
 pub const QUICK: i8 = 1;
 /// Compares the records of the given ranges, for a limited time.
 pub const RECORDS: i8 = 2;
+/// Looks for records that the source has got after the promotion.
+pub const LATE_WRITES: i8 = 3;
 
 /// A difference that stays until a user removes or accepts it.
 pub const BLOCKER: &str = "blocker";
@@ -24,7 +26,7 @@ pub const INFO: &str = "info";
 pub struct VerifyMirrorRequest {
     /// The name of the mirror.
     pub name: ByteString,
-    /// [`GROUPS`], [`QUICK`] or [`RECORDS`].
+    /// [`GROUPS`], [`QUICK`], [`RECORDS`] or [`LATE_WRITES`].
     pub mode: i8,
     /// For [`QUICK`], the selected topics. Null selects all.
     #[field(nullable, default = null)]

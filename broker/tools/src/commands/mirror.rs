@@ -100,7 +100,7 @@ pub(super) async fn run(
         Command::Delete { name, accept_differences } => {
             let mirror = describe(cluster, &name).await?;
             if !accept_differences {
-                promote::check_all_copied(mirror)?;
+                promote::check_all_copied(cluster, mirror).await?;
             }
             cluster.retry(|| cluster.admin.delete_mirror(&name)).await?;
             eprintln!("Deleted mirror {name}.");

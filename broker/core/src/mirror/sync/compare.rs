@@ -171,9 +171,11 @@ impl<'a> Comparison<'a> {
                     false if keeps_less(key.name, &here, there, policy) => BLOCKER,
                     false => INFO,
                 };
+                let is_settable = severity == BLOCKER && *key == topic::MIN_INSYNC_REPLICAS;
+                let advice = if is_settable { "; raise it with `milena topic config`" } else { "" };
                 self.differences.add(
                     severity,
-                    format!("topic {name} has {}={there} at the source and {here} here", key.name),
+                    format!("topic {name} has {}={there} at the source and {here} here{advice}", key.name),
                 );
             }
         }

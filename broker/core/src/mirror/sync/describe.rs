@@ -126,7 +126,7 @@ fn add_settings(mirror: &mut DescribedMirror, image: &MetadataImage) {
 }
 
 /// The end of a promoted partition is the end of its copied records, so that local writes do not hide a late write at the source.
-fn promoted(copy: &TopicCopy, index: PartitionIndex, source_end: Option<Offset>) -> DescribedPartition {
+pub fn promoted(copy: &TopicCopy, index: PartitionIndex, source_end: Option<Offset>) -> DescribedPartition {
     let mut partition = DescribedPartition {
         index,
         state: TopicState::Promoted.as_str().into(),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_core::mirror::sync::{cluster_values, shortened};
-use milena_core::mirror::verify::{GROUPS, RECORDS, VerifyMirrorRequest, VerifyMirrorResponse};
+use milena_core::mirror::verify::{GROUPS, LATE_WRITES, RECORDS, VerifyMirrorRequest, VerifyMirrorResponse};
 use milena_core::mirror::{IoError, MirrorSettings};
 use milena_protocol::ErrorCode;
 
@@ -50,8 +50,9 @@ async fn compare(
         (broker.mirror_context(), MirrorSettings::parse(&request.name, &cluster_values(&broker.image()))?);
     let verifier = Verifier::connect(&context, &settings, settings.bootstrap_servers.clone()).await?;
     let _permit = broker.mirrors.comparisons.acquire().await?;
-    if request.mode == RECORDS {
-        return Ok(verifier.records(request.ranges).await);
-    }
-    Ok(verifier.quick(request.topics.map(BTreeSet::from_iter).as_ref()).await?)
+    Ok(match request.mode {
+        RECORDS => verifier.records(request.ranges).await,
+        LATE_WRITES => verifier.late_writes().await,
+        _ => verifier.quick(request.topics.map(BTreeSet::from_iter).as_ref()).await?,
+    })
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures::future::join_all;
 use milena_client::ClientError;
+use milena_core::metadata::ResourceType;
 use milena_core::mirror::promotion::Observation;
 use milena_core::mirror::sync::completeness::Completeness;
 use milena_core::mirror::sync::describe::Progress;
@@ -149,7 +150,7 @@ impl Rounds<'_> {
             &snapshot.topics,
             &mut self.findings,
         );
-        match source.configs(&names).await {
+        match source.configs(ResourceType::Topic, &names).await {
             Ok(configs) => snapshot.configs = configs,
             Err(error) => {
                 self.findings.fail(format!("cannot read the topic configurations of the source: {error}"))

@@ -14,10 +14,10 @@ use milena_core::mirror::promotion::SourceEnds;
 use milena_core::mirror::sync::topics::SourceConfigs;
 use milena_core::mirror::sync::{Copies, SourceTopics};
 use milena_core::mirror::{MirrorSettings, TopicState};
-use milena_protocol::NodeId;
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
 use milena_protocol::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
+use milena_protocol::{ErrorCode, NodeId};
 
 use super::side::{LATEST, Side};
 use crate::mirror::MirrorError;
@@ -75,11 +75,15 @@ impl Source {
         self.brokers = nodes.into_iter().zip(connections).collect();
     }
 
-    pub(super) async fn configs(&self, topics: &[ByteString]) -> Result<SourceConfigs, ClientError> {
+    pub(super) async fn configs(
+        &self,
+        kind: ResourceType,
+        names: &[ByteString],
+    ) -> Result<SourceConfigs, ClientError> {
         let mut configs = SourceConfigs::new();
-        for names in topics.chunks(TOPICS_PER_REQUEST_MAX) {
+        for names in names.chunks(TOPICS_PER_REQUEST_MAX) {
             let request = DescribeConfigsRequest {
-                resources: names.iter().map(config_resource).collect(),
+                resources: names.iter().map(|name| config_resource(kind, name)).collect(),
                 ..Default::default()
             };
             let response = self.any.send(&request).await?;
@@ -95,6 +99,13 @@ impl Source {
         let response = self.any.send(&request).await?;
         Refused::check(response.error_code, None)?;
         Ok(response.resources)
+    }
+
+    pub(super) async fn has_acls(&self) -> Result<bool, ClientError> {
+        match self.acls().await {
+            Err(ClientError::Refused(it)) => Ok(it.code == ErrorCode::ClusterAuthorizationFailed),
+            acls => Ok(!acls?.is_empty()),
+        }
     }
 
     /// Returns the source ends of all topics that have left the state `following`.
@@ -118,10 +129,10 @@ async fn reuse_or_dial(
     }
 }
 
-fn config_resource(topic: &ByteString) -> DescribeConfigsResource {
+fn config_resource(kind: ResourceType, name: &ByteString) -> DescribeConfigsResource {
     DescribeConfigsResource {
-        resource_type: ResourceType::Topic as i8,
-        resource_name: topic.clone(),
+        resource_type: kind as i8,
+        resource_name: name.clone(),
         configuration_keys: None,
     }
 }

@@ -8,12 +8,12 @@ use bytestring::ByteString;
 use futures::future::{join, join_all, try_join_all};
 use milena_client::{ClientError, Refused};
 use milena_core::clamp;
-use milena_core::metadata::MetadataImage;
+use milena_core::metadata::{MetadataImage, ResourceType};
 use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::divergence::{RecordDifference, compare_fetched};
 use milena_core::mirror::sync::compare::{Comparison, Differences, PartitionSizes};
 use milena_core::mirror::sync::share_groups::{describe_request, start_offsets};
-use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, source_topics};
+use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, describe, source_topics};
 use milena_core::mirror::verify::{BLOCKER, INFO, OffsetRange, PENDING, VerifyMirrorResponse};
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use milena_protocol::messages::{
@@ -71,7 +71,8 @@ impl<'a> Verifier<'a> {
     ) -> Result<VerifyMirrorResponse, MirrorError> {
         let (mut comparison, config) =
             (Comparison::new(self.settings, &self.image, &self.metadata, selected), &self.context.config);
-        let configs = self.source.configs(&Vec::from_iter(comparison.copies.keys().cloned())).await?;
+        let names = Vec::from_iter(comparison.copies.keys().cloned());
+        let configs = self.source.configs(ResourceType::Topic, &names).await?;
         comparison.configs(&configs, config.node_id, &config.properties);
         drop(configs);
         let ([here, there], topics) = (self.sides(), self.topics(&comparison.copies));
@@ -92,12 +93,21 @@ impl<'a> Verifier<'a> {
                 Err(ClientError::Refused(it)) if it.code == ErrorCode::SecurityDisabled => {}
                 acls => comparison.acls(&acls?),
             }
+        } else if config.rejects_acls() && self.source.has_acls().await? {
+            comparison.differences.add(
+                BLOCKER,
+                "the source has ACLs, but here every client may read the copies; set authorizer.class.name",
+            );
         }
         let offsets = self.local_group_offsets().await?;
         let reads = Vec::from_iter(
             self.source.brokers.values().map(|it| source_groups::read(it.clone(), self.settings, false)),
         );
-        comparison.groups(&offsets, &try_join_all(reads).await?, &there[1]);
+        let groups = try_join_all(reads).await?;
+        comparison.groups(&offsets, &groups, &there[1]);
+        let shared =
+            Vec::from_iter(groups.iter().flat_map(|it| &it.share_offsets).map(|it| it.group_id.clone()));
+        comparison.share_configs(&self.source.configs(ResourceType::Group, &shared).await?);
         if !rounds::has_stable_coordinators(&self.metadata, &self.source.metadata().await?) {
             comparison.differences.add(PENDING, "a group coordinator of the source is offline or has moved");
         }
@@ -114,6 +124,17 @@ impl<'a> Verifier<'a> {
             (self.topics(&copies(&self.image, &self.settings.name)), Differences::default());
         let ranges = self.compare_ranges(&topics, ranges, FETCH_BYTES[1], &mut differences).await;
         VerifyMirrorResponse { differences: differences.into_list(), ranges, ..Default::default() }
+    }
+
+    /// Compares the ends of the promoted partitions with those of their source.
+    pub(crate) async fn late_writes(&self) -> VerifyMirrorResponse {
+        let (copies, mut differences) = (copies(&self.image, &self.settings.name), Differences::default());
+        for ((name, index), end) in self.source.ends(&copies, &source_topics(&self.metadata)).await {
+            if let Some(error) = describe::promoted(&copies[&name], index, end.ok()).error {
+                differences.add(BLOCKER, format!("{name}-{index}: {error}"));
+            }
+        }
+        VerifyMirrorResponse { differences: differences.into_list(), ..Default::default() }
     }
 
     fn sides(&self) -> [Side<'_>; 2] {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_core::mirror::TopicState::{self, Following, Promoted, Promoting};
-use milena_core::mirror::verify::{BLOCKER, PENDING};
+use milena_core::mirror::verify::{BLOCKER, Difference, PENDING};
 use milena_protocol::messages::describe_mirrors::{DescribedMirror, DescribedTopic};
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +21,8 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The time between two notes about the reason for waiting.
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
+/// How long a failover waits for a comparison with a source that may be lost.
+const FAILOVER_COMPARISON_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of problems that are printed.
 const PROBLEMS_MAX: usize = 10;
 /// The maximum number of times that a failover looks for new topics.
@@ -106,7 +108,7 @@ fn check_complete(mirror: &DescribedMirror, pattern: Option<&str>) -> Result<(),
 }
 
 /// Fails if a mirror whose topics are all promoted reports data that only the source has. Its deletion would end that report.
-pub(super) fn check_all_copied(mut mirror: DescribedMirror) -> Result<(), Failure> {
+pub(super) async fn check_all_copied(cluster: &Cluster, mut mirror: DescribedMirror) -> Result<(), Failure> {
     // The controller rejects the deletion while a topic is not promoted.
     if mirror.topics.is_empty() || !mirror.topics.iter().all(|topic| has_state(topic, Promoted)) {
         return Ok(());
@@ -118,6 +120,9 @@ pub(super) fn check_all_copied(mut mirror: DescribedMirror) -> Result<(), Failur
         mirror.skipped_topics.iter().take(PROBLEMS_MAX).map(|name| format!("topic {name} has no copy")),
     );
     if causes.is_empty() {
+        causes.extend(verify::late_writes(cluster, &mirror.name).await.into_iter().take(PROBLEMS_MAX));
+    }
+    if causes.is_empty() {
         return Ok(());
     }
     Err(Failure::Failed(format!(
@@ -126,8 +131,14 @@ pub(super) fn check_all_copied(mut mirror: DescribedMirror) -> Result<(), Failur
     )))
 }
 
-/// Fails if a partition is behind a source that it can still read.
+/// Fails if a partition is behind a source that it can still read, or if the mirror does not try to read it.
 fn check_no_lag(mirror: &DescribedMirror) -> Result<(), Failure> {
+    let paused = format!("mirror.{}.paused", mirror.name);
+    if mirror.error.as_ref().is_some_and(|error| error.contains(&paused)) && !following(mirror).is_empty() {
+        return Err(Failure::Failed(format!(
+            "The failover was not started: the lag of a paused mirror is unknown. Delete {paused}, or add --accept-differences."
+        )));
+    }
     let topics = mirror.topics.iter().filter(|it| has_state(it, Following) || has_state(it, Promoting));
     let readable = topics.flat_map(|topic| &topic.partitions).filter(|it| it.error.is_none());
     let lag = readable.filter_map(|it| it.lag()).fold(0, i64::saturating_add);
@@ -150,6 +161,12 @@ pub(super) async fn fail_over(
     let mut mirror = select(cluster, name, pattern).await?;
     if !accepts_differences {
         check_no_lag(&mirror)?;
+        let compared =
+            tokio::time::timeout(FAILOVER_COMPARISON_MAX, verify::quick(cluster, name, None)).await;
+        let differences = compared.into_iter().flatten().flat_map(|it| it.differences);
+        for it in differences.filter(Difference::blocks).take(PROBLEMS_MAX) {
+            eprintln!("warning: {}", it.text);
+        }
     }
     // The controller accepts new topics until the last topic has stopped, so the description after that stop is complete.
     for _ in 0..RECHECKS_MAX {

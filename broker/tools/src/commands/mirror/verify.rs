@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use milena_client::{ClientError, Refused};
 use milena_core::mirror::verify::{
-    BLOCKER, Difference, GROUPS, OffsetRange, PENDING, QUICK, RECORDS, VerifyMirrorRequest,
+    BLOCKER, Difference, GROUPS, LATE_WRITES, OffsetRange, PENDING, QUICK, RECORDS, VerifyMirrorRequest,
     VerifyMirrorResponse,
 };
 use milena_protocol::ByteString;
@@ -76,6 +76,16 @@ pub(super) async fn quick(
     topics: Option<Vec<ByteString>>,
 ) -> Result<VerifyMirrorResponse, ClientError> {
     send(cluster, &VerifyMirrorRequest { name: name.into(), mode: QUICK, topics, ranges: Vec::new() }).await
+}
+
+/// Reads the source now, because the description of a mirror is some seconds old.
+pub(super) async fn late_writes(cluster: &Cluster, name: &str) -> Vec<String> {
+    let request = VerifyMirrorRequest { name: name.into(), mode: LATE_WRITES, ..Default::default() };
+    let response = send(cluster, &request).await;
+    let response =
+        response.inspect_err(|error| eprintln!("warning: late writes at the source are unknown: {error}"));
+    let differences = response.unwrap_or_default().differences.into_iter();
+    differences.filter(|it| it.severity == BLOCKER).map(|it| it.text.to_string()).collect()
 }
 
 /// Returns `None` if the sync broker does not respond, or has an earlier version.

@@ -7,9 +7,18 @@ use milena_protocol::messages::offset_fetch::OffsetFetchResponseGroup;
 use milena_protocol::{ErrorCode, Offset, PartitionIndex, TopicId};
 
 use super::Comparison;
+use crate::config::{Key, group};
+use crate::metadata::{ConfigResource, ResourceType};
 use crate::mirror::promotion::SourceEnds;
 use crate::mirror::sync::groups::{SourceGroups, unmatched_pattern};
+use crate::mirror::sync::topics::SourceConfigs;
 use crate::mirror::verify::{BLOCKER, INFO, PENDING};
+
+const SHARE_KEYS: [&Key; 3] = [
+    &group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME,
+    &group::SHARE_AUTO_OFFSET_RESET,
+    &group::SHARE_ISOLATION_LEVEL,
+];
 
 /// Offsets by group, topic and partition.
 type GroupOffsets = BTreeMap<(ByteString, ByteString, PartitionIndex), i64>;
@@ -66,6 +75,34 @@ impl Comparison<'_> {
                 "group {group} has the offset {there} for {topic}-{index} at the source and {here} here{advice}"
             );
             self.differences.add(severity, text);
+        }
+    }
+
+    /// Compares the keys that decide which records a share group gets, and where its dead letters go. The mirror copies none.
+    pub fn share_configs(&mut self, source: &SourceConfigs) {
+        for (id, described) in source {
+            if described.error_code != 0 {
+                self.differences
+                    .add(INFO, format!("the source does not describe the configuration of share group {id}"));
+            }
+            let own = self.image.config(&ConfigResource::new(ResourceType::Group, id.clone()));
+            for key in SHARE_KEYS {
+                let there = described
+                    .configs
+                    .iter()
+                    .find(|it| it.name == key.name)
+                    .and_then(|it| it.value.as_deref());
+                let here =
+                    own.and_then(|it| it.get(key.name)).map_or(key.default.unwrap_or_default(), |it| it);
+                if let Some(there) = there.filter(|there| key.display_value(there) != key.display_value(here))
+                {
+                    let name = key.name;
+                    let text = format!(
+                        "share group {id} has {name}={there} at the source and {here} here; set it with kafka-configs --group"
+                    );
+                    self.differences.add(BLOCKER, text);
+                }
+            }
         }
     }
 
