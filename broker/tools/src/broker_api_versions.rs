@@ -35,7 +35,8 @@ pub(crate) async fn print(cluster: &Cluster, out: &mut Out) -> Result<(), Failur
         write!(out, "{}:{} (id: {} rack: {rack} isFenced: false) -> ", node.host, node.port, node.broker_id)?;
         match versions(cluster, node).await {
             Ok(lines) => writeln!(out, "(\n\t{}\n)", lines.join(",\n\t"))?,
-            Err(failure) => write_error!(out, "ERROR: {}", failure.message())?,
+            // Health checks run this tool in a container, where a mapped port is not reachable.
+            Err(failure) => writeln!(out, "ERROR: {}", failure.message())?,
         }
     }
     Ok(())

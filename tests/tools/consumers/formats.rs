@@ -83,6 +83,7 @@ fn copy_has_no_record_of_an_open_or_aborted_transaction() {
         let output = fixture.command(READ_ALL).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), "one\n");
         assert!(String::from_utf8_lossy(&output.stderr).contains("events-0 from offset 1 on"), "{output:?}");
+        assert_eq!(output.status.code(), Some(1));
     });
     eventually("the abort marker", TIMEOUT, || fixture.run(READ_ALL).contains("two").then_some(()));
     fixture.run("topic create copy --partitions 1");

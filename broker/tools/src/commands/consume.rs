@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp as Time};
@@ -125,10 +125,10 @@ pub(super) async fn run(
         }
     };
     let partitions = partitions(cluster, &arguments).await?;
-    let ends = offsets(cluster, &arguments, &partitions, OffsetSpec::Latest).await?;
     if arguments.exit_at_end && !arguments.read_uncommitted {
-        note_open_transactions(cluster, &arguments, &partitions).await?;
+        await_open_transactions(cluster, &arguments, &partitions).await?;
     }
+    let ends = offsets(cluster, &arguments, &partitions, OffsetSpec::Latest).await?;
     let source = match arguments.group {
         Some(_) => Source::Topic(arguments.topic.clone()),
         None => Source::Partitions(positions(cluster, &arguments, &ends).await?),
@@ -145,23 +145,29 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Names the partitions whose last records are left out, because they follow the start of an open transaction.
-async fn note_open_transactions(
+/// Waits until the transactions that are open now have ended. Reports the partitions in which one still hides records.
+async fn await_open_transactions(
     cluster: &Cluster,
     arguments: &Arguments,
     partitions: &[TopicPartition],
 ) -> Result<(), ClientError> {
-    // The high watermarks are read first, so that a new record does not look like an open transaction.
+    const WAIT_MAX: Duration = Duration::from_secs(5);
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
     let high = cluster.known_offsets(partitions.iter().cloned(), OffsetSpec::Latest).await?;
-    for (partition, stable) in offsets(cluster, arguments, partitions, OffsetSpec::Latest).await? {
-        if high.get(&partition).is_some_and(|high| *high > stable) {
-            let (topic, index) = partition;
-            eprintln!(
-                "warning: an open transaction hides the records of {topic}-{index} from offset {stable} on"
-            );
+    let started_at = Instant::now();
+    loop {
+        let mut hidden = offsets(cluster, arguments, partitions, OffsetSpec::Latest).await?;
+        hidden.retain(|partition, stable| high.get(partition).is_some_and(|high| high > stable));
+        if hidden.is_empty() || started_at.elapsed() >= WAIT_MAX {
+            for ((topic, index), stable) in hidden {
+                print_error!(
+                    "An open transaction hides the records of {topic}-{index} from offset {stable} on."
+                );
+            }
+            return Ok(());
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(())
 }
 
 async fn print(

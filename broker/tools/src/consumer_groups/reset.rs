@@ -11,7 +11,7 @@ use milena_protocol::{ErrorCode, PartitionIndex, Timestamp};
 use super::{java_failure, partitions, selected_groups};
 use crate::Out;
 use crate::connect::Cluster;
-use crate::failure::Failure;
+use crate::failure::{Failure, set_incomplete};
 use crate::options::Options;
 
 /// The options that select the target of a reset.
@@ -49,6 +49,9 @@ pub(super) async fn run(options: &Options, cluster: &Cluster, out: &mut Out) -> 
             Some(plan) => planned_offsets(cluster, plan, group, out).await?,
             None => offsets(options, cluster, group, target, out).await?,
         };
+        if offsets.is_empty() && !options.has("all-groups") {
+            set_incomplete();
+        }
         if options.has("execute") {
             commit(cluster, group, &offsets).await?;
         }

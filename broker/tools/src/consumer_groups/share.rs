@@ -161,7 +161,9 @@ async fn reset_offsets(options: &Options, cluster: &Cluster, out: &mut Out) -> R
         Err(error) => return Err(java_failure(error)),
     }
     let offsets = new_offsets(options, cluster, group, target, out).await?;
-    if mode == "execute" {
+    if offsets.is_empty() {
+        set_incomplete();
+    } else if mode == "execute" {
         cluster
             .retry(async || admin.alter_share_group_offsets(group, &offsets).await)
             .await?
