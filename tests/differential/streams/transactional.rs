@@ -5,7 +5,7 @@ use milena_protocol::messages::EndTxnRequest;
 use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use milena_tests::{Random, transactional};
+use milena_tests::{Flavor, Random, transactional};
 
 use super::offsets::ADMIN;
 use super::requests::{CHANGELOG, REPARTITION, SOURCE};
@@ -22,7 +22,9 @@ const TOPIC_ID_VERSION: i16 = 6;
 impl Client<'_> {
     /// Joins a new group, sends valid and stale commits in one transaction, and compares the stored offsets.
     pub(super) fn commit_in_transaction(&mut self) {
-        let producer = self.compare_transactional(&transactional::init(TRANSACTIONAL_ID, TIMEOUT_MS));
+        let (kafka, milena) =
+            self.compare_transactional(|_| transactional::init(TRANSACTIONAL_ID, TIMEOUT_MS));
+        let producer = |side: &Side| if side.flavor() == Flavor::Kafka { &kafka } else { &milena };
         self.join();
         // The member got its tasks in the previous epoch.
         let cases = [
@@ -36,33 +38,37 @@ impl Client<'_> {
         ];
         for ((member, epoch, topic, expected), committed_offset) in cases.into_iter().zip(1..) {
             let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset, ..Default::default() }];
-            let request = TxnOffsetCommitRequest {
+            let request = |side: &Side| TxnOffsetCommitRequest {
                 transactional_id: TRANSACTIONAL_ID.into(),
                 group_id: GROUP.into(),
-                producer_id: producer.producer_id,
-                producer_epoch: producer.producer_epoch,
+                producer_id: producer(side).producer_id,
+                producer_epoch: producer(side).producer_epoch,
                 generation_id_or_member_epoch: epoch,
                 member_id: member.into(),
                 group_instance_id: None,
                 topics: vec![TxnOffsetCommitRequestTopic {
                     name: topic.into(),
-                    partitions,
+                    partitions: partitions.clone(),
                     ..Default::default()
                 }],
             };
-            let response = self.compare_transactional(&request);
-            assert_eq!(ErrorCode::from(response.topics[0].partitions[0].error_code), expected, "{request:?}");
+            let (response, _) = self.compare_transactional(request);
+            assert_eq!(
+                ErrorCode::from(response.topics[0].partitions[0].error_code),
+                expected,
+                "{member} {epoch} {topic}"
+            );
             let with_id = |_: &mut Random, side: &Side| {
-                let mut request = request.clone();
+                let mut request = request(side);
                 request.topics[0].topic_id = side.topic_id(topic);
                 request
             };
             self.lockstep.compare_at(TOPIC_ID_VERSION, Effect::Writes, self.random, with_id, |_, _| {});
         }
-        self.compare_transactional(&EndTxnRequest {
+        self.compare_transactional(|side| EndTxnRequest {
             transactional_id: TRANSACTIONAL_ID.into(),
-            producer_id: producer.producer_id,
-            producer_epoch: producer.producer_epoch,
+            producer_id: producer(side).producer_id,
+            producer_epoch: producer(side).producer_epoch,
             committed: true,
         });
         await_markers(self.lockstep);
@@ -72,15 +78,18 @@ impl Client<'_> {
         self.leave_and_delete();
     }
 
-    /// Compares the whole responses, and returns Apache Kafka's.
-    fn compare_transactional<R: DebugRequest + Clone>(&mut self, request: &R) -> R::Response {
+    /// Compares the whole responses, and returns Apache Kafka's and Milena's.
+    fn compare_transactional<R: DebugRequest>(
+        &mut self,
+        request: impl Fn(&Side) -> R,
+    ) -> (R::Response, R::Response) {
         let responses = self.lockstep.compare_at(
             VERSION,
             Effect::Writes,
             self.random,
-            |_, _| R::clone(request),
+            |_, side| request(side),
             |_, _| {},
         );
-        responses.expect("both brokers respond").0
+        responses.expect("both brokers respond")
     }
 }
