@@ -21,7 +21,8 @@ impl Cleanup {
     /// Returns the defaults for topics that the `config` of a KafkaCluster sets.
     pub(crate) fn of_cluster(config: &BTreeMap<String, ConfigValue>) -> Self {
         let value = |key: &str| config.get(key)?.text();
-        let time = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"].into_iter().find_map(value);
+        let time =
+            ["log.retention.ms", "log.retention.minutes", "log.retention.hours"].into_iter().find_map(value);
         Self {
             policy: value("log.cleanup.policy").unwrap_or_else(|| "delete".to_owned()),
             has_time_limit: time.is_none_or(|it| is_limit(&it)),
@@ -58,7 +59,8 @@ mod tests {
 
     #[test]
     fn only_changes_that_delete_records_which_were_kept_need_approval() {
-        let cleanup = |text: &str| Cleanup::of_cluster(&serde_saphyr::from_str(&format!("{{{text}}}")).unwrap());
+        let cleanup =
+            |text: &str| Cleanup::of_cluster(&serde_saphyr::from_str(&format!("{{{text}}}")).unwrap());
         for (old, new, expected) in [
             ("log.cleanup.policy: compact", "", true),
             ("log.cleanup.policy: compact", "log.cleanup.policy: 'compact, delete'", true),

@@ -106,7 +106,8 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     if let Some(cluster) = cluster.as_deref().filter(|it| it.metadata.deletion_timestamp.is_none()) {
         let keeps = |it: &KafkaTopic| it.metadata.deletion_timestamp.is_none() || !validate::deletes(it);
         let may_take = |it: &KafkaTopic| {
-            validate::may_adopt(cluster, it) || Claim::find(&store, it).is_some_and(|claim| claim.has_namespace_of(it))
+            validate::may_adopt(cluster, it)
+                || Claim::find(&store, it).is_some_and(|claim| claim.has_namespace_of(it))
         };
         let wanted = owning().filter(|(it, _)| keeps(it) && may_take(it)).map(|(it, _)| it.topic()).collect();
         deletion::refresh(&mut store, cluster, &wanted);

@@ -16,7 +16,8 @@ use crate::crd::{Approval, KafkaCluster};
 use crate::names::{CONSOLE_PORT, HTTP_PORT};
 use crate::shutdown::Pages;
 
-const ALL_SOURCES: &str = "networkPolicyPeers: [{namespaceSelector: {}}, {ipBlock: {cidr: 0.0.0.0/0}}, {ipBlock: {cidr: '::/0'}}]";
+const ALL_SOURCES: &str =
+    "networkPolicyPeers: [{namespaceSelector: {}}, {ipBlock: {cidr: 0.0.0.0/0}}, {ipBlock: {cidr: '::/0'}}]";
 
 /// Fails if a cluster can lose clients. The error names the line to add to each of these clusters.
 pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
@@ -57,7 +58,8 @@ fn closed_ports(resource: &KafkaCluster, policy: &NetworkPolicy) -> Vec<String> 
     let may_close = open_ports.iter().any(|port| *port != HTTP_PORT);
     // Until the approval, the operator applies the previous spec, whose ports may lack authentication.
     let mut steps = resource.status.iter().flat_map(|it| &it.plan).flat_map(|plan| &plan.steps);
-    let changes_access = |step: &String| ["listeners", "console", "networkPolicy"].iter().any(|it| step.ends_with(it));
+    let changes_access =
+        |step: &String| ["listeners", "console", "networkPolicy"].iter().any(|it| step.ends_with(it));
     if may_close && resource.spec.approval == Approval::Manual && steps.any(changes_access) {
         return vec!["its plan changes the access to its ports; approve or revert it first".to_owned()];
     }

@@ -57,6 +57,8 @@ async fn deleted_scram_user_loses_its_connections_and_tokens() {
     ] {
         configs(&format!("--bootstrap-server {} --alter --user {change}", broker.bootstrap())).unwrap();
     }
+    let late = alice.send(&CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() }).await;
+    assert!(!late.is_ok_and(|it| it.error_code == 0), "the deleted user has a new token");
     let request = request::metadata("orders", false);
     let runtime = tokio::runtime::Handle::current();
     for (name, connection) in [("password", &alice), ("token", &as_alice)] {

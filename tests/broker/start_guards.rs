@@ -147,6 +147,14 @@ fn keys_of_other_programs_do_not_stop_the_start() {
 }
 
 #[test]
+fn harmless_mistakes_of_compose_files_do_not_stop_the_start() {
+    let node = Node::new();
+    let mut command = node.command("");
+    command.env("KAFKA_OFFSET_TOPIC_REPLICATION_FACTOR", "1").env("KAFKA_DELETE_TOPIC_ENABLED", "true");
+    assert_starts(command);
+}
+
+#[test]
 fn acls_without_an_authorizer_stop_the_start() {
     let node = Node::new();
     node.store_acl();

@@ -35,6 +35,7 @@ mod stalls;
 mod storage;
 mod tiered;
 mod tools;
+mod unenforced_acls;
 mod upgrade;
 mod volumes;
 mod voters;

@@ -110,3 +110,18 @@ fn controller_of_apache_kafka_decides_for_all_brokers() {
     await_min_isr(cluster.node(2), "three", "2");
     assert_eq!(append_alone(cluster.node(2), "three"), Err(ErrorCode::NotEnoughReplicas));
 }
+
+#[test]
+fn internal_topics_of_a_single_voter_have_a_replica_on_each_broker() {
+    for brokers in [1, 3] {
+        let roles = [Role::Combined, Role::Broker, Role::Broker].map(|role| (role, Flavor::Milena));
+        let mut cluster = TestCluster::prepare(&roles[..brokers], &[]).unwrap();
+        cluster.unset("offsets.topic.replication.factor").unwrap();
+        cluster.start_all().unwrap();
+        let request = request::metadata("__consumer_offsets", true);
+        let replicas = eventually("the topic", TIMEOUT, || {
+            Some(cluster.node(1).send(12, &request).ok()?.topics[0].partitions.first()?.replica_nodes.len())
+        });
+        assert_eq!(replicas, brokers);
+    }
+}

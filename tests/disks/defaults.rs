@@ -21,10 +21,9 @@ struct Defaults {
 }
 
 impl Defaults {
-    fn start(count: usize, settings: &[(&str, &str)]) -> Self {
+    fn start(count: usize) -> Self {
         let directory = TempDir::with_prefix("milena-defaults-").unwrap();
         let mut cluster = TestCluster::prepare_default(directory, count, None).unwrap();
-        cluster.configure(1, settings).unwrap();
         let disks = cluster.nodes().iter().map(|node| LoopDisk::mount(&node.dir().join("data"), DISK_BYTES));
         let disks = disks.collect();
         cluster.start_all().unwrap();
@@ -81,8 +80,7 @@ impl Defaults {
 
 #[test]
 fn single_broker_keeps_records_and_offsets_through_a_power_loss() {
-    // A broker without a file has this value too.
-    let mut defaults = Defaults::start(1, &[("offsets.topic.replication.factor", "1")]);
+    let mut defaults = Defaults::start(1);
     let node = defaults.cluster.node(1);
     eventually("the commit", TIMEOUT, || {
         node.send(4, &request::find_coordinator(0, "readers")).ok()?;
@@ -101,7 +99,7 @@ fn single_broker_keeps_records_and_offsets_through_a_power_loss() {
 
 #[test]
 fn three_nodes_keep_records_through_a_replaced_disk_and_a_power_loss() {
-    let mut defaults = Defaults::start(3, &[]);
+    let mut defaults = Defaults::start(3);
     for fail in [Defaults::replace_disk, Defaults::cut_power] {
         let leader = defaults.leader();
         fail(&mut defaults, leader);

@@ -233,7 +233,12 @@ async fn cluster_keeps_its_unlimited_retention_until_the_approval() -> Result<()
     let _kubelet = Kubelet::start(&fixture, Network::new())?;
     fixture.await_ready("KafkaCluster", "demo").await;
     let keeps_all = async || {
-        fixture.await_object("ConfigMap", "demo-broker").await.data.to_string().contains("log.retention.ms=-1")
+        fixture
+            .await_object("ConfigMap", "demo-broker")
+            .await
+            .data
+            .to_string()
+            .contains("log.retention.ms=-1")
     };
     fixture.change(json!({"config": null})).await?;
     let id = until("a plan", || async {

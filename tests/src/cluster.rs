@@ -218,6 +218,12 @@ impl TestCluster {
         self.write_properties(self.node(id))
     }
 
+    /// Removes one of the settings that all nodes share.
+    pub fn unset(&mut self, key: &str) -> io::Result<()> {
+        self.settings.retain(|(name, _)| name != key);
+        self.nodes.iter().try_for_each(|node| self.write_properties(node))
+    }
+
     /// Formats the unformatted directories of an Apache Kafka node, as Kafka's container image does at every start. Milena nodes
     /// format their directories automatically.
     pub fn format(&self, id: i32) -> anyhow::Result<()> {

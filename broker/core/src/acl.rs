@@ -21,6 +21,8 @@ use resource_index::ResourceIndex;
 pub(crate) use subnet::Subnet;
 pub use text::AclText;
 
+/// A broker lists this feature in its registration if it has no authorizer, and no user has allowed it to ignore ACLs.
+pub const NO_AUTHORIZER_FEATURE: &str = "milena.no.authorizer";
 /// The principal that matches all users.
 pub(crate) const WILDCARD_PRINCIPAL: ByteString = ByteString::from_static("User:*");
 /// The wildcard that matches any resource name or host.

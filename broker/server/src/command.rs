@@ -68,10 +68,7 @@ pub fn command(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 fn start(arguments: Arguments) -> anyhow::Result<()> {
     let mut config = Config::load(arguments.properties.as_deref(), &arguments.overrides, std::env::vars())?;
-    anyhow::ensure!(
-        config.properties.explicit(config.properties.log_dirs_key()).is_some(),
-        "log.dirs is not set, and the system can delete Kafka's default /tmp/kafka-logs: set log.dirs, and move any existing data there"
-    );
+    config.check_log_dirs_are_set()?;
     if let Some(target) = arguments.audit_log.filter(|target| !target.is_empty()) {
         config.audit = AuditLog::open(&target, &arguments.audit_exclude)?;
     }

@@ -212,10 +212,24 @@ impl Config {
         Ok(())
     }
 
+    /// Fails if the logs would be in Kafka's default directory.
+    pub(crate) fn check_log_dirs_are_set(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.properties.explicit(self.properties.log_dirs_key()).is_some(),
+            "log.dirs is not set, and the system can delete Kafka's default /tmp/kafka-logs: set log.dirs, and move any existing data there"
+        );
+        Ok(())
+    }
+
+    /// Returns true if this node has no authorizer, and no user has allowed it to ignore ACLs.
+    pub(crate) fn rejects_acls(&self) -> bool {
+        self.access.is_none() && !self.allows_unenforced_acls
+    }
+
     /// Fails if `image` has ACLs that this node would ignore.
     pub(crate) fn check_acls_are_enforced(&self, image: &MetadataImage) -> anyhow::Result<()> {
         ensure!(
-            self.access.is_some() || self.allows_unenforced_acls || image.acl_records().next().is_none(),
+            !self.rejects_acls() || image.acl_records().next().is_none(),
             "the cluster has ACLs, but this node has no authorizer: set authorizer.class.name={} and super.users. To allow \
              every client every operation, set {}=true",
             unsupported::STANDARD_AUTHORIZER,

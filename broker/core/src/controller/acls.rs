@@ -13,7 +13,8 @@ use milena_protocol::messages::metadata_records::{
 };
 
 use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
-use crate::acl::{CLUSTER, Kind, Subnet};
+use crate::acl::{CLUSTER, Kind, NO_AUTHORIZER_FEATURE, Subnet};
+use crate::metadata::BrokerImage;
 use crate::metadata::features::CIDR_ACL_LEVEL;
 
 /// The code that matches any value in a filter.
@@ -87,6 +88,14 @@ impl AclFilter {
 impl Controller {
     /// Creates ACLs. Creating an ACL that already exists succeeds without a record, even if its host is not valid for a new ACL.
     pub(super) fn create_acls(&mut self, creations: Vec<AclCreation>) -> Decision {
+        let ignores_acls =
+            |it: &&BrokerImage| it.features.iter().any(|(name, ..)| *name == NO_AUTHORIZER_FEATURE);
+        if let Some(broker) = self.image.brokers().filter(|it| !it.fenced).find(ignores_acls) {
+            let message =
+                format!("Broker {} would ignore the ACLs: set authorizer.class.name on it.", broker.id);
+            let rejection = Rejection::new(ErrorCode::PolicyViolation, message);
+            return (Vec::new(), ControllerReply::AclsCreated(vec![Err(rejection); creations.len()]));
+        }
         let mut known: BTreeSet<_> = self.image.acl_records().map(identity).collect();
         let mut records: Vec<MetadataRecord> = Vec::new();
         let mut results = Vec::with_capacity(creations.len());

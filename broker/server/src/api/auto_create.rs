@@ -9,7 +9,11 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
 /// Returns the definition of the topic that is created automatically when a client looks up `name`.
-pub(crate) fn topic_definition(properties: &Properties, image: &MetadataImage, name: ByteString) -> CreatableTopic {
+pub(crate) fn topic_definition(
+    properties: &Properties,
+    image: &MetadataImage,
+    name: ByteString,
+) -> CreatableTopic {
     let (partitions, replicas, segment_bytes) = match &*name {
         topic_name::CONSUMER_OFFSETS => (
             &keys::OFFSETS_TOPIC_NUM_PARTITIONS,
@@ -50,7 +54,8 @@ pub(crate) fn topic_definition(properties: &Properties, image: &MetadataImage, n
         config("compression.type", codec.to_owned()),
         config("segment.bytes", properties.int(segment_bytes).to_string()),
     ];
-    let follows_brokers = properties.explicit(replicas).is_none() && has_one_combined_voter(properties, image);
+    let follows_brokers =
+        properties.explicit(replicas).is_none() && has_one_combined_voter(properties, image);
     let min_isr = |key: &'static Key| {
         let is_set = !follows_brokers || properties.explicit(key).is_some();
         is_set.then(|| config("min.insync.replicas", properties.int(key).to_string()))
@@ -78,7 +83,8 @@ pub(crate) fn topic_definition(properties: &Properties, image: &MetadataImage, n
 /// wait for them.
 fn has_one_combined_voter(properties: &Properties, image: &MetadataImage) -> bool {
     let keys = [&quorum::CONTROLLER_QUORUM_VOTERS, &quorum::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS];
-    let is_single = keys.iter().all(|key| properties.list(key).len() <= 1) && image.controllers().count() <= 1;
+    let is_single =
+        keys.iter().all(|key| properties.list(key).len() <= 1) && image.controllers().count() <= 1;
     let is_combined = properties.list(&quorum::PROCESS_ROLES).contains(&"controller")
         || image.controllers().any(|it| image.broker(NodeId(it.controller_id)).is_some());
     is_single && is_combined

@@ -93,6 +93,8 @@ impl Config {
         }
         let (config, mut errors) = load(merged);
         if to_milena {
+            errors
+                .extend(config.iter().filter_map(|it| Some(it.check_log_dirs_are_set().err()?.to_string())));
             segments::check(&dirs, segments::WALKED_BYTES_MAX, report);
         } else {
             errors.clear();

@@ -285,7 +285,9 @@ impl MergedSettings {
             !unsupported::is_security(name),
             "unknown security key; ignoring it could leave a listener unprotected"
         );
-        if let Some(key) = spelling::intended_critical_key(name) {
+        if let Some(key) =
+            spelling::intended_critical_key(name).filter(|key| !spelling::is_default(key, value))
+        {
             bail!("unknown key, which would be ignored: write {key}, or remove it");
         }
         let advice =
@@ -386,8 +388,7 @@ fn standalone_listeners(entries: &[Entry], binds_all_interfaces: bool) -> Option
 
 /// Returns the default values, which any other source overrides.
 fn defaults(environment: &mut Environment, is_standalone: bool) -> Vec<(&'static str, String)> {
-    let sample = SAMPLE.iter()        .filter(|_| is_standalone)
-        .map(|(name, value)| (*name, (*value).to_owned()));
+    let sample = SAMPLE.iter().filter(|_| is_standalone).map(|(name, value)| (*name, (*value).to_owned()));
     // Store the default in `log.dir`, which has lower priority than `log.dirs`. The user can then override it with either key.
     let directories =
         environment.keys.remove(DEFAULT_LOG_DIRS).map(|setting_value| ("log.dir", setting_value.value));

@@ -9,7 +9,7 @@ use super::source::{CLUSTER_ID, INITIAL_CONTROLLERS};
 use super::{Listener, listeners};
 
 /// The keys that decide on data or access, in addition to those of security and of object storage.
-const CRITICAL_KEYS: [&str; 26] = [
+const CRITICAL_KEYS: [&str; 22] = [
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
     "allow.everyone.if.no.acl.found",
@@ -31,11 +31,7 @@ const CRITICAL_KEYS: [&str; 26] = [
     "metadata.log.dir",
     "min.insync.replicas",
     "offsets.retention.minutes",
-    "offsets.topic.replication.factor",
-    "share.coordinator.state.topic.replication.factor",
     "super.users",
-    "transaction.state.log.min.isr",
-    "transaction.state.log.replication.factor",
 ];
 const OBJECT_STORAGE_PREFIXES: [&str; 3] = ["backup.", "object.storage.", "restore."];
 /// Names that differ from a critical key by a whole word.
@@ -70,6 +66,12 @@ pub(super) fn intended_critical_key(name: &str) -> Option<String> {
     let keys = CRITICAL_KEYS.into_iter().chain(others).filter(|_| name != UNRELATED);
     let nearest = keys.filter_map(|key| Some((edits(name, key)?, key))).min_by_key(|(count, _)| *count);
     nearest.map(|(_, key)| key.to_owned()).or_else(|| intended_listener_key(name))
+}
+
+/// Returns true if ignoring `value` changes nothing, because it is the default of the intended `key`.
+pub(super) fn is_default(key: &str, value: &str) -> bool {
+    broker::key(key)
+        .is_some_and(|it| it.default == Some(value.trim()) && *it != broker::log::MIN_INSYNC_REPLICAS)
 }
 
 /// Returns the security key of one listener if `name` differs from it only in the prefix `listener.name.`.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use bytestring::ByteString;
 use futures::future::BoxFuture;
+use milena_core::acl::NO_AUTHORIZER_FEATURE;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
 use milena_core::config::min_isr;
@@ -71,8 +72,8 @@ struct ThreadChannels {
 /// The state of the lifecycle thread.
 struct Member {
     registration: BrokerRegistrationRequest,
-    /// See [`min_isr::FILE_FEATURE`].
-    min_isr_level: i16,
+    /// See [`config_features`].
+    config_features: Vec<Feature>,
     addresses: Addresses,
     settings: Settings,
     /// How long each request keeps searching for a controller.
@@ -153,7 +154,7 @@ impl Lifecycle {
         let registration = registration(config, quorum, incarnation);
         self.run(Member {
             registration,
-            min_isr_level: min_isr::file_level(&config.properties),
+            config_features: config_features(config),
             addresses: Addresses::follow(config.addresses.as_ref(), node_id)?,
             settings: settings(config),
             request_timeout: session_timeout(config),
@@ -295,7 +296,7 @@ impl Member {
 
     async fn register(&self, epoch_before: Option<i64>) -> Input {
         let mut request = self.registration.clone();
-        request.features = features(&self.quorum.committed(), self.min_isr_level);
+        request.features = features(&self.quorum.committed(), &self.config_features);
         request.listeners = self.addresses.apply(&request.listeners);
         // A broker that registers again without a restart has lost no data. It reports this by sending the epoch that it had so
         // far.
@@ -423,7 +424,7 @@ pub(crate) fn registration(
         cluster_id: identity.cluster_id.clone(),
         incarnation_id: incarnation.id,
         listeners: listeners.collect(),
-        features: features(&quorum.committed(), min_isr::file_level(&config.properties)),
+        features: features(&quorum.committed(), &config_features(config)),
         rack: config.rack.clone(),
         log_dirs: incarnation.dirs,
         previous_broker_epoch: incarnation.previous_epoch,
@@ -432,17 +433,28 @@ pub(crate) fn registration(
 }
 
 /// Returns the features to list in the registration. Besides the implemented features, the list has finalized features that this
-/// broker does not implement but can run with, and the `min.insync.replicas` of its file.
-fn features(image: &MetadataImage, min_isr_level: i16) -> Vec<Feature> {
-    let range =
-        |name: ByteString, min, max| Feature { name, min_supported_version: min, max_supported_version: max };
+/// broker does not implement but can run with.
+fn features(image: &MetadataImage, of_config: &[Feature]) -> Vec<Feature> {
     let built = SUPPORTED.iter().map(|feature| {
         range(ByteString::from_static(feature.name), *feature.levels.start(), *feature.levels.end())
     });
     let is_tolerated = |name: &str, level| !is_supported(name, level) && is_acceptable(name, level);
     let tolerated = image.features().iter().filter(|(name, level)| is_tolerated(name, **level));
-    let min_isr = range(ByteString::from_static(min_isr::FILE_FEATURE), 0, min_isr_level);
-    built.chain(tolerated.map(|(name, level)| range(name.clone(), 0, *level))).chain([min_isr]).collect()
+    built
+        .chain(tolerated.map(|(name, level)| range(name.clone(), 0, *level)))
+        .chain(of_config.to_vec())
+        .collect()
+}
+
+/// Returns the features through which the controller learns settings of this broker's file.
+fn config_features(config: &Config) -> Vec<Feature> {
+    let min_isr = range(min_isr::FILE_FEATURE.into(), 0, min_isr::file_level(&config.properties));
+    let no_authorizer = config.rejects_acls().then(|| range(NO_AUTHORIZER_FEATURE.into(), 0, 1));
+    [min_isr].into_iter().chain(no_authorizer).collect()
+}
+
+fn range(name: ByteString, min: i16, max: i16) -> Feature {
+    Feature { name, min_supported_version: min, max_supported_version: max }
 }
 
 #[cfg(test)]

@@ -31,7 +31,11 @@ pub(super) async fn partition_for<K: Kind>(
 /// Creates the topic and waits until it is in this broker's metadata image. A failure is logged and returned as a retriable
 /// error.
 async fn create(broker: &Arc<Broker>, context: &RequestContext, name: &'static str) -> Result<(), ErrorCode> {
-    let topic = auto_create::topic_definition(&broker.config.properties, &broker.image(), ByteString::from_static(name));
+    let topic = auto_create::topic_definition(
+        &broker.config.properties,
+        &broker.image(),
+        ByteString::from_static(name),
+    );
     for result in create_topics::create_on_controller(broker, context, vec![topic], Creator::Node).await {
         match ErrorCode::from(result.error_code) {
             ErrorCode::None => tracing::info!(name, "created coordinator topic"),

@@ -4,7 +4,7 @@
 //!   the CREATE_TOKENS permission on that user (KIP-373).
 //! - The response contains the token's secret, but the metadata records do not. The secret is the token id, signed with
 //!   `delegation.token.secret.key`.
-//! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is not authenticated, or if it used a token to authenticate.
+//! - DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is not authenticated, has used a token to authenticate, or was deleted.
 //! - DELEGATION_TOKEN_AUTH_DISABLED if the secret key is not set.
 //! - INVALID_PRINCIPAL_TYPE if the owner or a renewer is not a user. Apache Kafka accepts any owner type, and authenticates all
 //!   tokens as users.
@@ -29,7 +29,12 @@ pub(crate) async fn handle(
 ) -> CreateDelegationTokenResponse {
     let owner = owner(&request, &context.principal);
     let reject = |code| error_response(&owner, &context.principal, code);
-    if !context.may_use_tokens() {
+    // The session of a deleted user lasts a few more seconds, but its token would last for days.
+    let sasl = broker.config.security.sasl(&context.listener.name);
+    let image = broker.security_image(&context.listener);
+    if !context.may_use_tokens()
+        || sasl.is_some_and(|it| context.session.check_credential(&it, &image).is_some())
+    {
         return reject(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let mut kinds = request.renewers.iter().map(|renewer| &renewer.principal_type);
