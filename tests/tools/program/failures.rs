@@ -70,8 +70,8 @@ fn denied_part_of_a_description_fails_the_tool() {
 
 #[test]
 fn string_above_the_limit_is_neither_stored_nor_returned_in_part() {
-    let users = ["User:alice"; 4_000].join(";");
-    let (shell, mut broker, server) = start(&[("super.users", users.as_str())]);
+    let rules = ["DEFAULT"; 5_500].join(",");
+    let (shell, mut broker, server) = start(&[("ssl.principal.mapping.rules", rules.as_str())]);
     let replicas = ["0:1"; 10_000].join(",");
     shell.write("long.properties", &format!("leader.replication.throttled.replicas={replicas}"));
     let configs = format!("kafka-configs {server}");

@@ -67,6 +67,8 @@ fn throttle_covers_thousands_of_partitions_also_with_a_closed_output() {
     assert!(list == "*", "{} of {PARTITIONS} replicas are throttled", list.split(',').count());
     shell.check(&format!("{tool} --verify"), 0, "");
     assert_eq!(throttled(), "");
-    assert!(shell.command(&execute).stdout(std::io::pipe().unwrap().1).status().unwrap().success());
+    let (reader, closed) = std::io::pipe().unwrap();
+    drop(reader);
+    assert!(shell.command(&execute).stdout(closed).status().unwrap().success());
     assert_eq!(throttled(), "*");
 }
