@@ -136,6 +136,8 @@ fn sole_replica_on_a_full_disk_serves_reads_and_retention_frees_space() {
     broker.restart().unwrap();
     assert_eq!(offsets(&broker, TOPIC, 0), acknowledged);
 
+    // The start has freed the space of the write-ahead log.
+    disk.fill();
     set_retention_ms(&broker, "3600000");
     let offset = eventually("an accepted append", TIMEOUT, || produce(&broker, TOPIC, &large).ok());
     assert_eq!(offset, acknowledged.len() as i64);

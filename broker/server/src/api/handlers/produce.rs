@@ -76,7 +76,10 @@ pub(crate) async fn handle(
     let deadline = Instant::now() + clamp::millis(timeout_ms);
     await_appends(&mut attempts).await;
     if acks == ACKS_NONE {
-        return match first_error(&attempts) {
+        let error = first_error(&attempts);
+        // A later request on this connection must see the records.
+        commit_all(&mut attempts, acks, deadline).await;
+        return match error {
             Some(error) => HandlerResult::Close(format!("produce with acks=0 failed: {error}")),
             None => HandlerResult::NoResponse,
         };
