@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::crd::ConfigValue;
 
+const LIMIT_STEP: &str = "limit a retention that is unlimited";
+
 /// The effective cleanup settings of a topic, or their defaults in a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Cleanup {
@@ -30,7 +32,20 @@ impl Cleanup {
         }
     }
 
-    /// Describes the change to `new` if it needs an approval.
+    /// Describes the change of a cluster's defaults to `new` if it needs an approval. Each key counts alone, because a topic
+    /// can override the others.
+    pub(crate) fn destructive_default(&self, new: &Self) -> Option<String> {
+        let (before, after) = (self.policies(), new.policies());
+        let gains = |policy| after.contains(policy) && !before.contains(policy);
+        if gains("delete") || before.contains("compact") != after.contains("compact") {
+            return Some(self.policy_step(new));
+        }
+        let gains_limit =
+            new.has_time_limit && !self.has_time_limit || new.has_size_limit && !self.has_size_limit;
+        gains_limit.then(|| LIMIT_STEP.to_owned())
+    }
+
+    /// Describes the change of a topic to `new` if it needs an approval.
     pub(crate) fn destructive_step(&self, new: &Self) -> Option<String> {
         let (before, after) = (self.policies(), new.policies());
         let is_destructive = if before.contains("compact") {
@@ -39,9 +54,13 @@ impl Cleanup {
             !self.expires() && after.contains("compact")
         };
         if is_destructive {
-            return Some(format!("change the cleanup policy from '{}' to '{}'", self.policy, new.policy));
+            return Some(self.policy_step(new));
         }
-        (!self.expires() && new.expires()).then(|| "limit a retention that is unlimited".to_owned())
+        (!self.expires() && new.expires()).then(|| LIMIT_STEP.to_owned())
+    }
+
+    fn policy_step(&self, new: &Self) -> String {
+        format!("change the cleanup policy from '{}' to '{}'", self.policy, new.policy)
     }
 
     fn policies(&self) -> BTreeSet<&str> {
@@ -61,22 +80,26 @@ mod tests {
     fn only_changes_that_delete_records_which_were_kept_need_approval() {
         let cleanup =
             |text: &str| Cleanup::of_cluster(&serde_saphyr::from_str(&format!("{{{text}}}")).unwrap());
-        for (old, new, expected) in [
-            ("log.cleanup.policy: compact", "", true),
-            ("log.cleanup.policy: compact", "log.cleanup.policy: 'compact, delete'", true),
-            ("log.cleanup.policy: 'compact,delete'", "log.cleanup.policy: 'delete, compact'", false),
-            ("log.cleanup.policy: 'compact,delete'", "log.cleanup.policy: compact", false),
-            ("log.cleanup.policy: compact, log.retention.ms: -1", "log.cleanup.policy: compact", false),
-            ("log.cleanup.policy: ''", "", true),
-            ("", "log.cleanup.policy: compact", false),
-            ("", "log.retention.ms: 1", false),
-            ("log.retention.hours: -1", "", true),
-            ("log.retention.hours: -1", "log.retention.hours: -1, log.retention.ms: 1", true),
-            ("log.retention.hours: -1", "log.retention.ms: -1", false),
-            ("log.retention.ms: -1", "log.retention.ms: -1, log.retention.bytes: 1", true),
-            ("log.retention.ms: -1", "log.retention.ms: -1, log.cleanup.policy: compact", true),
+        let (compact, both) = ("log.cleanup.policy: compact", "log.cleanup.policy: 'compact, delete'");
+        for (old, new, for_topic, for_cluster) in [
+            (compact, "", true, true),
+            (compact, both, true, true),
+            (both, "log.cleanup.policy: 'delete,compact'", false, false),
+            (both, compact, false, false),
+            ("log.cleanup.policy: compact, log.retention.ms: -1", compact, false, true),
+            ("log.cleanup.policy: ''", "", true, true),
+            ("", compact, false, true),
+            ("", "log.retention.ms: 1", false, false),
+            ("", "log.retention.bytes: 1", false, true),
+            ("log.retention.hours: -1", "", true, true),
+            ("log.retention.hours: -1", "log.retention.hours: -1, log.retention.ms: 1", true, true),
+            ("log.retention.hours: -1", "log.retention.ms: -1", false, false),
+            ("log.retention.ms: -1", "log.retention.ms: -1, log.retention.bytes: 1", true, true),
+            ("log.retention.ms: -1", "log.retention.ms: -1, log.cleanup.policy: compact", true, true),
         ] {
-            assert_eq!(cleanup(old).destructive_step(&cleanup(new)).is_some(), expected, "{old} to {new}");
+            let (before, after) = (cleanup(old), cleanup(new));
+            let steps = [before.destructive_step(&after), before.destructive_default(&after)];
+            assert_eq!(steps.map(|it| it.is_some()), [for_topic, for_cluster], "{old} to {new}");
         }
     }
 }

@@ -240,15 +240,22 @@ async fn cluster_keeps_its_unlimited_retention_until_the_approval() -> Result<()
             .to_string()
             .contains("log.retention.ms=-1")
     };
-    fixture.change(json!({"config": null})).await?;
-    let id = until("a plan", || async {
-        Some(fixture.get("KafkaCluster", "demo").await?.data.pointer("/status/plan/id")?.clone())
-    })
-    .await;
-    assert!(keeps_all().await);
-    let annotations = json!({"kafka.milena.dev/approved-plan": id});
-    fixture.merge("KafkaCluster", "demo", json!({"metadata": {"annotations": annotations}})).await?;
-    until("the new retention", || async { (!keeps_all().await).then_some(()) }).await;
+    let mut approved = Value::Null;
+    for _ in 0..2 {
+        fixture.change(json!({"config": null})).await?;
+        approved = until("a new plan", || async {
+            let cluster = fixture.get("KafkaCluster", "demo").await?;
+            let id = cluster.data.pointer("/status/plan/id")?;
+            (id.as_str()?.contains('-') && *id != approved).then(|| id.clone())
+        })
+        .await;
+        assert!(keeps_all().await);
+        let annotations = json!({"kafka.milena.dev/approved-plan": approved});
+        fixture.merge("KafkaCluster", "demo", json!({"metadata": {"annotations": annotations}})).await?;
+        until("the new retention", || async { (!keeps_all().await).then_some(()) }).await;
+        fixture.change(json!({"config": {"log.retention.ms": -1}})).await?;
+        until("the old retention", || async { keeps_all().await.then_some(()) }).await;
+    }
     Ok(())
 }
 

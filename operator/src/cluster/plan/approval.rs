@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use kube::ResourceExt;
 use milena_core::metadata::releases;
 use serde_json::{Value, json};
 
@@ -29,14 +30,20 @@ const RELEASED_SETTINGS: usize = 9;
 
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
 pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
-    (resource.spec.approval == Approval::Manual).then(|| missing_annotation(cluster, resource))?
+    let id = id(cluster);
+    let approved = resource.annotations().get(APPROVED_PLAN).and_then(|it| it.split('-').next());
+    let waits = resource.spec.approval == Approval::Manual && approved != Some(&id);
+    waits.then(|| format!("waiting for the annotation {APPROVED_PLAN}: {id}"))
 }
 
-/// Returns a message unless an annotation has the plan id.
-pub(super) fn missing_annotation(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
-    let id = id(cluster);
-    let approved = resource.metadata.annotations.as_ref().and_then(|all| all.get(APPROVED_PLAN));
-    (approved != Some(&id)).then(|| format!("waiting for the annotation {APPROVED_PLAN}: {id}"))
+/// Returns the id of a plan that deletes records, unless it is approved. This id covers one generation of the resource, so an
+/// annotation that remains does not approve the same edit again.
+pub(super) fn unapproved_destructive_id(
+    cluster: &ValidatedCluster,
+    resource: &KafkaCluster,
+) -> Option<String> {
+    let id = format!("{}-{}", id(cluster), resource.metadata.generation.unwrap_or_default());
+    (resource.annotations().get(APPROVED_PLAN) != Some(&id)).then_some(id)
 }
 
 /// Returns the plan id: a hash of everything that needs approval.
@@ -172,7 +179,9 @@ pub(crate) fn plan(
         (cluster.object_storage != target.cluster.object_storage).then(|| "change objectStorage".to_owned()),
     );
     steps.extend(target.is_frozen.then(|| "change listeners and restart all brokers".to_owned()));
-    (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(cluster), steps })
+    steps.extend(target.destructive.iter().flat_map(|plan| plan.steps.clone()));
+    let id = || target.destructive.as_ref().map_or_else(|| id(cluster), |plan| plan.id.clone());
+    (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(), steps })
 }
 
 fn quorum_steps(cluster: &ValidatedCluster, view: &ClusterView, current: CurrentNodes) -> Vec<String> {

@@ -17,7 +17,7 @@ use crate::cluster::resources::{Kind, hash_of};
 use crate::cluster::status::FAILURE_REASONS;
 use crate::cluster::validate::{ValidatedCluster, validate};
 use crate::conditions;
-use crate::crd::{KafkaCluster, KafkaClusterSpec, Listener, Storage};
+use crate::crd::{APPROVED_PLAN, KafkaCluster, KafkaClusterSpec, Listener, Plan, Storage};
 use crate::names::ClusterKey;
 
 /// ConfigMap annotation with the [`AppliedSpec`].
@@ -54,6 +54,8 @@ pub(crate) struct Target {
     pub(crate) proposed: Option<ValidatedCluster>,
     /// The message about a plan that is waiting for approval. Repairs do not need that approval.
     pub(crate) pending_approval: Option<String>,
+    /// The unapproved step of `proposed` that deletes records.
+    pub(super) destructive: Option<Plan>,
     /// True if this reconcile is the first one to apply `cluster`.
     pub(crate) is_new: bool,
     /// True if changed listeners wait for approval, but the previous spec is unknown because an earlier operator applied it. The
@@ -73,11 +75,13 @@ impl Target {
             .record(&desired.key, SPEC_ANNOTATION)
             .filter(|_| !has_earlier_objects(&desired, observed));
         let destructive = before.as_ref().and_then(|it| {
-            Cleanup::of_cluster(&it.spec.config).destructive_step(&Cleanup::of_cluster(&resource.spec.config))
+            let new = Cleanup::of_cluster(&resource.spec.config);
+            let step = Cleanup::of_cluster(&it.spec.config).destructive_default(&new)?;
+            let id = approval::unapproved_destructive_id(&desired, resource)?;
+            Some(Plan { id, steps: vec![format!("{step}, which can delete records of all topics")] })
         });
         let pending_approval = match &destructive {
-            Some(step) => approval::missing_annotation(&desired, resource)
-                .map(|message| format!("the new config would {step} for all topics; {message}")),
+            Some(plan) => Some(format!("waiting for the annotation {APPROVED_PLAN}: {}", plan.id)),
             None => approval::pending_approval(&desired, resource),
         };
         let unapproved = before.as_ref().filter(|_| pending_approval.is_some());
@@ -89,6 +93,7 @@ impl Target {
                     cluster,
                     proposed: Some(desired),
                     pending_approval,
+                    destructive,
                     is_new: false,
                     is_frozen: false,
                     applied,
@@ -119,7 +124,7 @@ impl Target {
                     requested_pods: is_requested.then_some(pods),
                 };
                 let proposed = is_frozen.then(|| desired.clone());
-                Self { cluster: desired, proposed, pending_approval, is_new, is_frozen, applied }
+                Self { cluster: desired, proposed, pending_approval, destructive, is_new, is_frozen, applied }
             }
         }
     }
