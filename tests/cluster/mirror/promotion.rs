@@ -161,6 +161,8 @@ fn mirror_is_not_deleted_while_only_the_source_has_records() {
     let output = pair.command("delete", &[]).output().unwrap();
     assert_contains(&String::from_utf8_lossy(&output.stderr), "records that were not copied");
     assert!(!output.status.success() && pair.rows().is_ok());
+    super::verify::tool(&pair.source, "topic create late");
+    assert_contains(&pair.run_failing("delete", &[]), "topic late has no copy");
     pair.run("delete", &["--accept-differences"]);
 }
 

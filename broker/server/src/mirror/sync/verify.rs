@@ -13,7 +13,7 @@ use milena_core::mirror::MirrorSettings;
 use milena_core::mirror::divergence::{RecordDifference, compare_fetched};
 use milena_core::mirror::sync::compare::{Comparison, Differences, PartitionSizes};
 use milena_core::mirror::sync::share_groups::{describe_request, start_offsets};
-use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, describe, source_topics};
+use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, describe, source_topics, topics};
 use milena_core::mirror::verify::{BLOCKER, INFO, OffsetRange, PENDING, VerifyMirrorResponse};
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use milena_protocol::messages::{
@@ -126,10 +126,14 @@ impl<'a> Verifier<'a> {
         VerifyMirrorResponse { differences: differences.into_list(), ranges, ..Default::default() }
     }
 
-    /// Compares the ends of the promoted partitions with those of their source.
+    /// Finds the records and topics that the source has got after the promotion.
     pub(crate) async fn late_writes(&self) -> VerifyMirrorResponse {
         let (copies, mut differences) = (copies(&self.image, &self.settings.name), Differences::default());
-        for ((name, index), end) in self.source.ends(&copies, &source_topics(&self.metadata)).await {
+        let source = source_topics(&self.metadata);
+        for name in topics::skipped(self.settings, &self.image, &source) {
+            differences.add(BLOCKER, format!("topic {name} has no copy"));
+        }
+        for ((name, index), end) in self.source.ends(&copies, &source).await {
             if let Some(error) = describe::promoted(&copies[&name], index, end.ok()).error {
                 differences.add(BLOCKER, format!("{name}-{index}: {error}"));
             }

@@ -119,9 +119,9 @@ pub(super) async fn check_all_copied(cluster: &Cluster, mut mirror: DescribedMir
     causes.extend(
         mirror.skipped_topics.iter().take(PROBLEMS_MAX).map(|name| format!("topic {name} has no copy")),
     );
-    if causes.is_empty() {
-        causes.extend(verify::late_writes(cluster, &mirror.name).await.into_iter().take(PROBLEMS_MAX));
-    }
+    let mut late = verify::late_writes(cluster, &mirror.name).await;
+    late.retain(|cause| !causes.contains(cause));
+    causes.extend(late.into_iter().take(PROBLEMS_MAX));
     if causes.is_empty() {
         return Ok(());
     }
