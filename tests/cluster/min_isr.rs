@@ -125,3 +125,13 @@ fn internal_topics_of_a_single_voter_have_a_replica_on_each_broker() {
         assert_eq!(replicas, brokers);
     }
 }
+
+#[test]
+fn internal_topics_wait_for_the_brokers_that_other_topics_need() {
+    let roles = [Role::Combined, Role::Broker].map(|role| (role, Flavor::Milena));
+    let mut cluster = TestCluster::prepare(&roles, &[("default.replication.factor", "2")]).unwrap();
+    cluster.unset("offsets.topic.replication.factor").unwrap();
+    cluster.restart(1).unwrap();
+    let found = cluster.node(1).send(3, &request::find_coordinator(0, "readers")).unwrap();
+    assert_eq!(found.error_code, ErrorCode::CoordinatorNotAvailable.code());
+}

@@ -2,7 +2,9 @@
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::CreateAclsRequest;
-use milena_tests::{Flavor, Role, TestCluster, request};
+use milena_tests::{Flavor, Role, TestCluster, eventually, request};
+
+use crate::TIMEOUT;
 
 const AUTHORIZER: &[(&str, &str)] = &[
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
@@ -10,19 +12,21 @@ const AUTHORIZER: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn no_acl_is_created_while_a_broker_has_no_authorizer() {
+fn broker_without_an_authorizer_prevents_acls_or_stops() {
     let nodes = [Role::Controller, Role::Broker, Role::Broker].map(|role| (role, Flavor::Milena));
-    let mut cluster = TestCluster::prepare(&nodes, &[]).unwrap();
+    let settings = [("broker.session.timeout.ms", "3000"), ("broker.heartbeat.interval.ms", "300")];
+    let mut cluster = TestCluster::prepare(&nodes, &settings).unwrap();
     for id in [1, 2] {
         cluster.configure(id, AUTHORIZER).unwrap();
     }
     cluster.start_all().unwrap();
     let request = CreateAclsRequest { creations: vec![request::allow("User:alice", 3, (2, "secrets"))] };
-    let create = |cluster: &TestCluster| cluster.node(2).send(3, &request).unwrap().results[0].error_code;
-    assert_eq!(create(&cluster), ErrorCode::PolicyViolation.code());
+    let create = || cluster.node(2).send(3, &request).unwrap().results[0].error_code;
+    assert_eq!(create(), ErrorCode::PolicyViolation.code());
 
-    cluster.stop(3);
-    cluster.configure(3, AUTHORIZER).unwrap();
-    cluster.restart(3).unwrap();
-    assert_eq!(create(&cluster), 0);
+    cluster.node(3).process().unwrap().signal("STOP");
+    eventually("an ACL while the broker is fenced", TIMEOUT, || (create() == 0).then_some(()));
+    cluster.node(3).process().unwrap().signal("CONT");
+    eventually("the exit of the broker", TIMEOUT, || cluster.has_ended(3).then_some(()));
+    assert!(cluster.node(3).lines().iter().any(|line| line.contains("allow.unenforced.acls=true")));
 }

@@ -1,7 +1,7 @@
 //! Settings of automatically created topics. Internal topics have dedicated settings; other topics use the broker's defaults.
 
 use bytestring::ByteString;
-use milena_core::config::broker::{coordinators as keys, quorum, server};
+use milena_core::config::broker::{coordinators as keys, log, quorum, server};
 use milena_core::config::{Key, Properties};
 use milena_core::controller::default_replicas;
 use milena_core::metadata::{MetadataImage, topic_name};
@@ -69,7 +69,8 @@ pub(crate) fn topic_definition(
         configs.push(config("retention.ms", "-1".to_owned()));
     }
     let configured = i16::try_from(properties.int(replicas)).unwrap_or(i16::MAX);
-    let replication_factor = if follows_brokers { default_replicas(image, 0) } else { configured };
+    let replication_factor =
+        if follows_brokers { expected_replicas(properties, image).min(configured) } else { configured };
     CreatableTopic {
         name,
         num_partitions: properties.int(partitions),
@@ -77,6 +78,13 @@ pub(crate) fn topic_definition(
         configs,
         ..CreatableTopic::default()
     }
+}
+
+/// Returns the default replicas, or more if the keys for other topics show that further brokers will start.
+fn expected_replicas(properties: &Properties, image: &MetadataImage) -> i16 {
+    let keys = [&server::DEFAULT_REPLICATION_FACTOR, &log::MIN_INSYNC_REPLICAS].into_iter();
+    let counts = keys.filter(|key| properties.explicit(key).is_some()).map(|key| properties.int(key));
+    counts.map(|count| i16::try_from(count).unwrap_or(i16::MAX)).fold(default_replicas(image, 0), i16::max)
 }
 
 /// Returns true if the only controller is also a broker. Other clusters are expected to get three brokers, so their internal topics

@@ -25,7 +25,7 @@ use anyhow::Context as _;
 use milena_core::config::{broker, file, unsupported};
 
 use super::source::{CLUSTER_ID, DEFAULT_LOG_DIRS, INITIAL_CONTROLLERS, OTHER_KEYS};
-use super::spelling::{intended_critical_key, is_default, letters};
+use super::spelling::{intended_critical_key, is_harmless, letters};
 use super::{bitnami, java_options, providers, secrets};
 
 /// Prefixes, after `KAFKA_`, of variables for the JVM, its logging and metrics, or Confluent's extensions.
@@ -126,7 +126,7 @@ pub(super) fn read(variables: impl Iterator<Item = (String, String)>) -> anyhow:
         }
         match setting(&variable) {
             Setting::Key(name) => environment.add(name, variable, value),
-            Setting::Misspelled(key) if is_default(&key, &value) => {
+            Setting::Misspelled(key) if is_harmless(&key, &value) => {
                 tracing::warn!(variable, "ignoring a misspelled form of {key}");
             }
             Setting::Misspelled(key) => {

@@ -286,7 +286,7 @@ impl MergedSettings {
             "unknown security key; ignoring it could leave a listener unprotected"
         );
         if let Some(key) =
-            spelling::intended_critical_key(name).filter(|key| !spelling::is_default(key, value))
+            spelling::intended_critical_key(name).filter(|key| !spelling::is_harmless(key, value))
         {
             bail!("unknown key, which would be ignored: write {key}, or remove it");
         }

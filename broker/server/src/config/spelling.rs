@@ -9,7 +9,7 @@ use super::source::{CLUSTER_ID, INITIAL_CONTROLLERS};
 use super::{Listener, listeners};
 
 /// The keys that decide on data or access, in addition to those of security and of object storage.
-const CRITICAL_KEYS: [&str; 22] = [
+const CRITICAL_KEYS: [&str; 26] = [
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
     "allow.everyone.if.no.acl.found",
@@ -31,7 +31,11 @@ const CRITICAL_KEYS: [&str; 22] = [
     "metadata.log.dir",
     "min.insync.replicas",
     "offsets.retention.minutes",
+    "offsets.topic.replication.factor",
+    "share.coordinator.state.topic.replication.factor",
     "super.users",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
 ];
 const OBJECT_STORAGE_PREFIXES: [&str; 3] = ["backup.", "object.storage.", "restore."];
 /// Names that differ from a critical key by a whole word.
@@ -68,10 +72,11 @@ pub(super) fn intended_critical_key(name: &str) -> Option<String> {
     nearest.map(|(_, key)| key.to_owned()).or_else(|| intended_listener_key(name))
 }
 
-/// Returns true if ignoring `value` changes nothing, because it is the default of the intended `key`.
-pub(super) fn is_default(key: &str, value: &str) -> bool {
-    broker::key(key)
-        .is_some_and(|it| it.default == Some(value.trim()) && *it != broker::log::MIN_INSYNC_REPLICAS)
+/// Returns true if `value` is the default of the intended `key`, or a number of replicas that no default is below.
+pub(super) fn is_harmless(key: &str, value: &str) -> bool {
+    let is_one_replica =
+        value.trim() == "1" && (key.ends_with("replication.factor") || key.ends_with("min.isr"));
+    is_one_replica || broker::key(key).is_some_and(|it| it.default == Some(value.trim()))
 }
 
 /// Returns the security key of one listener if `name` differs from it only in the prefix `listener.name.`.

@@ -200,14 +200,17 @@ impl Broker {
             failure = self.lifecycle.failed() => failure,
             failure = self.partitions.watch_dirs(|id| self.lifecycle.dir_failed(id), &self.quorum) => failure,
             () = self.follower_panicked.cancelled() => anyhow!("the task that applies metadata changes panicked"),
-            Err(failure) = self.check_controller_acls(), if !self.config.roles.is_broker => failure,
+            Err(failure) = self.watch_acls(), if self.config.rejects_acls() => failure,
         }
     }
 
     /// A node that is only a controller starts without a quorum. The ACLs on its disk can be outdated, so it checks them when it
-    /// has caught up.
-    async fn check_controller_acls(&self) -> anyhow::Result<()> {
+    /// has caught up. A broker keeps checking, because ACLs can be created while it is fenced.
+    async fn watch_acls(&self) -> anyhow::Result<()> {
         self.quorum.loaded().await;
+        if self.config.roles.is_broker {
+            self.quorum.committed_where(|image| image.acl_records().next().is_some()).await;
+        }
         self.config.check_acls_are_enforced(&self.quorum.committed())
     }
 }
