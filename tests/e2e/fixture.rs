@@ -136,7 +136,7 @@ impl Fixture {
         self.topic_with(name, &format!("partitions: {partitions}"))
     }
 
-    /// Applies a topic of the cluster `demo` with `spec`, and waits until it is ready.
+    /// Applies a topic of the cluster `demo` with `spec`, approves its plan if it has one, and waits until it is ready.
     pub(crate) fn topic_with(&self, name: &str, spec: &str) -> Result<()> {
         self.namespace.apply(&format!(
             "apiVersion: kafka.milena.dev/v1alpha1\n\
@@ -146,6 +146,11 @@ impl Fixture {
         ))?;
         let topic = format!("kafkatopic/{name}");
         self.await_observed(&topic)?;
+        let id = self.namespace.field(&topic, "{.status.plan.id}")?;
+        if !id.is_empty() {
+            let approval = format!("kafka.milena.dev/approved-plan={id}");
+            self.namespace.kubectl(&["annotate", "--overwrite", &topic, &approval])?;
+        }
         self.namespace.wait(&topic, "Ready", LIMIT)
     }
 

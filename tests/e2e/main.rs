@@ -222,7 +222,7 @@ fn deleting_everything_leaves_nothing_behind() -> Result<()> {
     fixture.check(|fixture| {
         let installed = objects_once_settled()?;
         let kafka = fixture.cluster(true)?;
-        fixture.topic(TOPIC, 3)?;
+        fixture.topic_with(TOPIC, "partitions: 3, deletionDelaySeconds: 0")?;
         kafka.produce(TOPIC, "doomed", 10)?;
         ensure!(objects()?.len() > installed.len() + 5, "the comparison sees no objects of the cluster");
 
