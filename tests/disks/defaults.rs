@@ -81,6 +81,9 @@ impl Defaults {
 #[test]
 fn single_broker_keeps_records_and_offsets_through_a_power_loss() {
     let mut defaults = Defaults::start(1);
+    defaults.cut_power(1);
+    defaults.assert_nothing_is_lost();
+
     let node = defaults.cluster.node(1);
     eventually("the commit", TIMEOUT, || {
         node.send(4, &request::find_coordinator(0, "readers")).ok()?;
@@ -88,7 +91,6 @@ fn single_broker_keeps_records_and_offsets_through_a_power_loss() {
         ErrorCode::from(response.topics[0].partitions[0].error_code).is_none().then_some(())
     });
     defaults.cut_power(1);
-    defaults.assert_nothing_is_lost();
     let fetch = request::fetch_offset("readers", PARTITION.0, Uuid::nil());
     let committed = eventually("the coordinator", TIMEOUT, || {
         let response = defaults.cluster.node(1).send(7, &fetch).ok().filter(|it| it.error_code == 0)?;
