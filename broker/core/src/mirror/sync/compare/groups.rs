@@ -100,7 +100,8 @@ impl Comparison<'_> {
                     let text = format!(
                         "share group {id} has {name}={there} at the source and {here} here; set it with kafka-configs --group"
                     );
-                    self.differences.add(BLOCKER, text);
+                    let delivers_other_records = name == group::SHARE_ISOLATION_LEVEL.name;
+                    self.differences.add(if delivers_other_records { BLOCKER } else { INFO }, text);
                 }
             }
         }
