@@ -11,6 +11,7 @@
 //! change in the segment (see `log::wal`). Old entries are therefore harmless, and a replay can be repeated.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -34,6 +35,8 @@ const RESERVE_FILE: &str = ".milena_journal_reserve";
 const WAL_BYTES_MAX: usize = 64 << 20;
 /// A log with more unsynced bytes is synced directly, so that they are written only once.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
+/// The WAL and its reserve are created only if the free space is this many times their size.
+const FREE_SPACE_FACTOR: u64 = 4;
 /// The file is filled in small writes, because the kernel can cache a large write as one unit.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
@@ -149,6 +152,12 @@ impl Wal {
     }
 
     fn create(&self, disk: &dyn Disk) -> Result<(), StorageError> {
+        // Even a failed attempt would fill the disk for a moment, and appends would fail.
+        let needed_bytes = FREE_SPACE_FACTOR * 4 * self.half_bytes as u64;
+        if disk.space(&self.dir).is_ok_and(|space| space.usable_bytes < needed_bytes) {
+            return Err(io::Error::from(io::ErrorKind::StorageFull))
+                .context("create", &self.dir.join(WAL_FILE));
+        }
         let created = create_zeroed(disk, &self.dir.join(WAL_FILE), 2 * self.half_bytes).and_then(|file| {
             create_zeroed(disk, &self.dir.join(RESERVE_FILE), 2 * self.half_bytes).map(|_| file)
         });
@@ -207,7 +216,7 @@ fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
 
 /// Opens a file. Returns `None` if the file or its directory does not exist.
 fn open_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
-    use std::io::ErrorKind::{NotADirectory, NotFound};
+    use io::ErrorKind::{NotADirectory, NotFound};
     match disk.open(path, Open::Existing) {
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
         file => file.map(Some).context("open", path),

@@ -242,6 +242,20 @@ fn wal_continues_after_a_full_disk_and_stops_after_a_failed_sync() {
 }
 
 #[test]
+fn wal_leaves_the_last_free_space_to_the_records() {
+    let (disk, wal) = (MemDisk::new(), Wal::new(Path::new(DIR), 64 << 10));
+    let logs = [open(&disk, NAMES[0]).unwrap()];
+    (0..3).for_each(|stamp| assert!(!commit(&wal, &logs, stamp).unwrap()));
+    disk.set_usable_bytes(128 << 10);
+    assert!(wal.maintain().unwrap_err().is_full());
+    assert!(!commit(&wal, &logs, 3).unwrap());
+    assert_eq!(after_power_loss(&disk), [0, 1, 2, 3]);
+    disk.set_usable_bytes(512 << 10);
+    wal.maintain().unwrap();
+    assert!(commit(&wal, &logs, 4).unwrap());
+}
+
+#[test]
 fn damaged_wal_adds_no_wrong_record() {
     let (disk, ..) = mk_in_wal();
     for position in 0..SIZE_BYTES as u64 / 4 {
