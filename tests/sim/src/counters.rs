@@ -33,7 +33,8 @@ const COUNTED_LOG_LINES: [(&str, &str); 14] = [
     ("timed out waiting for metadata", "responses before the metadata"),
 ];
 
-pub(crate) const FULL_DISK_CALLS: &str = "calls rejected by a full disk";
+/// Includes single failed calls, because a broker takes each of them for a full disk.
+pub(crate) const NO_SPACE_CALLS: &str = "calls that failed with ENOSPC";
 
 /// The log line that the failure detector writes for a dead broker.
 const BROKER_DEAD_MESSAGE: &str = "broker refuses connections; fencing it";

@@ -248,6 +248,7 @@ impl Injector {
             && (state.process.is_replaying
                 || path.starts_with(SECOND) && path.file_prefix().is_some_and(|name| name == "meta"));
         drop(state);
+        crate::counters::count(crate::counters::NO_SPACE_CALLS, u64::from(errno == ENOSPC));
         tracing::info!(?call, path = %path.display(), errno, "simulation: disk call fails");
         Err(io::Error::from_raw_os_error(errno))
     }
@@ -307,7 +308,7 @@ impl State {
             && full.includes(target)
             && (matches!(call, Call::Write | Call::CreateDir) || call == rejected)
         {
-            occur(Feature::FullDisk, crate::counters::FULL_DISK_CALLS);
+            occur(Feature::FullDisk, "calls rejected by a full disk");
             return Some(ENOSPC);
         }
         if !self.features.has(Feature::FailedCalls) {

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::PAUSE;
 use crate::checks::Checks;
 use crate::clients::{Client, EXTRA_PREFIX, IdempotentProducer, UNCLEAN, elect};
-use crate::counters::{FULL_DISK_CALLS, counted};
+use crate::counters::{NO_SPACE_CALLS, counted};
 use crate::features::Feature;
 use crate::group::Member;
 use crate::history::PartitionName;
@@ -44,7 +44,7 @@ pub(super) struct Auditor {
     workload: Workload,
     observed: Rc<RefCell<Checks>>,
     last_error: RefCell<Option<String>>,
-    /// The count of [`FULL_DISK_CALLS`] before this cluster was audited.
+    /// The count of [`NO_SPACE_CALLS`] before this cluster was audited.
     earlier_full_calls: u64,
     /// For a restored cluster, a time before its restore.
     created_at: Timestamp,
@@ -58,7 +58,7 @@ impl Auditor {
             workload,
             observed,
             last_error: RefCell::default(),
-            earlier_full_calls: counted(FULL_DISK_CALLS),
+            earlier_full_calls: counted(NO_SPACE_CALLS),
             created_at: clock::now(),
         })
     }
@@ -207,7 +207,7 @@ impl Auditor {
             return false;
         };
         let topic = self.workload.topics.iter().find(|topic| topic.name == partition.name.0);
-        let was_full = counted(FULL_DISK_CALLS) > self.earlier_full_calls;
+        let was_full = counted(NO_SPACE_CALLS) > self.earlier_full_calls;
         let retention_ms = topic.and_then(|topic| topic.retention_ms).filter(|_| was_full);
         // The clocks of the controller and of the broker can both be wrong.
         let expired_until = retention_ms
