@@ -62,7 +62,10 @@ async fn stop_following(mirror: &Mirror, admin: &Admin) {
         error.contains("too few to end the open transactions") || mirror.is_undone_deletion(error)
     };
     let mut stuck = Vec::from_iter(described.flat_map(|it| it.topics));
-    stuck.retain(|topic| topic.partitions.iter().any(|it| it.error.as_deref().is_some_and(is_stuck)));
+    stuck.retain(|topic| {
+        topic.partitions.iter().any(|it| it.error.as_deref().is_some_and(is_stuck))
+            || topic.error.as_deref().is_some_and(|error| mirror.has_shrunk(&topic.name, error))
+    });
     for (name, copy) in mirror.copies().into_iter().filter(|(_, copy)| copy.follows()) {
         let has_diverged = !copy.mirrored.failures.is_empty() || mirror.source_of(&copy).is_none();
         if has_diverged || stuck.iter().any(|it| it.name == name) || mirror.goal.get() == Goal::FailOver {

@@ -70,6 +70,17 @@ impl Mirror {
             && self.workload.topics.iter().any(|it| text.contains(&format!("{}-0", it.name)) && it.compacts)
     }
 
+    /// Returns true if `text` blocks the promotion of `topic` because its copy starts too late. A compacted copy can delete a segment
+    /// at its size limit, and then shrink below that limit.
+    pub(super) fn has_shrunk(&self, topic: &str, text: &str) -> bool {
+        text.contains(&format!("{topic}-0 has deleted records that the source keeps"))
+            && self
+                .workload
+                .topics
+                .iter()
+                .any(|it| it.name == topic && it.compacts && it.retention_bytes.is_some())
+    }
+
     /// Returns true if `text` names a copy that has followed a log start which the source's next leader does not have.
     pub(super) fn is_undone_deletion(&self, text: &str) -> bool {
         let start =
