@@ -26,7 +26,7 @@ mod cause;
 mod negotiate;
 mod transport;
 
-pub use negotiate::Versions;
+pub use negotiate::{Versions, api_versions_request};
 use transport::{Call, PendingCalls, Reply};
 
 /// A connection sends requests only during this fraction of its SASL session's lifetime. After that it counts as closed.

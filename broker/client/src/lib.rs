@@ -17,7 +17,7 @@ pub mod security;
 mod topics;
 
 pub use admin::Admin;
-pub use connection::{Connection, Options, address};
+pub use connection::{Connection, Options, address, api_versions_request};
 pub use consumer::group::{GroupConsumer, GroupOptions, Subscription};
 pub use consumer::share::{AcknowledgeType, Acquired, ShareConsumer};
 pub use consumer::{Consumer, ConsumerOptions, ConsumerRecord, Position, Reset};

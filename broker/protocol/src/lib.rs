@@ -21,7 +21,7 @@ pub mod wire;
 
 pub use bytes::Bytes;
 pub use bytestring::ByteString;
-pub use error_code::{ErrorCode, ExtendedErrorCode};
+pub use error_code::ErrorCode;
 pub use ids::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
 };

@@ -1,7 +1,7 @@
 //! Every message of Kafka 4.4, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
-//! Only the files of the messages in [`EXTENSIONS`] are written by hand. [`kafka_4_4`] has the newest versions of some messages.
+//! Only the files of the messages in [`EXTENSIONS`] are written by hand.
 
 #![allow(missing_docs, reason = "the fields have the names and the meaning that Kafka's schemas give them")]
 
@@ -67,7 +67,6 @@ pub mod index_entries;
 pub mod init_producer_id;
 pub mod initialize_share_group_state;
 pub mod join_group;
-pub mod kafka_4_4;
 pub mod leave_group;
 pub mod list_config_resources;
 pub mod list_groups;
@@ -227,7 +226,7 @@ crate::catalogue::catalogue! {
         DescribeGroupsRequest,
         ListGroupsRequest,
         SaslHandshakeRequest,
-        kafka_4_4::ApiVersionsRequest,
+        ApiVersionsRequest,
         CreateTopicsRequest,
         DeleteTopicsRequest,
         DeleteRecordsRequest,
@@ -237,7 +236,7 @@ crate::catalogue::catalogue! {
         AddOffsetsToTxnRequest,
         EndTxnRequest,
         WriteTxnMarkersRequest,
-        kafka_4_4::TxnOffsetCommitRequest,
+        TxnOffsetCommitRequest,
         DescribeAclsRequest,
         CreateAclsRequest,
         DeleteAclsRequest,
@@ -251,7 +250,7 @@ crate::catalogue::catalogue! {
         RenewDelegationTokenRequest,
         ExpireDelegationTokenRequest,
         DescribeDelegationTokenRequest,
-        kafka_4_4::DeleteGroupsRequest,
+        DeleteGroupsRequest,
         ElectLeadersRequest,
         IncrementalAlterConfigsRequest,
         AlterPartitionReassignmentsRequest,
@@ -297,8 +296,8 @@ crate::catalogue::catalogue! {
         WriteShareGroupStateRequest,
         DeleteShareGroupStateRequest,
         ReadShareGroupStateSummaryRequest,
-        kafka_4_4::StreamsGroupHeartbeatRequest,
-        kafka_4_4::StreamsGroupDescribeRequest,
+        StreamsGroupHeartbeatRequest,
+        StreamsGroupDescribeRequest,
         DescribeShareGroupOffsetsRequest,
         AlterShareGroupOffsetsRequest,
         DeleteShareGroupOffsetsRequest,
@@ -385,8 +384,8 @@ crate::catalogue::catalogue! {
         group_records::StreamsGroupCurrentMemberAssignmentValue,
         group_records::StreamsGroupMemberMetadataKey,
         group_records::StreamsGroupMemberMetadataValue,
-        kafka_4_4::StreamsGroupMetadataKey,
-        kafka_4_4::StreamsGroupMetadataValue,
+        group_records::StreamsGroupMetadataKey,
+        group_records::StreamsGroupMetadataValue,
         group_records::StreamsGroupTargetAssignmentMemberKey,
         group_records::StreamsGroupTargetAssignmentMemberValue,
         group_records::StreamsGroupTargetAssignmentMetadataKey,

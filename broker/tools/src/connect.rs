@@ -86,14 +86,6 @@ pub(crate) fn duration(properties: &Properties, name: &str, default_ms: u64) -> 
     value.trim().parse().map(Duration::from_millis).map_err(invalid)
 }
 
-/// Returns an ApiVersions request that identifies this program.
-pub(crate) fn api_versions() -> ApiVersionsRequest {
-    ApiVersionsRequest {
-        client_software_name: "milena".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    }
-}
-
 /// An admin client and the time limit for retrying its calls.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {

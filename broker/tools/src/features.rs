@@ -53,7 +53,7 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
     let node: Option<i32> = options.number("node-id")?;
     let response = cluster.retry(async || {
         let connection = cluster.node(node.map(NodeId)).await?;
-        connection.send(&connect::api_versions()).await
+        connection.send(&milena_client::api_versions_request()).await
     });
     let response = response.await?;
     Refused::check(response.error_code, None)?;

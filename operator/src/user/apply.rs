@@ -115,11 +115,7 @@ impl Batch {
 
 /// Requests the current level, which may have risen since the connection was opened.
 async fn metadata_version(admin: &Admin) -> Result<i16, ClientError> {
-    let request = ApiVersionsRequest {
-        client_software_name: "milena".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    };
-    let response = admin.connection().await?.send(&request).await?;
+    let response = admin.connection().await?.send(&milena_client::api_versions_request()).await?;
     Refused::check(response.error_code, None)?;
     let feature = response.finalized_features.iter().find(|it| *it.name == *METADATA_VERSION);
     Ok(feature.map_or(0, |it| it.max_version_level))

@@ -112,7 +112,7 @@ fn group_calls() -> Vec<Call> {
         &group(DESCRIBE),
         DescribeGroupsRequest { groups: vec!["readers".into()], ..Default::default() },
     ));
-    calls.push(call(&group(DELETE), kafka_4_4::DeleteGroupsRequest { groups_names: vec!["readers".into()] }));
+    calls.push(call(&group(DELETE), DeleteGroupsRequest { groups_names: vec!["readers".into()] }));
     calls.push(call(
         &group(READ),
         StreamsGroupTopologyDescriptionUpdateRequest { group_id: "readers".into(), ..Default::default() },
@@ -242,12 +242,12 @@ fn record_calls(there: Uuid) -> Vec<Call> {
 }
 
 fn transactional_commit_by_id(topic_id: Uuid) -> Call {
-    let topics = vec![kafka_4_4::txn_offset_commit::TxnOffsetCommitRequestTopic {
+    let topics = vec![txn_offset_commit::TxnOffsetCommitRequestTopic {
         topic_id,
         partitions: vec![Default::default()],
         ..Default::default()
     }];
-    let commit = kafka_4_4::TxnOffsetCommitRequest {
+    let commit = TxnOffsetCommitRequest {
         transactional_id: "writer".into(),
         group_id: "readers".into(),
         topics,

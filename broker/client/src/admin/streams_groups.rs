@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use milena_protocol::PartitionIndex;
-use milena_protocol::messages::kafka_4_4::streams_group_describe::{
+use milena_protocol::messages::streams_group_describe::{
     Assignment, Member, StreamsGroupDescribeRequest, Subtopology, TaskIds, TopicInfo,
 };
 

@@ -137,12 +137,10 @@ impl MetadataImage {
                 self.retained.replay(record);
             }
             MetadataRecord::ClientQuotaRecord(record) => self.quotas.replay(record),
-            other => match other.as_unregister_controller() {
-                Some(record) => {
-                    self.controllers.remove(&NodeId(record.controller_id));
-                }
-                None => self.retained.replay(other),
-            },
+            MetadataRecord::UnregisterControllerRecord(record) => {
+                self.controllers.remove(&NodeId(record.controller_id));
+            }
+            other => self.retained.replay(other),
         }
         Ok(())
     }

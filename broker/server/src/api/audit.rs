@@ -7,7 +7,7 @@
 
 use bytestring::ByteString;
 use milena_core::acl::Operation;
-use milena_protocol::error_code::error_name;
+use milena_protocol::ErrorCode;
 use serde::Serialize;
 
 use crate::logging::{AuditLog, truncated};
@@ -114,5 +114,5 @@ fn operation_name(operation: Operation) -> String {
 
 /// Returns the names of the error codes in a response.
 fn error_names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
-    errors.map(error_name).collect()
+    errors.map(|code| ErrorCode::from(code).name()).collect()
 }

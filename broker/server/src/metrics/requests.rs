@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use milena_protocol::error_code::error_name;
 use milena_sync::Mutex;
 
 use super::Histogram;
@@ -162,7 +161,7 @@ impl Requests {
         }
         let errors: Vec<_> = used_apis().flat_map(Api::errors).collect();
         let series = |(api, code, count): &(&'static str, i16, u64)| {
-            ([("api", *api), ("error", error_name(*code))], *count)
+            ([("api", *api), ("error", ErrorCode::from(*code).name())], *count)
         };
         page.counters(ERRORS, errors.iter().map(series))?;
         let totals = self.totals(|_| true);

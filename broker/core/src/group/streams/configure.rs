@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::group_records::streams_group_topology::{Subtopology, TopicInfo};
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::Status;
+use milena_protocol::messages::streams_group_heartbeat::Status;
 
 use super::request::StreamsStatus;
 use super::topology::{Topology, copartitioned_topics, in_kafka_order, input_topics, invalid};

@@ -103,7 +103,7 @@ changing! {
         Some(chosen) => topics(chosen.iter().map(|topic| &topic.topic)),
         None => vec!["Topic:*".to_owned()],
     };
-    kafka_4_4::DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
+    DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
     AlterShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     DeleteShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     OffsetDeleteRequest: |it| vec![format!("Group:{}", it.group_id)];

@@ -60,7 +60,10 @@ pub(super) async fn hidden_topics(
 }
 
 pub(super) async fn levels(connection: &Connection) -> Result<Levels, ClientError> {
-    let request = ApiVersionsRequest { client_software_name: CHECK_SOFTWARE_NAME.into(), ..api_versions() };
+    let request = ApiVersionsRequest {
+        client_software_name: CHECK_SOFTWARE_NAME.into(),
+        ..milena_client::api_versions_request()
+    };
     let response = connection.send(&request).await?;
     Refused::check(response.error_code, None)?;
     let enabled = response.finalized_features.into_iter().filter(|feature| feature.max_version_level > 0);
