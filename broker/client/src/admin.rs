@@ -37,7 +37,7 @@ mod streams_groups;
 mod topics;
 mod user_quotas;
 
-pub use access::AccessRule;
+pub use access::AclBinding;
 pub use cluster::{BrokerDescription, ClusterDescription};
 pub use configs::{ConfigChange, ConfigEntries, ConfigEntry, ConfigKind, ConfigResource, ConfigSource};
 pub use group_offsets::{CommittedOffset, GroupMember};

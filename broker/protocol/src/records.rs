@@ -64,7 +64,6 @@ const MAGIC: i8 = 2;
 
 /// Why bytes are not a valid record batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BatchError {
     /// The bytes end inside a batch.
     #[error("batch is truncated: it needs {needed} bytes but has only {available}")]

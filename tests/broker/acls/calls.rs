@@ -1,6 +1,6 @@
 //! The table: requests of every API, each with the permissions that it needs.
 
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId};
 
@@ -183,7 +183,7 @@ fn cluster_calls() -> Vec<Call> {
     let deletions =
         vec![alter_user_scram_credentials::ScramCredentialDeletion { name: "absent".into(), mechanism: 1 }];
     vec![
-        call(&cluster(DESCRIBE), AccessRule::describe_all_request()),
+        call(&cluster(DESCRIBE), AclBinding::describe_all_request()),
         call(&cluster(DESCRIBE), DescribeUserScramCredentialsRequest::default()),
         call(&cluster(DESCRIBE), quorum),
         call(&cluster(DESCRIBE), DescribeLogDirsRequest { topics: Some(Vec::new()) }),

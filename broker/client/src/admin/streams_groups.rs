@@ -17,7 +17,6 @@ use crate::{ClientError, Refused, address};
 
 /// The state, topology and members of a streams group.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct StreamsGroupDescription {
     /// Its state, such as `Stable` or `NotReady`.
     pub state: String,
@@ -37,7 +36,6 @@ pub struct StreamsGroupDescription {
 
 /// The topics that the tasks of one subtopology read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SubtopologyDescription {
     /// The source topics, without repartition topics.
     pub source_topics: BTreeSet<String>,
@@ -49,7 +47,6 @@ pub struct SubtopologyDescription {
 
 /// A member of a streams group, which is one stream thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamsMemberDescription {
     /// The member id.
     pub id: String,
@@ -75,7 +72,6 @@ pub struct StreamsMemberDescription {
 
 /// The tasks of a member. Each list is sorted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamsTasks {
     /// Tasks that process records.
     pub active: Vec<TaskId>,
@@ -87,7 +83,6 @@ pub struct StreamsTasks {
 
 /// The id of a task. It is displayed as in the logs of Kafka Streams: `0_3` is partition 3 of subtopology 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TaskId {
     /// The id of the subtopology.
     pub subtopology: String,

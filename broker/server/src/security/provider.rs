@@ -65,9 +65,7 @@ impl ProviderKeys {
         let option = |key: &str| source.module.as_ref()?.options.get(key).cloned();
         let location = Place::new(&source.url, &option).context(name)?;
         let keys = match &location {
-            Place::File(path) => {
-                KeySet::parse(&http::read_file(path)?).map_err(anyhow::Error::msg).context(path.clone())
-            }
+            Place::File(path) => KeySet::parse(&http::read_file(path)?).context(path.clone()),
             Place::Server(_) => Ok(KeySet::default()),
         };
         let state = State {
@@ -141,7 +139,7 @@ impl ProviderKeys {
 
     async fn read(&self) {
         let document = self.location.read().await.map_err(|error| error.reason);
-        let keys = document.and_then(|document| KeySet::parse(&document));
+        let keys = document.and_then(|document| KeySet::parse(&document).map_err(|error| error.to_string()));
         let mut state = self.state.lock();
         state.is_reading = false;
         let pause = match keys {

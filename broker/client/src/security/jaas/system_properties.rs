@@ -10,7 +10,7 @@ use std::{env, fs, io};
 
 use percent_encoding::percent_decode_str;
 
-use super::{Sections, SyntaxError, read_sections};
+use super::{JaasError, Sections, sections};
 use crate::security::SecurityError;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -24,7 +24,7 @@ enum FileError {
     #[error("the file is in UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`")]
     Utf16,
     #[error(transparent)]
-    Syntax(#[from] SyntaxError),
+    Syntax(#[from] JaasError),
     #[error("the system property {0} is not set: add -D{0}=VALUE to KAFKA_OPTS")]
     UnknownProperty(String),
     #[error("the system property in the option {0} is empty")]
@@ -83,7 +83,7 @@ impl SystemProperties {
     }
 
     fn expand_sections(&self, text: &str) -> Result<Sections, FileError> {
-        let mut sections = read_sections(text)?;
+        let mut sections = sections(text)?;
         let options = sections.values_mut().flatten().flat_map(|module| &mut module.options);
         for (name, value) in options.filter(|(_, value)| !value.is_empty()) {
             *value = self.expand(value)?;
