@@ -55,8 +55,7 @@ pub fn is_same_secret(left: &str, right: &str) -> bool {
 
 /// Returns the fingerprint of a DER certificate: its SHA-256 hash in hexadecimal.
 pub fn fingerprint(certificate: &[u8]) -> String {
-    let digest = digest(&SHA256, certificate);
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA256, certificate))
 }
 
 /// The TLS and SASL settings of connections. Clones share them.

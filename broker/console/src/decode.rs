@@ -123,7 +123,7 @@ fn without_schema(field: &Field, format: &str, bytes_max: usize) -> Decoded {
         "protobuf" => fields(),
         _ => None,
     };
-    decoded.unwrap_or_else(|| ("hex", hex(&beginning[..beginning.len().min(bytes_max / 2 + 1)])))
+    decoded.unwrap_or_else(|| ("hex", hex::encode(&beginning[..beginning.len().min(bytes_max / 2 + 1)])))
 }
 
 fn as_text(beginning: &[u8], field: &Field) -> Option<Decoded> {
@@ -156,14 +156,6 @@ fn is_mostly_text(bytes: &[u8]) -> bool {
 fn integer(bytes: &[u8]) -> Option<i64> {
     let (first, rest) = bytes.split_first().filter(|_| [2, 4, 8].contains(&bytes.len()))?;
     Some(rest.iter().fold(first.cast_signed().into(), |number, byte| number << 8 | i64::from(*byte)))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
 }
 
 impl DisplayValue {

@@ -29,7 +29,7 @@ mod table;
 pub mod topic;
 pub mod unsupported;
 
-pub(crate) use parse::duration_ms;
+pub use parse::duration_ms;
 pub use parse::{Value, list};
 pub use properties::Properties;
 pub use protocol::SecurityProtocol;

@@ -3,6 +3,9 @@
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 pub use uuid::Uuid;
 
 macro_rules! number {
@@ -168,30 +171,18 @@ impl fmt::Display for TopicId {
     }
 }
 
-const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, it ignores the unused bits of the last digit.
+const BASE64_URL: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// Formats an id as Kafka does in `meta.properties` and tool output: URL-safe base64 without padding.
 pub fn base64(id: Uuid) -> String {
-    // 22 digits of six bits hold the 128 bits and four zero bits at the end.
-    let digit = |index: u32| {
-        let bits = if index < 21 { id.as_u128() >> (122 - 6 * index) } else { id.as_u128() << 4 };
-        char::from(BASE64_URL[(bits & 0x3f) as usize])
-    };
-    (0..22).map(digit).collect()
+    BASE64_URL.encode(id)
 }
 
 /// Parses the output of [`base64`]. Padding is accepted.
 pub fn from_base64(text: &str) -> Option<Uuid> {
-    let text = text.trim_end_matches('=');
-    if text.len() != 22 {
-        return None;
-    }
-    let mut bits = 0u128;
-    for (index, byte) in text.bytes().enumerate() {
-        let digit = BASE64_URL.iter().position(|&c| c == byte)? as u128;
-        bits = if index < 21 { (bits << 6) | digit } else { (bits << 2) | (digit >> 4) };
-    }
-    Some(Uuid::from_u128(bits))
+    Uuid::from_slice(&BASE64_URL.decode(text.trim_end_matches('=')).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub fn load(jvm_options: &str) -> Result<Sections, SecurityError> {
 /// # Errors
 /// Returns a description of the syntax error, with its line and column.
 pub fn sections(text: &str) -> Result<Sections, JaasError> {
-    let mut reader = Reader { is_file: true, ..Reader::new(text.trim_start_matches('\u{feff}')) };
+    let mut reader = Reader { is_file: true, ..Reader::new(text) };
     let mut sections = Sections::new();
     while let Some(token) = reader.next()? {
         let Token::Word(name) = token else { return reader.syntax_error("the name of a section is missing") };
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn files_and_config_values_have_different_grammars() {
-        let file = sections("\u{feff}A { \r\n a.B required x=a*b y=\"open\r\n; };").unwrap();
+        let file = sections("A { \r\n a.B required x=a*b y=\"open\r\n; };").unwrap();
         assert_eq!(Vec::from_iter(file["A"][0].options.values()), ["a*b", "open"]);
         assert!(module("a.B required x=a*b;").is_err());
         assert_eq!(module("a.B required x=\"${p}\";").unwrap().options["x"], "${p}");

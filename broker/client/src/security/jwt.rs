@@ -95,8 +95,8 @@ impl KeySet {
     /// # Errors
     /// Fails if the document is not a JWKS, has too many keys, or has no signing key.
     pub fn parse(document: &[u8]) -> Result<Self, KeySetError> {
-        let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
-        let document: Value = serde_json::from_slice(document).map_err(KeySetError::Json)?;
+        let document: Value =
+            serde_json::from_str(&encoding_rs::UTF_8.decode(document).0).map_err(KeySetError::Json)?;
         let listed = document.get("keys").and_then(Value::as_array);
         let listed = listed.ok_or(KeySetError::NoList)?;
         if listed.len() > KEYS_MAX {

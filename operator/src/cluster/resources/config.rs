@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use milena_core::config::file;
 use milena_core::metadata::releases;
 use serde_json::Value;
 
@@ -43,9 +44,7 @@ pub(crate) fn server_properties(cluster: &ValidatedCluster, role: Role) -> Strin
     keys.extend(cluster.config.iter().map(|(key, value)| (key.clone(), value.clone())));
     keys.extend(managed_keys(cluster, role));
     let mut text = String::from("# Written by the Milena operator from the KafkaCluster resource.\n");
-    for (key, value) in keys {
-        let _ = writeln!(text, "{key}={}", escape(&value));
-    }
+    text.extend(keys.iter().map(|(key, value)| file::line(key, value)));
     text
 }
 
@@ -174,33 +173,5 @@ fn process_roles(cluster: &ValidatedCluster, role: Role) -> &'static str {
         Role::Broker if cluster.controller_nodes.combined => COMBINED,
         Role::Broker => "broker",
         Role::Controller => "controller",
-    }
-}
-
-/// Escapes a value for a properties file: non-ASCII characters, backslashes and a leading space.
-fn escape(value: &str) -> String {
-    let mut text = String::with_capacity(value.len());
-    for (at, unit) in value.encode_utf16().enumerate() {
-        match char::from_u32(u32::from(unit)) {
-            Some('\\') => text.push_str("\\\\"),
-            Some(' ') if at == 0 => text.push_str("\\ "),
-            Some(c) if c == ' ' || c.is_ascii_graphic() => text.push(c),
-            _ => {
-                let _ = write!(text, "\\u{unit:04x}");
-            }
-        }
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::escape;
-
-    #[test]
-    fn values_survive_a_properties_reader() {
-        assert_eq!(escape("60000"), "60000");
-        assert_eq!(escape(" a\\b c"), "\\ a\\\\b c");
-        assert_eq!(escape("ä\t😀"), "\\u00e4\\u0009\\ud83d\\ude00");
     }
 }
