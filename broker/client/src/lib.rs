@@ -24,5 +24,5 @@ pub use consumer::{Consumer, ConsumerOptions, ConsumerRecord, Position, Reset};
 pub use dialer::Dialer;
 pub use error::{ClientError, Refused};
 pub use producer::{Acks, Delivered, Delivery, Partitioner, Producer, ProducerOptions, ProducerRecord};
-pub use retry::patiently;
+pub use retry::{backoff, backoff_delay, patiently};
 pub use security::Security;

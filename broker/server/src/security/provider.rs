@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use milena_client::backoff_delay;
 use milena_client::security::http::{self, Place};
 use milena_client::security::jaas::Module;
 use milena_client::security::jwt::KeySet;
@@ -150,14 +151,14 @@ impl ProviderKeys {
                 if matches!(self.location, Place::File(_)) { CHECK_INTERVAL } else { self.source.refresh }
             }
             Err(error) => {
-                let pause = self.source.backoff.saturating_mul(1 << state.failures.min(16));
+                let pause = backoff_delay(self.source.backoff, self.source.backoff_max, state.failures);
                 state.failures += 1;
                 if state.failure.as_ref() != Some(&error) {
                     let url = &self.source.url;
                     tracing::error!(url, error, "cannot read the keys that sign access tokens");
                     state.failure = Some(error);
                 }
-                pause.min(self.source.backoff_max)
+                pause
             }
         };
         state.next_at = Instant::now() + pause;

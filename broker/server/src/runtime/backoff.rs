@@ -2,53 +2,55 @@
 
 use std::time::Duration;
 
+use milena_client::backoff_delay;
 use tokio::time::Instant;
 
 /// The state of the delay. It stores no deadline, because adding a configured duration to an `Instant` can overflow.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     first: Duration,
     max: Duration,
-    next: Duration,
+    /// The number of delays since the last reset.
+    count: u32,
     delay: Duration,
     since: Instant,
 }
 
 impl Backoff {
     /// Creates a backoff whose first attempt is due at once.
-    pub(super) fn new(first: Duration, max: Duration) -> Self {
-        Self { first, max, next: first, delay: Duration::ZERO, since: Instant::now() }
+    pub(crate) fn new(first: Duration, max: Duration) -> Self {
+        Self { first, max, count: 0, delay: Duration::ZERO, since: Instant::now() }
     }
 
     /// Starts the next delay, and returns it.
-    pub(super) fn advance(&mut self) -> Duration {
-        (self.delay, self.since) = (self.next.min(self.max), Instant::now());
-        self.next = self.delay.saturating_mul(2);
+    pub(crate) fn advance(&mut self) -> Duration {
+        (self.delay, self.since) = (backoff_delay(self.first, self.max, self.count), Instant::now());
+        self.count = self.count.saturating_add(1);
         self.delay
     }
 
     /// Makes the next attempt due after `delay`. The delays after that start again at `first`.
-    pub(super) fn reset(&mut self, delay: Duration) {
+    pub(crate) fn reset(&mut self, delay: Duration) {
         *self = Self { delay, ..Self::new(self.first, self.max) };
     }
 
     /// Resets the backoff if the last attempt is at least `2 * max` ago.
-    pub(super) fn reset_if_unused(&mut self) {
+    pub(crate) fn reset_if_unused(&mut self) {
         if self.since.elapsed() / 2 >= self.max {
             self.reset(Duration::ZERO);
         }
     }
 
     /// Returns true if the current attempt had a delay, even if that delay is over.
-    pub(super) fn has_delay(&self) -> bool {
+    pub(crate) fn has_delay(&self) -> bool {
         !self.delay.is_zero()
     }
 
-    pub(super) fn remaining(&self) -> Duration {
+    pub(crate) fn remaining(&self) -> Duration {
         self.delay.saturating_sub(self.since.elapsed())
     }
 
-    pub(super) fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.remaining().is_zero()
     }
 }
