@@ -14,7 +14,7 @@ mod plan;
 mod run;
 mod window;
 
-pub use catalog::{Catalog, History, Limits, Span};
+pub use catalog::{Catalog, History, Span};
 pub use codec::Malformed;
 pub use journal::{
     Claim, ClockOffset, Commit, CompactedCopy, EndedTransaction, Entry, Journal, JournalName, OpenTransaction,

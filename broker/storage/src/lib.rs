@@ -31,8 +31,8 @@ pub use disk::{Call, Disk, DiskFile, FsDisk, LazyDisk, MemDisk, Open, ReservingD
 pub use error::StorageError;
 pub use log::{
     AppendResult, AssignedBatch, CleanRules, CleanedSegment, CleanerThrottle, Cleaning, EpochStart,
-    LastBatch, Log, LogConfig, LogOpenOptions, ReadLimits, Retention, SegmentGroup, SegmentSummary,
-    SegmentTimes, TimestampedOffset,
+    LastBatch, Log, LogConfig, LogOpenOptions, ReadLimits, SegmentGroup, SegmentSummary, SegmentTimes,
+    TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
 pub use run_marker::{
