@@ -162,9 +162,9 @@ test-object-storage: kafka binaries ## tiered storage with real clients; tiering
 	weed=$$(hack/weed.sh); $(NEXTEST) --test cluster --test-threads=2 -E '$(TIERED_CLIENTS)' $${weed:+-E '$(WITH_S3)'}
 
 .PHONY: test-upgrade
-test-upgrade: kafka binaries ## a cluster of a released commit upgrades and goes back under load; builds that commit from git
+test-upgrade: kafka binaries ## a cluster of a released commit upgrades under load; builds that commit from git
 	@tests/clients/install.sh
-	released=$$(hack/released.sh 086d483); MILENA_RELEASED_BROKER=$$released/milena-broker $(NEXTEST) --test cluster -E '$(UPGRADE)'
+	released=$$(hack/released.sh 0a3629c5); MILENA_RELEASED_BROKER=$$released/milena-broker $(NEXTEST) --test cluster -E '$(UPGRADE)'
 
 .PHONY: test-disks
 test-disks: kafka binaries ## every way to lose a disk, as a table: TRIES=20 FLAVORS=kafka,milena CASES="older copy"
@@ -294,7 +294,7 @@ test-operator: kafka binaries ## the operator against a real API server
 .PHONY: test-operator-long
 test-operator-long: binaries ## every change while the operator is killed, rejected or restored; every CRD field at its extremes
 	@hack/kubernetes/progress.py Kubernetes='hack/kubernetes/tools.sh all'
-	released=$$(hack/released.sh 086d483); MILENA_RELEASED_OPERATOR=$$released/milena-operator \
+	released=$$(hack/released.sh 0a3629c5); MILENA_RELEASED_OPERATOR=$$released/milena-operator \
 		$(TEST) --test operator -- --test-threads=3 --nocapture slow::
 
 .PHONY: e2e
@@ -492,7 +492,7 @@ s3-server:
 	@hack/weed.sh
 # Compiled first, because a build beside the tests makes them miss their deadlines.
 released-programs:
-	@hack/released.sh 086d483
+	@hack/released.sh 0a3629c5
 
 # The first lane mostly waits, and the second runs JVMs. The operator's long tests and the checker start several clusters each, so
 # they run alone. `ci` is last, because every push has passed it. It reuses the optimised simulation, which has the same checks.

@@ -33,7 +33,7 @@ use super::plan::volume_migration::{self, VolumeMigration};
 use super::plan::{approval, bucket, tls_migration};
 use super::resources::{self, BuildContext, Kind};
 use super::validate::ValidatedCluster;
-use super::{REQUEUE_DELAY, ReconcileOutcome, apply_one};
+use super::{REQUEUE_DELAY, ReconcileOutcome};
 use crate::conditions::Health;
 use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, Role};
@@ -143,11 +143,7 @@ pub(super) async fn reconcile_valid(
         Ok(applied) => reconciler.assess(applied, started_at).await,
         Err(interruption) => interruption.into_outcome(operator, &cluster.key),
     };
-    ReconcileOutcome {
-        cluster_id: Some(cluster_id),
-        validated: Some(target.cluster).filter(|_| !target.is_frozen),
-        ..outcome
-    }
+    ReconcileOutcome { cluster_id: Some(cluster_id), validated: Some(target.cluster), ..outcome }
 }
 
 /// Reads the state of a cluster from Kafka. Returns `None` if no broker is ready.
@@ -467,13 +463,6 @@ impl<'a> Reconciler<'a> {
             pull_secrets: &self.pull_secrets(),
         };
         let manifests = resources::build(&changes.running, context);
-        if self.target.is_frozen {
-            let mut failures = Vec::new();
-            for budget in manifests.iter().filter(|manifest| manifest.kind == Kind::PodDisruptionBudget) {
-                failures.extend(apply_one(operator, &self.cluster.key, observed, budget).await.err());
-            }
-            return AppliedObjects { are_pods_pending: true, failures, ..Default::default() };
-        }
         let change = PodChange { can_start, changes_listeners: routing.changes_listeners };
         manifests::apply_all(operator, &changes.running, observed, &manifests, change).await
     }

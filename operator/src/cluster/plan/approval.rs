@@ -25,9 +25,6 @@ use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster, Plan};
 use crate::names::Role;
 
-/// Later [`settings`] are part of the plan id only if they are set, so that an approval survives an upgrade of the operator.
-const RELEASED_SETTINGS: usize = 9;
-
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
 pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
     let id = id(cluster);
@@ -49,9 +46,7 @@ pub(super) fn unapproved_destructive_id(
 /// Returns the plan id: a hash of everything that needs approval.
 fn id(cluster: &ValidatedCluster) -> String {
     let templates: Vec<_> = pod_templates(cluster).into_values().collect();
-    let settings = settings(cluster).into_iter().enumerate();
-    let settings = settings.filter(|(index, (_, value))| *index < RELEASED_SETTINGS || !value.is_null());
-    hash_of(&json!([Vec::from_iter(settings.map(|(_, (_, value))| value)), templates]).to_string())
+    hash_of(&json!([settings(cluster).map(|(_, value)| value), templates]).to_string())
 }
 
 /// Returns the pod templates that the roles have once the cluster matches its spec, without the cluster id.
@@ -178,7 +173,6 @@ pub(crate) fn plan(
     steps.extend(
         (cluster.object_storage != target.cluster.object_storage).then(|| "change objectStorage".to_owned()),
     );
-    steps.extend(target.is_frozen.then(|| "change listeners and restart all brokers".to_owned()));
     steps.extend(target.destructive.iter().flat_map(|plan| plan.steps.clone()));
     let id = || target.destructive.as_ref().map_or_else(|| id(cluster), |plan| plan.id.clone());
     (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(), steps })

@@ -44,7 +44,7 @@ impl OpenedTimeline {
         let hash = hash_of(properties);
         let pods =
             observed.pods.iter().filter(|(_, pod)| pod.annotations().get(CONFIG_ANNOTATION) == Some(&hash));
-        let report = pods.filter_map(|(node, _)| observed.backups.get(node)).find(|it| it.is_open())?;
+        let report = pods.filter_map(|(node, _)| observed.backups.get(node)).find(|it| it.timeline_open)?;
         let url = file::entries(properties.as_bytes()).ok()?.remove("object.storage.url")?;
         Some(Self { url, timeline: report.timeline.clone()? })
     }
@@ -84,7 +84,7 @@ pub(crate) fn postpone_roll(
                 );
                 return Roll::Waiting { reason: ROLL_STOPPED, message };
             }
-            Some(report) if report.timeline_open != Some(false) => {}
+            Some(report) if report.timeline_open => {}
             _ => return rolling(format!("{} has not opened the bucket yet", pod.name)),
         }
     }

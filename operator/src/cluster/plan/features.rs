@@ -19,9 +19,7 @@ pub(crate) enum FeaturePlan {
 pub(crate) fn plan(cluster: &ValidatedCluster, observed: &ObservedCluster) -> FeaturePlan {
     let Some(desired) = cluster.metadata_version else { return FeaturePlan::Done };
     let Some(features) = observed.features() else {
-        return FeaturePlan::Blocked(
-            "no node reports its feature levels; the image may be too old".to_owned(),
-        );
+        return FeaturePlan::Blocked("no node reports its feature levels".to_owned());
     };
     let current = |name: &str| features.get(name).copied().unwrap_or(0);
     match current(METADATA_VERSION).cmp(&desired.into()) {

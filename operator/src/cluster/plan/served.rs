@@ -161,7 +161,7 @@ impl ServedRecord {
     }
 
     /// Returns true if `cluster` has other listeners than the existing ConfigMap.
-    pub(crate) fn is_changed_by(&self, cluster: &ValidatedCluster) -> bool {
+    pub(super) fn is_changed_by(&self, cluster: &ValidatedCluster) -> bool {
         self.stored
             .as_ref()
             .is_some_and(|stored| *stored != Served::parse(&server_properties(cluster, Role::Broker)))

@@ -10,14 +10,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::approval;
-use super::served::ServedRecord;
 use crate::cleanup::Cleanup;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::resources::{Kind, hash_of};
 use crate::cluster::status::FAILURE_REASONS;
 use crate::cluster::validate::{ValidatedCluster, validate};
 use crate::conditions;
-use crate::crd::{APPROVED_PLAN, KafkaCluster, KafkaClusterSpec, Listener, Plan, Storage};
+use crate::crd::{APPROVED_PLAN, KafkaCluster, KafkaClusterSpec, Plan, Storage};
 use crate::names::ClusterKey;
 
 /// ConfigMap annotation with the [`AppliedSpec`].
@@ -58,9 +57,6 @@ pub(crate) struct Target {
     pub(super) destructive: Option<Plan>,
     /// True if this reconcile is the first one to apply `cluster`.
     pub(crate) is_new: bool,
-    /// True if changed listeners wait for approval, but the previous spec is unknown because an earlier operator applied it. The
-    /// objects must then stay as they are.
-    pub(crate) is_frozen: bool,
     applied: AppliedSpec,
 }
 
@@ -95,7 +91,6 @@ impl Target {
                     pending_approval,
                     destructive,
                     is_new: false,
-                    is_frozen: false,
                     applied,
                 }
             }
@@ -108,8 +103,6 @@ impl Target {
                     ..resource.spec.clone()
                 };
                 let is_new = before.as_ref().is_none_or(|before| before.spec != spec);
-                let is_frozen =
-                    before.is_none() && pending_approval.is_some() && changes_access(&desired, observed);
                 let pods = pods_hash(&desired);
                 let is_requested = before.is_some_and(|before| {
                     before.requested_pods.as_ref() == Some(&pods)
@@ -123,8 +116,7 @@ impl Target {
                     default_image: default_image.to_owned(),
                     requested_pods: is_requested.then_some(pods),
                 };
-                let proposed = is_frozen.then(|| desired.clone());
-                Self { cluster: desired, proposed, pending_approval, destructive, is_new, is_frozen, applied }
+                Self { cluster: desired, proposed: None, pending_approval, destructive, is_new, applied }
             }
         }
     }
@@ -155,17 +147,6 @@ fn has_earlier_objects(cluster: &ValidatedCluster, observed: &ObservedCluster) -
     object
         .and_then(|it| it["metadata"]["ownerReferences"][0]["uid"].as_str())
         .is_some_and(|uid| uid != cluster.uid)
-}
-
-/// Returns true if the existing brokers have other listeners or other types of external Services than `cluster`.
-fn changes_access(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
-    let changes_type = |listener: &Listener| {
-        let service = observed.objects.get(&(Kind::Service, cluster.key.external_service(0, &listener.name)));
-        service.map(|it| it["spec"]["type"].clone())
-            != listener.is_external().then(|| json!(listener.service_type()))
-    };
-    observed.nodes() > 0 && cluster.listeners.iter().any(changes_type)
-        || ServedRecord::observe(&cluster.key, observed).is_changed_by(cluster)
 }
 
 fn pods_hash(cluster: &ValidatedCluster) -> String {

@@ -64,9 +64,8 @@ pub(super) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32
         quorum.join(","),
         voters.join(",")
     );
-    // The operator generates the cluster id, and learns that of retained volumes only from running nodes. Version 0.1.0 rejects
-    // unknown keys.
-    if !cluster.layout.is_first && !cluster.config.contains_key("allow.other.cluster.id") {
+    // The operator generates the cluster id, and learns that of retained volumes only from running nodes.
+    if !cluster.config.contains_key("allow.other.cluster.id") {
         text.push_str("allow.other.cluster.id=true\n");
     }
     if let Some(release) = cluster.metadata_version.and_then(releases::name) {

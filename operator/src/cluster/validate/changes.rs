@@ -72,10 +72,10 @@ fn bucket_problem(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Opt
             let has_started = observed.pods.get(&(Role::Broker, id)).is_some_and(|pod| is_ready(pod));
             let report =
                 observed.backups.get(&(Role::Broker, id)).filter(|it| has_started && it.timeline.is_some());
-            let cause = match report.and_then(|it| it.needs_bucket) {
+            let cause = match report.map(|it| it.needs_bucket) {
                 Some(false) => return None,
                 Some(true) => "has tiered topics, or restored records that are only in the bucket",
-                None => "is not ready or has an earlier version, and may need the bucket",
+                None => "is not ready, and may need the bucket",
             };
             Some(format!("the url {url} must stay, because broker {id} {cause}"))
         });
