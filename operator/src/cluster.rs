@@ -19,7 +19,6 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use milena_core::metadata::features::METADATA_VERSION;
 use milena_core::metadata::releases;
-use thiserror::Error;
 
 use self::apply::ApplyError;
 use self::apply::pvcs;
@@ -35,10 +34,11 @@ pub(crate) use self::status::object_storage::restored_at;
 use self::validate::{ValidatedCluster, ValidationError};
 use crate::conditions::{self, Health};
 use crate::crd::{CertificateStatus, ClusterStatus, KafkaCluster, Leaving, Plan};
+use crate::error::ReconcileError;
 use crate::names::{ClusterKey, Role};
 use crate::operator::{Operator, is_paused};
 use crate::queue::Requeue;
-use crate::report::{self, ReportError};
+use crate::report;
 use crate::topic;
 
 /// The longest delay between reconciles while a change to a multi-node cluster is in progress and has not failed.
@@ -50,26 +50,6 @@ const REQUEUE_DELAY_MIN: Duration = Duration::from_millis(200);
 const REQUEUE_DELAY_FACTOR: u32 = 10;
 /// The longest delay between reconciles while the backup is not current or a restore is not complete.
 const BACKUP_POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Why a cluster could not be observed, or its status could not be written.
-#[derive(Debug, Error)]
-pub(crate) enum ClusterError {
-    #[error("cannot read the objects of the cluster: {0}")]
-    List(#[from] Box<kube::Error>),
-    #[error("the KafkaCluster has no valid UID")]
-    InvalidUid,
-    #[error(transparent)]
-    Report(#[from] ReportError),
-}
-
-impl ClusterError {
-    pub(crate) fn reason(&self) -> &'static str {
-        match self {
-            Self::List(_) | Self::InvalidUid => "ListFailed",
-            Self::Report(_) => "ReportFailed",
-        }
-    }
-}
 
 /// The result of a reconcile, from which the status is built.
 struct ReconcileOutcome {
@@ -102,7 +82,7 @@ impl ReconcileOutcome {
 }
 
 /// Reconciles the cluster `key` once.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ClusterError> {
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ReconcileError> {
     let Some(cluster) = operator.caches.clusters.get(&key.namespace, &key.name) else {
         forget(operator, key);
         return Ok(Requeue::Never);
@@ -176,13 +156,13 @@ fn has_failed_write(cluster: &KafkaCluster) -> bool {
 }
 
 /// Returns the UID of the cluster. Owner references and the Kafka cluster id are derived from it.
-fn require_uid(cluster: &KafkaCluster) -> Result<&str, ClusterError> {
+fn require_uid(cluster: &KafkaCluster) -> Result<&str, ReconcileError> {
     cluster
         .metadata
         .uid
         .as_deref()
         .filter(|uid| uuid::Uuid::parse_str(uid).is_ok())
-        .ok_or(ClusterError::InvalidUid)
+        .ok_or(ReconcileError::InvalidUid)
 }
 
 /// Reports an invalid spec, and maintains the existing PVCs, disruption budgets and certificates.
