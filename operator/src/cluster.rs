@@ -4,13 +4,18 @@
 //! calls all stages. Progress is read back from the cluster, so an operator that is killed resumes at the next reconcile.
 
 pub(crate) mod apply;
+mod approve;
 pub(crate) mod certificates;
+pub(crate) mod objects;
 pub(crate) mod observe;
 pub(crate) mod plan;
 mod reconcile;
 pub(crate) mod resources;
 mod status;
+pub(crate) mod template;
 pub(crate) mod validate;
+mod volumes;
+mod writes;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,18 +25,17 @@ use kube::ResourceExt;
 use milena_core::metadata::features::METADATA_VERSION;
 use milena_core::metadata::releases;
 
-use self::apply::ApplyError;
-use self::apply::pvcs;
+use self::approve::Target;
+use self::objects::Manifest;
 use self::observe::ObservedCluster;
 use self::plan::external_access::Addresses;
 use self::plan::roll;
 use self::plan::roll::Roll;
-pub(crate) use self::plan::roll::is_ready;
 use self::plan::scale_up::ScalingPlan;
-use self::plan::target::Target;
-use self::resources::Manifest;
 pub(crate) use self::status::object_storage::restored_at;
 use self::validate::{ValidatedCluster, ValidationError};
+use self::volumes::retention;
+use self::writes::ApplyError;
 use crate::conditions::{self, Health};
 use crate::crd::{CertificateStatus, ClusterStatus, KafkaCluster, Leaving, Plan};
 use crate::error::ReconcileError;
@@ -119,7 +123,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let validated = validate::validate(&cluster, uid, &operator.options.broker_image, layout)
         .map(|it| validate::ValidatedCluster { has_mirror_files, ..it });
     let outcome =
-        match validated.and_then(|it| validate::changes::check(&cluster, &it, &observed).map(|()| it)) {
+        match validated.and_then(|it| approve::compatibility::check(&cluster, &it, &observed).map(|()| it)) {
             Err(error) => reconcile_invalid(operator, &error, &cluster, uid, &observed).await,
             Ok(validated) => {
                 let target = Target::choose(&cluster, validated, &operator.options.broker_image, &observed);
@@ -175,7 +179,7 @@ async fn reconcile_invalid(
 ) -> ReconcileOutcome {
     let health = Health::rejected(error.reason(), error.to_string());
     let cluster_id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
-    let retained = pvcs::retain_on_deletion(&operator.client, cluster, observed).await;
+    let retained = retention::retain_on_deletion(&operator.client, cluster, observed).await;
     let budgets = update_budgets(operator, cluster, uid, observed).await;
     let (certificates, renewal) =
         certificates::reconcile::renew_existing(operator, cluster, uid, observed).await;
@@ -254,7 +258,7 @@ fn build_status(
         plan: outcome.plan,
         topic_deletions: topic::deletions(operator, &key),
         certificates: outcome.certificates.unwrap_or(before.certificates),
-        undersized_volumes: status::volumes::undersized(&cluster.spec, observed),
+        undersized_volumes: volumes::size::undersized(&cluster.spec, observed),
         brokers: count.existing,
         ready_brokers: count.ready,
     }

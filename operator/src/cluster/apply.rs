@@ -5,76 +5,25 @@ pub(crate) mod admin;
 pub(crate) mod evict;
 mod managed_fields;
 pub(crate) mod manifests;
-mod objects;
-pub(crate) mod pvcs;
-pub(crate) mod volumes;
 pub(crate) mod zone;
 
 use std::collections::HashMap;
+use std::fmt::Debug;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{DynamicObject, Patch, PatchParams, ValidationDirective};
 use kube::{Api, Client};
 use milena_sync::Mutex;
 use serde_json::{Map, Value};
-use thiserror::Error;
 
-pub(crate) use self::objects::Objects;
-use super::observe::object_storage::CredentialsError;
-use super::resources::{CLUSTER_KIND, Kind, Manifest};
-use crate::ca::CaError;
+use super::ApplyError;
+use super::objects::{Kind, Manifest};
+use super::writes::check_owners;
 use crate::crd::KafkaCluster;
 use crate::names::{ClusterKey, MANAGER};
-use crate::operator::{is_alive, is_namespace_terminating};
-use crate::report::error_message;
+use crate::operator::is_alive;
 
-const FORBIDDEN: u16 = 403;
 const CONFLICT: u16 = 409;
-
-/// Why an object could not be applied. Its [`reason`](Self::reason) appears in conditions, Events and metrics.
-#[derive(Debug, Error)]
-pub(crate) enum ApplyError {
-    #[error("{kind:?} {name} already exists and is not owned by this cluster: it belongs to {owner}")]
-    ObjectConflict { kind: Kind, name: String, owner: String },
-    #[error("{kind:?} {name} belongs to an earlier cluster with the same name and is about to be deleted")]
-    EarlierCluster { kind: Kind, name: String },
-    #[error("the Secret {name} cannot be used: {source}. If you delete it, the operator creates a new CA")]
-    AuthorityUnusable { name: String, source: CaError },
-    #[error("objectStorage: credentialsSecret: {0}")]
-    CredentialsUnusable(CredentialsError),
-    #[error("cannot apply {kind:?} {name}: {}", error_message(source))]
-    ApplyFailed { kind: Kind, name: String, source: Box<kube::Error> },
-    #[error("cannot delete {kind:?} {name}: {}", error_message(source))]
-    DeleteFailed { kind: Kind, name: String, source: Box<kube::Error> },
-    #[error("{kind:?} {name} remains until its finalizers are removed")]
-    DeletePending { kind: Kind, name: String },
-}
-
-impl ApplyError {
-    pub(crate) fn failed(kind: Kind, name: &str, source: kube::Error) -> Self {
-        Self::ApplyFailed { kind, name: name.to_owned(), source: Box::new(source) }
-    }
-
-    /// Returns true if the apply failed because the namespace, and with it the cluster, is being deleted.
-    pub(crate) fn is_namespace_terminating(&self) -> bool {
-        matches!(self, Self::ApplyFailed { source, .. } if is_namespace_terminating(source))
-    }
-
-    fn is_forbidden(&self) -> bool {
-        matches!(self, Self::ApplyFailed { source, .. } if matches!(&**source, kube::Error::Api(it) if it.code == FORBIDDEN))
-    }
-
-    pub(crate) fn reason(&self) -> &'static str {
-        match self {
-            Self::ObjectConflict { .. } => "ObjectConflict",
-            Self::EarlierCluster { .. } => "EarlierCluster",
-            Self::AuthorityUnusable { .. } => "AuthorityUnusable",
-            Self::CredentialsUnusable(_) => "CredentialsUnusable",
-            Self::ApplyFailed { .. } => "ApplyFailed",
-            Self::DeleteFailed { .. } | Self::DeletePending { .. } => "DeleteFailed",
-        }
-    }
-}
 
 /// Prevents repeated applies of a manifest that only seems to differ from the cached object. There are two such cases. The API
 /// server may store a value in a normalised form (a CPU value of `0.5` becomes `500m`), or the last write may not have reached
@@ -236,40 +185,6 @@ fn check_owner(manifest: &Manifest, found: &Value) -> Result<(), ApplyError> {
     let field = |name: &str| ours[name].as_str().unwrap_or_default();
     let is_labelled = covers(&found["metadata"]["labels"], &manifest.body["metadata"]["labels"]);
     check_owners(manifest.kind, &manifest.name, field("name"), field("uid"), &owners, is_labelled)
-}
-
-/// Checks that a Secret is owned by this cluster.
-pub(crate) fn check_secret(
-    key: &ClusterKey,
-    uid: &str,
-    name: &str,
-    owners: &[OwnerReference],
-) -> Result<(), ApplyError> {
-    check_owners(Kind::Secret, name, &key.name, uid, owners, false)
-}
-
-/// Checks that the object's controlling owner reference names this cluster. If `may_adopt` is true, an object without an owner is
-/// accepted too.
-fn check_owners(
-    kind: Kind,
-    name: &str,
-    cluster: &str,
-    uid: &str,
-    owners: &[OwnerReference],
-    may_adopt: bool,
-) -> Result<(), ApplyError> {
-    let name = name.to_owned();
-    match owners.iter().find(|owner| owner.controller == Some(true)) {
-        Some(owner) if owner.uid == uid => Ok(()),
-        Some(owner) if owner.kind == CLUSTER_KIND && owner.name == cluster => {
-            Err(ApplyError::EarlierCluster { kind, name })
-        }
-        Some(owner) => {
-            Err(ApplyError::ObjectConflict { kind, name, owner: format!("{} {}", owner.kind, owner.name) })
-        }
-        None if may_adopt => Ok(()),
-        None => Err(ApplyError::ObjectConflict { kind, name, owner: "another owner".to_owned() }),
-    }
 }
 
 /// Returns the resource version as a number, so that versions can be compared. Since 1.35, Kubernetes guarantees that a later

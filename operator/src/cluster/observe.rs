@@ -6,14 +6,16 @@ pub(crate) mod nodes;
 pub(crate) mod object_storage;
 pub(crate) mod pages;
 pub(crate) mod pod_events;
+pub(crate) mod records;
 pub(crate) mod service_probe;
 mod uncached;
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{NodeAddress, PersistentVolumeClaim, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{NodeAddress, PersistentVolumeClaim, Pod};
 use kube::{Resource, ResourceExt};
 use milena_protocol::TopicId;
 use serde::Serialize;
@@ -21,12 +23,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::observe::kafka::ClusterView;
-use super::plan::nodes::CurrentNodes;
-use super::plan::roll::is_ready;
-use super::plan::target::applied_spec;
-use super::resources::replacement::REPLACEMENT_LABEL;
-use super::resources::{CONTAINER, Kind, PvcTemplate, STOPPED_ANNOTATION, config};
+use self::kafka::ClusterView;
+use self::nodes::CurrentNodes;
+use self::records::applied_spec;
+use super::objects::pod::{is_ready, variable};
+use super::objects::{Kind, Node, REPLACEMENT_LABEL, STOPPED_ANNOTATION};
+use super::template::config;
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{VOLUMES_MAX, ValidatedCluster};
 use crate::cache::{Cache, Caches};
@@ -35,9 +37,6 @@ use crate::names::{CLUSTER_ID_ANNOTATION, CLUSTER_LABEL, ClusterKey, INITIAL_CON
 
 /// Maximum number of pods per role that are looked up.
 const PODS_MAX: i32 = 1000;
-
-/// Role and node id.
-pub(crate) type Node = (Role, i32);
 
 /// A snapshot of a cluster's Kubernetes objects.
 #[derive(Debug, Default)]
@@ -102,18 +101,6 @@ fn has_label(key: &ClusterKey, object: &impl Resource, label: &str) -> bool {
     object.meta().namespace.as_ref() == Some(&key.namespace) && object.labels().get(label) == Some(&key.name)
 }
 
-/// Returns an environment variable of the broker container.
-pub(crate) fn variable(pod: &PodSpec, name: &str) -> Option<String> {
-    let container = pod.containers.iter().find(|container| container.name == CONTAINER)?;
-    container.env.iter().flatten().find(|variable| variable.name == name)?.value.clone()
-}
-
-/// Returns the storage size that a PVC requests.
-pub(super) fn requested_size(pvc: &PersistentVolumeClaim) -> Option<&str> {
-    let resources = pvc.spec.as_ref()?.resources.as_ref()?;
-    resources.requests.as_ref()?.get("storage").map(|quantity| quantity.0.as_str())
-}
-
 /// Returns the node and volume index of a PVC, or `None` if it does not belong to the cluster `key`.
 fn node_of(key: &ClusterKey, pvc: &PersistentVolumeClaim) -> Option<(Node, i32)> {
     let name = pvc.metadata.name.as_deref()?;
@@ -126,8 +113,7 @@ fn node_of(key: &ClusterKey, pvc: &PersistentVolumeClaim) -> Option<(Node, i32)>
 impl ObservedCluster {
     /// Returns the lowest id among the brokers that are ready and not terminating.
     pub(crate) fn first_ready_broker(&self) -> Option<i32> {
-        let serves =
-            |pod: &Pod| super::plan::roll::is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
+        let serves = |pod: &Pod| is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
         self.pods.iter().find(|((role, _), pod)| *role == Role::Broker && serves(pod)).map(|((_, id), _)| *id)
     }
 
@@ -258,7 +244,7 @@ impl ObservedCluster {
     }
 
     /// Returns the number of controllers that the metadata quorum started with, as recorded on the PVCs.
-    fn initial_controllers(&self, cluster: &ValidatedCluster) -> i32 {
+    pub(crate) fn initial_controllers(&self, cluster: &ValidatedCluster) -> i32 {
         let desired = i32::try_from(cluster.voters().len()).unwrap_or(1);
         self.read_annotation(cluster.voting_role(), initial_controllers).unwrap_or(desired)
     }
@@ -267,28 +253,6 @@ impl ObservedCluster {
     pub(super) fn claim_templates(&self, role: Role) -> impl Iterator<Item = &PersistentVolumeClaim> {
         let spec = self.stateful_sets.get(&role).and_then(|set| set.spec.as_ref());
         spec.and_then(|spec| spec.volume_claim_templates.as_ref()).into_iter().flatten()
-    }
-
-    /// Returns the PVC template of each role: the existing one, or else the one from the spec.
-    pub(crate) fn templates(&self, cluster: &ValidatedCluster) -> BTreeMap<Role, PvcTemplate> {
-        let template = |role| match self.claim_templates(role).next() {
-            Some(pvc) => PvcTemplate {
-                cluster_id: pvc.annotations().get(CLUSTER_ID_ANNOTATION).cloned(),
-                size: requested_size(pvc).unwrap_or_default().to_owned(),
-                class: pvc.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
-                initial_controllers: initial_controllers(pvc.annotations()).unwrap_or(1),
-            },
-            None => PvcTemplate {
-                cluster_id: None,
-                size: cluster.storage_of(role).size.clone(),
-                class: cluster.storage_of(role).storage_class_name.clone(),
-                initial_controllers: match role == cluster.voting_role() {
-                    true => self.initial_controllers(cluster),
-                    false => 1,
-                },
-            },
-        };
-        cluster.roles().map(|role| (role, template(role))).collect()
     }
 
     /// Returns the layout that was chosen when the cluster was created, or chooses one for a new cluster.
@@ -317,7 +281,7 @@ impl ObservedCluster {
 }
 
 /// Returns the initial number of controllers from the annotations of a PVC.
-fn initial_controllers(annotations: &BTreeMap<String, String>) -> Option<i32> {
+pub(crate) fn initial_controllers(annotations: &BTreeMap<String, String>) -> Option<i32> {
     let number = annotations.get(INITIAL_CONTROLLERS_ANNOTATION);
     Some(number.and_then(|number| number.parse().ok()).unwrap_or(1))
 }

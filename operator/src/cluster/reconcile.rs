@@ -6,6 +6,7 @@
 mod assess;
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::time::Instant;
 
 use k8s_openapi::jiff::Timestamp;
@@ -14,25 +15,29 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::apply::manifests::{self, AppliedObjects, PodChange};
-use super::apply::{ApplyError, Objects, addresses, admin, evict, pvcs, volumes, zone};
+use super::apply::{addresses, admin, evict, zone};
+use super::approve::{Target, plan_id};
 use super::certificates::reconcile::{CertificatesOutcome, reconcile_certificates};
-use super::observe::ObservedCluster;
+use super::objects::Kind;
 use super::observe::kafka::{self, ClusterView};
-use super::observe::{log_dirs, object_storage};
+use super::observe::nodes::CurrentNodes;
+use super::observe::records::{OpenedTimeline, SPEC_ANNOTATION, TIMELINE_ANNOTATION};
+use super::observe::{ObservedCluster, log_dirs, object_storage};
 use super::plan::external_access::Addresses;
 use super::plan::features::{self, FeaturePlan};
-use super::plan::nodes::{self, CurrentNodes};
-use super::plan::pvcs::{self as pvc_plan, PvcPlan};
 use super::plan::roll::{self, PodView, Roll};
 use super::plan::routing::Routing;
 use super::plan::scale_up::{self, ScalingPlan};
 use super::plan::served::{SERVED_ANNOTATION, ServedRecord};
-use super::plan::target::{SPEC_ANNOTATION, Target};
-use super::plan::volume_loss::{self, LOSS_ANNOTATION, VOLUMES_ANNOTATION, VolumeRecord};
-use super::plan::volume_migration::{self, VolumeMigration};
-use super::plan::{approval, bucket, tls_migration};
-use super::resources::{self, BuildContext, Kind};
+use super::plan::{bucket, nodes, tls_migration};
+use super::resources::{self, BuildContext};
 use super::validate::ValidatedCluster;
+use super::volumes::loss::{self, LOSS_ANNOTATION, VOLUMES_ANNOTATION, VolumeRecord};
+use super::volumes::migration::{self, VolumeMigration};
+use super::volumes::pvc::is_replaced;
+use super::volumes::templates::{self, has_old_template};
+use super::volumes::{self, PvcPlan, retention};
+use super::writes::{ApplyError, Objects};
 use super::{REQUEUE_DELAY, ReconcileOutcome};
 use crate::conditions::Health;
 use crate::crd::KafkaCluster;
@@ -259,11 +264,11 @@ impl<'a> Reconciler<'a> {
         // A newer edit does not stop an approved change of listeners, because clients cannot use them until it is complete.
         let must_finish = || {
             !ServedRecord::observe(&cluster.key, observed).is_settled()
-                && approval::pending_approval(cluster, self.resource).is_none()
+                && plan_id::pending_approval(cluster, self.resource).is_none()
         };
         let roll =
-            approval::postpone_roll(roll, &self.pods, self.pending_approval().filter(|_| !must_finish()));
-        let roll = volume_migration::postpone_roll(roll, observed, view);
+            plan_id::postpone_roll(roll, &self.pods, self.pending_approval().filter(|_| !must_finish()));
+        let roll = migration::postpone_roll(roll, observed, view);
         let roll = bucket::postpone_roll(roll, cluster, observed, &self.pods);
         // While approval is pending, pass no view. `nodes::running` then keeps all existing nodes and their roles.
         let running =
@@ -274,7 +279,7 @@ impl<'a> Reconciler<'a> {
         if bucket::ignored_restore(cluster, observed).is_some() {
             running.config.retain(|key, _| !bucket::RESTORE_KEYS.contains(&key.as_str()));
         }
-        let pvcs = pvc_plan::plan(cluster, observed, view);
+        let pvcs = volumes::plan(cluster, observed, view);
         // New nodes wait for the new PVC template.
         for role in &pvcs.recreate {
             let count = match role {
@@ -284,7 +289,7 @@ impl<'a> Reconciler<'a> {
             *count = observed.replicas(*role).max(1).min(*count);
         }
         let mut first_voters = observed.first_voters(cluster, view);
-        let volumes = volume_loss::plan(cluster, observed, &mut first_voters);
+        let volumes = loss::plan(cluster, observed, &mut first_voters);
         for (name, value) in [
             (CREDENTIALS_ANNOTATION, self.credentials.clone().unwrap_or_default()),
             (LOSS_ANNOTATION, volumes.lost.map(|second| second.to_string())),
@@ -299,7 +304,7 @@ impl<'a> Reconciler<'a> {
             volumes,
             roll,
             scaling,
-            migration: volume_migration::plan(cluster, observed, view),
+            migration: migration::plan(cluster, observed, view),
             pvcs,
         }
     }
@@ -309,10 +314,10 @@ impl<'a> Reconciler<'a> {
         let (operator, cluster, observed) = (self.operator, self.cluster, self.observed);
         let (running, addresses) = (&changes.running, &changes.addresses);
         let expansion_error =
-            pvcs::resize(self.objects(), cluster, observed).await.err().map(|it| it.to_string());
+            retention::resize(self.objects(), cluster, observed).await.err().map(|it| it.to_string());
         let mut failures =
-            Vec::from_iter(pvcs::update_metadata(self.objects(), cluster, observed).await.err());
-        failures.extend(pvcs::retain_on_deletion(&operator.client, self.resource, observed).await.err());
+            Vec::from_iter(retention::update_metadata(self.objects(), cluster, observed).await.err());
+        failures.extend(retention::retain_on_deletion(&operator.client, self.resource, observed).await.err());
         let certificates =
             reconcile_certificates(operator, self.resource, running, observed, addresses).await;
         let can_start = certificates.missing.is_none() && self.credentials.is_ok();
@@ -325,7 +330,7 @@ impl<'a> Reconciler<'a> {
         addresses::refresh_pods(&operator.client, running, observed, addresses).await;
         // The API server has accepted the rest of the StatefulSet, so it will also accept its successor.
         if may_replace_pods && !changes.pvcs.recreate.is_empty() {
-            match volumes::recreate_stateful_sets(self.objects(), observed, &changes.pvcs).await {
+            match volumes::apply::recreate_stateful_sets(self.objects(), observed, &changes.pvcs).await {
                 Ok(()) => return Err(Interruption::Recreating),
                 Err(error) => failures.push(error),
             }
@@ -372,15 +377,15 @@ impl<'a> Reconciler<'a> {
     async fn apply_volumes(&self, changes: &Changes) -> Result<(), ApplyError> {
         let (objects, cluster, observed) = (self.objects(), self.cluster, self.observed);
         if let Some(view) = self.view() {
-            pvcs::delete_unused(objects, cluster, observed, view).await?;
+            retention::delete_unused(objects, cluster, observed, view).await?;
         }
-        volumes::discard(objects, observed, &changes.pvcs).await?;
+        volumes::apply::discard(objects, observed, &changes.pvcs).await?;
         let replacement = changes.pvcs.replacement.as_ref();
-        volumes::delete_unused_replacements(objects, observed, replacement).await?;
+        volumes::apply::delete_unused_replacements(objects, observed, replacement).await?;
         // The volumes of a node must be on one host, so an interrupted replacement is finished before the pod restarts.
-        let has_started = |node| observed.pvcs_of(node).any(|pvc| volume_migration::is_replaced(pvc));
+        let has_started = |node| observed.pvcs_of(node).any(|pvc| is_replaced(pvc));
         if let Some(started) = replacement.filter(|it| it.unbound().is_none() && has_started(it.node)) {
-            return volumes::replace(objects, started).await;
+            return volumes::apply::replace(objects, started).await;
         }
         let VolumeMigration::Next { role, id, .. } = changes.migration else { return Ok(()) };
         let is_settled = changes.roll == Roll::Settled
@@ -388,9 +393,9 @@ impl<'a> Reconciler<'a> {
             && self.pods.iter().all(|pod| pod.ready && !pod.stopping)
             && self.pending_approval().is_none();
         match replacement.filter(|it| is_settled && it.node == (role, id)) {
-            Some(it) if it.unbound().is_some() => volumes::request(objects, observed, it).await,
-            Some(it) if !pvc_plan::has_old_template(cluster, observed, role) => {
-                volumes::replace(objects, it).await
+            Some(it) if it.unbound().is_some() => volumes::apply::request(objects, observed, it).await,
+            Some(it) if !has_old_template(cluster, observed, role) => {
+                volumes::apply::replace(objects, it).await
             }
             _ => Ok(()),
         }
@@ -399,7 +404,7 @@ impl<'a> Reconciler<'a> {
     /// Returns true if `step` may run: either no approval is pending, or the step is a repair, which needs no approval.
     fn is_approved(&self, step: &scale_up::Step) -> bool {
         self.pending_approval().is_none()
-            || self.view().is_some_and(|view| approval::is_repair(step, self.cluster, view))
+            || self.view().is_some_and(|view| scale_up::is_repair(step, self.cluster, view))
     }
 
     /// Adds the operator's pull Secrets to those of the ServiceAccount. An apply replaces the whole list, to which OpenShift adds.
@@ -446,16 +451,13 @@ impl<'a> Reconciler<'a> {
         }
         let ignored = bucket::ignored_restore(self.cluster, observed);
         records.extend(ignored.map(|hash| (bucket::IGNORED_RESTORE_ANNOTATION, json!(hash).to_string())));
-        records.extend(
-            bucket::OpenedTimeline::record(self.cluster, observed)
-                .map(|it| (bucket::TIMELINE_ANNOTATION, it)),
-        );
+        records.extend(OpenedTimeline::record(self.cluster, observed).map(|it| (TIMELINE_ANNOTATION, it)));
         let context = BuildContext {
             routing: &routing,
             records: &records,
             cluster_id: self.cluster_id,
             first_voters: &changes.first_voters,
-            templates: &observed.templates(self.cluster),
+            templates: &templates::choose(self.cluster, observed),
             addresses: &changes.addresses,
             budget: roll::budget(view, &self.pods, &changes.roll, self.is_single),
             console_broker: observed.first_ready_broker().unwrap_or(0),

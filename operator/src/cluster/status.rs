@@ -2,41 +2,32 @@
 
 pub(crate) mod object_storage;
 pub(crate) mod scale_down;
-pub(crate) mod volumes;
+pub(crate) mod steps;
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use milena_client::ClientError;
 use milena_protocol::NodeId;
 
-use super::apply::ApplyError;
 use super::certificates::reconcile::CertificatesOutcome;
+use super::objects::Kind;
+use super::objects::pod::pod_failure;
 use super::observe::kafka::ClusterView;
 use super::observe::{ObservedCluster, kafka_uuid};
 use super::plan::bucket::{self, ROLL_STOPPED};
-use super::plan::pvcs::PvcPlan;
-use super::plan::roll::{Roll, is_ready};
+use super::plan::roll::Roll;
 use super::plan::scale_up::{Balance, ScalingPlan};
-use super::plan::volume_migration::VolumeMigration;
-use super::resources::Kind;
 use super::validate::ValidatedCluster;
+use super::volumes::migration::{self, VolumeMigration};
+use super::volumes::{PvcPlan, size};
+use super::writes::ApplyError;
 use crate::conditions::{self, Health};
 use crate::names::{Role, ZONE_LABEL};
 use crate::replicas::MOVING_MAX;
-
-/// Container waiting reasons that usually do not resolve by themselves.
-pub(super) const FAILURE_REASONS: [&str; 6] = [
-    "CrashLoopBackOff",
-    "CreateContainerConfigError",
-    "CreateContainerError",
-    "ErrImagePull",
-    "ImagePullBackOff",
-    "InvalidImageName",
-];
 
 /// Maximum number of failures that a message lists.
 const FAILURES_MAX: usize = 3;
@@ -106,7 +97,7 @@ pub(super) fn assess(
     }
     let blocked = match &inputs.migration {
         VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) => {
-            return volumes::replacing(message, inputs.pvcs, observed);
+            return migration::replacing(message, inputs.pvcs, observed);
         }
         VolumeMigration::Blocked(reason) => Some(("VolumesNotReplaced", reason.clone())),
         VolumeMigration::Done => None,
@@ -114,11 +105,11 @@ pub(super) fn assess(
     if inputs.deferred_restarts > 0 {
         message += &format!("; {} pods restart in the next maintenance window", inputs.deferred_restarts);
     }
-    let too_small = inputs.expansion_error.clone().or_else(|| volumes::too_small(cluster, observed));
+    let too_small = inputs.expansion_error.clone().or_else(|| size::too_small(cluster, observed));
     let warnings = [
         object_storage::first_error(&observed.backups).map(|(_, it)| ("BucketFailed", it)),
         bucket::ignored_restore(cluster, observed).map(|_| ("RestoreIgnored", RESTORE_IGNORED.to_owned())),
-        volumes::deleted(cluster, observed).map(|it| ("VolumeDeleted", it)),
+        migration::deleted(cluster, observed).map(|it| ("VolumeDeleted", it)),
         blocked,
         too_small.map(|it| ("VolumesTooSmall", it)),
         inputs.certificates.warning.clone(),
@@ -290,30 +281,6 @@ fn offered(count: usize) -> String {
 /// limit.
 fn at_least(count: usize) -> String {
     if count < MOVING_MAX { count.to_string() } else { format!("at least {count}") }
-}
-
-/// Returns the Kubernetes reason and message that explain why a pod cannot become ready.
-fn pod_failure(pod: &Pod) -> Option<(String, String)> {
-    if is_ready(pod) {
-        return None;
-    }
-    let status = pod.status.as_ref()?;
-    for container in status.container_statuses.iter().flatten() {
-        let Some(waiting) = container.state.as_ref().and_then(|state| state.waiting.as_ref()) else {
-            continue;
-        };
-        let reason = waiting.reason.clone().unwrap_or_default();
-        if FAILURE_REASONS.contains(&reason.as_str()) {
-            let message = waiting.message.clone().unwrap_or_default();
-            return Some((reason, format!("{}: {message}", pod.name_any())));
-        }
-    }
-    let scheduled = status.conditions.iter().flatten().find(|condition| condition.type_ == "PodScheduled")?;
-    if scheduled.status == "False" {
-        let message = scheduled.message.clone().unwrap_or_default();
-        return Some(("Unschedulable".to_owned(), format!("{}: {message}", pod.name_any())));
-    }
-    None
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::fmt::{self, Debug};
 use std::ops::Range;
 
 use jiff_cron::{Schedule, TimeUnitSpec as _};
@@ -11,17 +11,17 @@ use milena_core::metadata::releases;
 use milena_core::quantity;
 use thiserror::Error;
 
-use super::plan::tls_migration::Encryption;
-use super::validate::layout::Layout;
+use self::encryption::Encryption;
+use self::layout::Layout;
 use crate::crd::{
     AuditLog, ClusterCa, Console, Controllers, KafkaCluster, KafkaClusterSpec, Listener, NetworkAccess,
     ObjectStorage, PodTemplate, Storage, TopicNames,
 };
 use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
 
-pub(crate) mod changes;
 mod config;
 mod console;
+pub(crate) mod encryption;
 pub(crate) mod layout;
 mod listeners;
 mod object_storage;

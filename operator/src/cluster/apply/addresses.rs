@@ -5,10 +5,10 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
+use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::external_access::Addresses;
-use crate::cluster::resources::Kind;
-use crate::cluster::resources::config::ADDRESSES;
+use crate::cluster::template::config::ADDRESSES;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 use crate::report::error_message;

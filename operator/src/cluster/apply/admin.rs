@@ -7,8 +7,9 @@ use milena_client::{Admin, ClientError, Refused};
 use milena_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use milena_protocol::{ErrorCode, NodeId};
 
-use crate::cluster::observe::kafka::{ALL_REPLICAS, MIN_IN_SYNC_KEY, THROTTLED_KEYS};
+use crate::cluster::observe::kafka::{ALL_REPLICAS, THROTTLED_KEYS};
 use crate::cluster::plan::scale_up::Step;
+use crate::cluster::template::config::MIN_IN_SYNC_KEY;
 use crate::cluster::validate::ValidatedCluster;
 
 /// The config key that lists the log directories that accept no new partitions.

@@ -1,5 +1,6 @@
 //! Evicts pods during a rolling restart. Using the Eviction API makes restarts and node drains share one PodDisruptionBudget.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;

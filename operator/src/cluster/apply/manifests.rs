@@ -7,16 +7,19 @@
 //! | the ConfigMaps | the certificates, credentials, NetworkPolicies and existing routes; and the existing Services, if the listeners change |
 //! | the StatefulSets | the ConfigMaps and the ServiceAccount |
 
+use std::fmt::Debug;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::{ApplyError, Objects, apply};
+use super::apply;
+use crate::cluster::objects::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::observe::ObservedCluster;
+use crate::cluster::observe::records::SPEC_ANNOTATION;
 use crate::cluster::plan::prune;
 use crate::cluster::plan::routing::{ACCESS_ANNOTATION, CLOSED_LABEL};
-use crate::cluster::plan::target::SPEC_ANNOTATION;
-use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::writes::{ApplyError, Objects};
 use crate::operator::Operator;
 
 /// The conditions under which the pods may change.

@@ -1,21 +1,23 @@
 //! The certificate stage of a reconcile. It derives the desired certificates from the spec, applies them, and builds their
 //! status.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
 use super::metadata::Owner;
-use super::names;
 use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, CertificatePlan, DesiredCerts, Pools};
 use super::provided::{self, ProvidedCerts};
 use crate::ca::{Ca, Certificate};
-use crate::cluster::apply::ApplyError;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::external_access::Addresses;
-use crate::cluster::resources::config::listener_name;
+use crate::cluster::resources::certificate_names;
+use crate::cluster::template::config::listener_name;
+use crate::cluster::template::security::provided_secret;
 use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::writes::ApplyError;
 use crate::crd::{CertificateStatus, KafkaCluster};
 use crate::deletion::deletes_all_data;
 use crate::names::{ClusterKey, Role};
@@ -55,7 +57,8 @@ pub(crate) async fn reconcile_certificates(
     let updated = owner.update_secrets(operator).await;
     let roles =
         Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0 && cluster.has_certificates(*role));
-    let pools: Pools = roles.map(|role| (role, Some(names::for_pool(cluster, role, addresses)))).collect();
+    let pools: Pools =
+        roles.map(|role| (role, Some(certificate_names::for_pool(cluster, role, addresses)))).collect();
     let outcome = if pools.is_empty() {
         CertificatesOutcome { status: Some(Vec::new()), ..CertificatesOutcome::default() }
     } else {
@@ -93,7 +96,7 @@ async fn issue(
         pools.retain(|role, _| owner.has_secret(operator, &key.pods(*role)));
         pools.values_mut().for_each(|names| *names = None);
     }
-    let with_others = cluster.listeners.iter().filter(|it| provided::secret(key, it).is_some());
+    let with_others = cluster.listeners.iter().filter(|it| provided_secret(key, it).is_some());
     let desired = DesiredCerts {
         key,
         ca: &cluster.ca,

@@ -9,9 +9,9 @@
 //! `min.insync.replicas`, and a quorum with one voter. The operator then waits only until everything is in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::time::Duration;
 
-use super::log_dirs::Disk;
 use milena_client::admin::{
     BrokerDescription, ConfigEntries, ConfigResource, PartitionDescription, PerItem, QuorumDescription,
     QuorumReplica, Reassignment, TopicPartition,
@@ -19,8 +19,9 @@ use milena_client::admin::{
 use milena_client::{Admin, ClientError, Refused};
 use milena_protocol::{ByteString, ErrorCode, NodeId, PartitionIndex};
 
-/// The config key for the number of replicas that must be in sync before a write is acknowledged.
-pub(crate) const MIN_IN_SYNC_KEY: &str = "min.insync.replicas";
+use super::log_dirs::Disk;
+use crate::cluster::template::config::MIN_IN_SYNC_KEY;
+
 /// The topic config keys that list the throttled replicas. The value `ALL_REPLICAS` selects all of them.
 pub(crate) const THROTTLED_KEYS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];

@@ -1,5 +1,6 @@
 //! Reads the Secret with the bucket's credentials, and the state of the backup that each node serves at `/backup`.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;

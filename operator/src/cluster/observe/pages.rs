@@ -10,7 +10,7 @@ use kube::ResourceExt;
 use milena_client::security::http::Place;
 use serde::de::DeserializeOwned;
 
-use super::Node;
+use crate::cluster::objects::Node;
 use crate::names::HTTP_PORT;
 
 /// Limits on the number of concurrent requests and the request time.

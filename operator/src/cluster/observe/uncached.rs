@@ -8,7 +8,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
 use super::{ObservedCluster, node_of};
-use crate::cluster::resources::Kind;
+use crate::cluster::objects::Kind;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Listener;
 use crate::names::{CLUSTER_LABEL, ClusterKey, MANAGED_BY_LABEL, MANAGER, Role};

@@ -4,15 +4,15 @@
 //! The addresses are stored in a file next to the broker configuration. Brokers reload the file when it changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
+use std::fmt::{Debug, Write};
 
 use k8s_openapi::api::core::v1::{NodeAddress, Pod};
 use serde_json::{Value, json};
 
 use super::routing::Backend;
+use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::Kind;
-use crate::cluster::resources::config::{ADDRESSES, listener_name};
+use crate::cluster::template::config::{ADDRESSES, listener_name};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Listener, ListenerType, NodeAddressType};
 use crate::names::Role;

@@ -1,37 +1,12 @@
 //! Decides which nodes must run while a cluster converges to its spec: the desired nodes, plus those that cannot be removed yet.
 //! Every change in the number of pods is decided here. This module does no I/O.
 
-use milena_protocol::NodeId;
-
 use super::quorum::surplus_voters;
 use crate::cluster::observe::kafka::ClusterView;
+use crate::cluster::observe::nodes::CurrentNodes;
 use crate::cluster::validate::{COMBINED_CONTROLLERS, ControllerNodes, ValidatedCluster};
 use crate::crd::Controllers;
 use crate::names::Role;
-
-/// The nodes that currently exist.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct CurrentNodes {
-    /// Number of broker pods.
-    pub(crate) pods: i32,
-    /// Number of brokers that have PVCs, including brokers whose pods are gone.
-    pub(crate) volumes: i32,
-    /// Number of dedicated controller pods.
-    pub(crate) controllers: i32,
-    /// True if the brokers also have the controller role.
-    pub(crate) combined: bool,
-    /// The lowest id among the brokers that are being removed. Brokers with this id or a higher id may be cordoned.
-    pub(crate) leaving_from: Option<i32>,
-}
-
-impl CurrentNodes {
-    /// Returns true if the node is, or was, a pod of this cluster.
-    pub(crate) fn has(self, id: NodeId) -> bool {
-        let controllers = Role::Controller.first_id();
-        (0..self.pods.max(self.volumes)).contains(&id.0)
-            || (controllers..controllers + self.controllers).contains(&id.0)
-    }
-}
 
 /// Returns a copy of `cluster` with the numbers of nodes that must run now. If Kafka does not respond (`view` is `None`), all
 /// existing nodes keep running and keep their roles.

@@ -6,9 +6,9 @@ use std::collections::HashSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::cluster::objects::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::target::applied_spec;
-use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
+use crate::cluster::observe::records::applied_spec;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 

@@ -4,13 +4,15 @@
 //! again. Then the desired voters are added, once they have caught up. Finally, surplus voters are removed, the active controller
 //! last. A majority of the remaining voters commits every step, so a removed node with an old log cannot elect a leader.
 
+use std::fmt::Debug;
+
 use milena_client::admin::NewVoter;
 use milena_protocol::NodeId;
 
-use super::nodes::CurrentNodes;
 use super::roll::PodView;
 use super::scale_up::Step;
 use crate::cluster::observe::kafka::{ClusterView, MetadataReplica};
+use crate::cluster::observe::nodes::CurrentNodes;
 use crate::cluster::validate::ValidatedCluster;
 
 /// The next change to the quorum.

@@ -14,16 +14,18 @@
 //! | otherwise | stop the outdated pods of one rack that can safely stop together, the active controller last |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use milena_protocol::NodeId;
 
-use super::volume_migration;
+use crate::cluster::objects::pod::{is_ready, is_running};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::resources::{Budget, CONTAINER};
+use crate::cluster::resources::Budget;
+use crate::cluster::volumes::pvc::is_replaced;
 use crate::names::{REVISION_LABEL, Role};
 
 /// The state of a rolling restart.
@@ -58,8 +60,7 @@ pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
     for (role, set) in &observed.stateful_sets {
         newest.insert(*role, newest_revision(set).ok_or_else(applying)?);
     }
-    let is_replaced =
-        |node: &(Role, i32)| observed.pvcs_of(*node).any(|pvc| volume_migration::is_replaced(pvc));
+    let is_replaced = |node: &(Role, i32)| observed.pvcs_of(*node).any(|pvc| is_replaced(pvc));
     let view = |(node @ (role, id), pod): (&(Role, i32), &std::sync::Arc<Pod>)| {
         let newest = newest.get(role)?;
         Some(PodView {
@@ -80,7 +81,7 @@ pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
 pub(crate) fn defer(pods: &mut [PodView], observed: &ObservedCluster) -> usize {
     let mut count = 0;
     for pod in pods.iter_mut().filter(|pod| pod.outdated && pod.running) {
-        pod.outdated = observed.pvcs_of((pod.role, pod.id.0)).any(|pvc| volume_migration::is_replaced(pvc));
+        pod.outdated = observed.pvcs_of((pod.role, pod.id.0)).any(|pvc| is_replaced(pvc));
         count += usize::from(!pod.outdated);
     }
     count
@@ -201,23 +202,6 @@ pub(crate) fn applying() -> Roll {
 
 pub(crate) fn rolling(message: String) -> Roll {
     Roll::Waiting { reason: "Rolling", message }
-}
-
-pub(crate) fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    conditions.is_some_and(|all| {
-        all.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
-    })
-}
-
-/// Returns true if the broker container is running, regardless of sidecars. A ready pod always counts as running.
-pub(crate) fn is_running(pod: &Pod) -> bool {
-    let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
-    let runs = statuses.is_some_and(|all| {
-        let broker = all.iter().find(|container| container.name == CONTAINER);
-        broker.and_then(|container| container.state.as_ref()).is_some_and(|state| state.running.is_some())
-    });
-    runs || is_ready(pod)
 }
 
 #[cfg(test)]

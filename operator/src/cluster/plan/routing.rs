@@ -10,17 +10,18 @@
 //! A bootstrap Service selects only the restarted pods as soon as one of them is ready.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::prune::is_own;
-use super::roll::is_ready;
 use super::served::{Served, ServedRecord};
-use crate::cluster::observe::{ObservedCluster, variable};
-use crate::cluster::resources::config::server_properties;
-use crate::cluster::resources::{CONFIG_ANNOTATION, Kind, hash_of};
+use crate::cluster::objects::pod::{is_ready, variable};
+use crate::cluster::objects::{CONFIG_ANNOTATION, Kind, hash_of};
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::template::config::server_properties;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Console, Listener};
 use crate::names::{CONSOLE_PORT, ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Role};

@@ -12,17 +12,18 @@
 //! remaining disks are too small. Kafka's internal topics are an exception: the operator lowers their replication factor.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 use milena_core::clamp;
 use milena_core::quantity::format_bytes;
 use milena_protocol::NodeId;
 
-use super::nodes::CurrentNodes;
 use super::quorum;
 use super::roll::PodView;
 use super::scale_up::{Step, internal_replicas};
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
-use crate::cluster::resources::config::desired_min_in_sync;
+use crate::cluster::observe::nodes::CurrentNodes;
+use crate::cluster::template::config::desired_min_in_sync;
 use crate::cluster::validate::ValidatedCluster;
 use crate::replicas::{Assignments, MOVING_MAX, Spread};
 

@@ -6,15 +6,17 @@
 //! 3. Update `min.insync.replicas`, which is a cluster-wide setting once eligible leader replicas are enabled (KIP-966).
 //! 4. If `rebalance` is set, spread all replicas evenly. Otherwise only report how many partitions could move.
 
+use std::fmt::Debug;
+
 use milena_client::admin::NewVoter;
 use milena_protocol::{NodeId, Uuid};
 
-use super::nodes::CurrentNodes;
+use super::quorum;
 use super::roll::{PodView, Roll};
 use super::scale_down::{self, ScaleDown};
-use super::{approval, quorum};
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
-use crate::cluster::resources::config::desired_min_in_sync;
+use crate::cluster::observe::nodes::CurrentNodes;
+use crate::cluster::template::config::desired_min_in_sync;
 use crate::cluster::validate::ValidatedCluster;
 use crate::replicas::{Assignments, MOVING_MAX, Spread, rebalance};
 
@@ -113,8 +115,8 @@ pub(crate) fn plan(
     let quorum_step = quorum_change.as_ref().and_then(|change| change.step.as_ref());
     // A quorum repair must come before a scale-down. The scale-down waits for the rolling restart, and the rolling restart waits
     // until a voter that lost its metadata log is added again.
-    let repairs_quorum = quorum_survives_restart(cluster)
-        && quorum_step.is_some_and(|step| approval::is_repair(step, cluster, view));
+    let repairs_quorum =
+        quorum_survives_restart(cluster) && quorum_step.is_some_and(|step| is_repair(step, cluster, view));
     match scale_down::plan(cluster, view, pods, current).filter(|_| !repairs_quorum) {
         None => {}
         Some(ScaleDown::Blocked(message)) => {
@@ -253,6 +255,20 @@ pub(crate) fn internal_replicas(cluster: &ValidatedCluster, partition: &Partitio
     let (_, key) = INTERNAL_TOPICS.iter().find(|(topic, _)| *topic == partition.topic)?;
     let set = cluster.config.get(*key).and_then(|value| value.trim().parse().ok());
     usize::try_from(set.unwrap_or(REPLICATION_FACTOR.min(cluster.brokers))).ok()
+}
+
+/// Returns true if `step` is a repair, which needs no approval. Adding a voter counts as a repair if exactly one voter is
+/// missing. Such a step either restores a lost voter, or finishes a quorum change that has already started.
+pub(crate) fn is_repair(step: &Step, cluster: &ValidatedCluster, view: &ClusterView) -> bool {
+    match step {
+        Step::RemoveVoter { id, directory } => {
+            view.observers.get(id).is_some_and(|new| new.directory != *directory)
+        }
+        Step::AddVoter(_) => view.voters.len() > 1 && view.voters.len() + 1 == cluster.voters().len(),
+        Step::SetMinInSync(desired) => view.min_in_sync.is_none_or(|count| count < *desired),
+        Step::Unthrottle(_) => true,
+        Step::Move(_) | Step::Cordon { .. } | Step::Unregister(_) => false,
+    }
 }
 
 #[cfg(test)]

@@ -4,15 +4,16 @@
 //! mount the same ConfigMap, so a container that starts while the ConfigMap has other listeners may serve those instead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
-use super::roll::is_running;
+use crate::cluster::objects::pod::is_running;
+use crate::cluster::objects::{CONFIG_ANNOTATION, CONTAINER, Kind, hash_of};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::config::{server_properties, stored_properties};
-use crate::cluster::resources::{CONFIG_ANNOTATION, CONTAINER, Kind, hash_of};
+use crate::cluster::template::config::{server_properties, stored_properties};
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{ClusterKey, Role};
 

@@ -43,7 +43,7 @@ pub(crate) fn in_sync(topic: &str, index: i32, replicas: &[i32]) -> PartitionVie
 }
 
 /// Returns the pod of a broker that is ready and has the newest revision.
-pub(super) fn ready_pod(id: i32) -> PodView {
+pub(crate) fn ready_pod(id: i32) -> PodView {
     PodView {
         id: NodeId(id),
         role: Role::Broker,

@@ -5,12 +5,11 @@ use std::time::Instant;
 use k8s_openapi::jiff::Timestamp;
 
 use super::{Applied, Reconciler};
-use crate::cluster::apply::ApplyError;
 use crate::cluster::observe::{pod_events, service_probe};
-use crate::cluster::plan::approval;
 use crate::cluster::plan::roll::Roll;
 use crate::cluster::plan::scale_up::ScalingPlan;
-use crate::cluster::status::{self, StatusInputs, scale_down};
+use crate::cluster::status::{self, StatusInputs, scale_down, steps};
+use crate::cluster::writes::ApplyError;
 use crate::cluster::{REQUEUE_DELAY, REQUEUE_DELAY_FACTOR, REQUEUE_DELAY_MIN, ReconcileOutcome};
 use crate::conditions::{self, Health};
 use crate::crd::KafkaCluster;
@@ -20,8 +19,8 @@ impl Reconciler<'_> {
     pub(super) async fn assess(&self, applied: Applied, started_at: Instant) -> ReconcileOutcome {
         let (operator, cluster, observed, view) = (self.operator, self.cluster, self.observed, self.view());
         let progress =
-            approval::Progress { view, scaling: applied.scaling.as_ref(), migration: &applied.migration };
-        let plan = approval::plan(self.target, &self.pods, self.current, progress);
+            steps::Progress { view, scaling: applied.scaling.as_ref(), migration: &applied.migration };
+        let plan = steps::plan(self.target, &self.pods, self.current, progress);
         let inputs = StatusInputs {
             roll: &applied.roll,
             view: self.response.as_ref(),

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::Kind;
-use super::stateful_set::set;
+use crate::cluster::objects::{Kind, set};
 use crate::cluster::plan::routing::{ACCESS_ANNOTATION, Backend, Routing, access_hash};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Gateway, Listener};

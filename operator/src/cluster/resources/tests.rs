@@ -1,9 +1,11 @@
 //! Tests for the contents of the generated objects.
 
 use super::*;
+use crate::cluster::objects::{Kind, hash_of};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
+use crate::cluster::volumes::templates;
 use crate::crd::KafkaCluster;
 
 mod object_storage;
@@ -36,7 +38,7 @@ fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
     let context = BuildContext {
         cluster_id: "cluster-id",
         first_voters: &observed.first_voters(cluster, None),
-        templates: &observed.templates(cluster),
+        templates: &templates::choose(cluster, &observed),
         addresses: &Addresses::new(cluster, &observed),
         budget: Budget { brokers: 1, controllers: 1 },
         console_broker: 0,

@@ -5,7 +5,7 @@ use k8s_openapi::jiff::Timestamp;
 use milena_protocol::NodeId;
 
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::plan::nodes::CurrentNodes;
+use crate::cluster::observe::nodes::CurrentNodes;
 use crate::cluster::plan::scale_down;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Leaving;

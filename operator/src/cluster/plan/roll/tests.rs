@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::{next_pods as next_pods_after, *};
+use super::next_pods as next_pods_after;
+use super::*;
 use crate::cluster::observe::kafka::{BrokerView, MetadataReplica, PartitionView};
 use crate::cluster::plan::tests::{in_sync, nodes};
 

@@ -2,7 +2,8 @@
 
 use milena_protocol::PartitionIndex;
 
-use super::{plan as plan_beside, *};
+use super::plan as plan_beside;
+use super::*;
 use crate::cluster::observe::kafka::MetadataReplica;
 use crate::cluster::plan::tests::{cluster, in_sync, ready_pod, view};
 

@@ -1,7 +1,8 @@
 //! Tests for TLS, authentication, authorization, externally provided certificates, and the migration from plaintext to TLS.
 
 use super::*;
-use crate::cluster::plan::tls_migration::Encryption;
+use crate::cluster::objects::Kind;
+use crate::cluster::validate::encryption::Encryption;
 
 /// Returns the security-related lines of a broker's `server.properties`.
 fn keys(cluster: &ValidatedCluster) -> Vec<String> {

@@ -6,32 +6,38 @@
 //! | a PVC from such a template has never been bound | delete it, so that it is created from the new template |
 //! | the user has marked a PVC as lost, and other nodes have all its data | delete it |
 //! | a pod waits for a PVC that is gone | delete the pod, because the StatefulSet controller does not watch PVCs |
-//! | a bound PVC has another storage class | bind a replacement first; see [`super::volume_migration`] |
+//! | a bound PVC has another storage class | bind a replacement first; see [`migration`] |
 
+pub(crate) mod apply;
+pub(crate) mod loss;
+pub(crate) mod migration;
+pub(crate) mod pvc;
+pub(crate) mod replacement;
+pub(crate) mod retention;
+pub(crate) mod size;
+pub(crate) mod templates;
+
+use std::fmt::Debug;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use milena_core::quantity;
 use milena_protocol::NodeId;
 
-use super::roll::{is_ready, is_running};
-use super::volume_migration::{class_of, differs, is_being_restored, is_replaced, only_copies};
-use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::observe::{Node, ObservedCluster, requested_size};
-use crate::cluster::resources::Manifest;
-use crate::cluster::resources::replacement::{self, is_built_from};
-use crate::cluster::validate::ValidatedCluster;
+use self::migration::only_copies;
+use self::pvc::{
+    LOST_ANNOTATION, OUTDATED_ANNOTATION, Pvc, class_of, differs, in_use, is_replaced, is_unused,
+    requested_size,
+};
+use self::replacement::Replacement;
+use self::templates::has_old_template;
+use super::objects::Node;
+use super::objects::pod::{host_of, is_being_restored, is_ready, is_running};
+use super::observe::ObservedCluster;
+use super::observe::kafka::ClusterView;
+use super::validate::ValidatedCluster;
 use crate::names::Role;
-
-/// Annotation on an unbound PVC that was created from an earlier PVC template.
-pub(crate) const OUTDATED_ANNOTATION: &str = "kafka.milena.dev/outdated";
-/// The user sets this annotation to `true` on a PVC whose volume is permanently gone.
-pub(crate) const LOST_ANNOTATION: &str = "kafka.milena.dev/lost";
-/// Velero sets this label. It restores files into a PVC that is unbound at first.
-pub(super) const RESTORED_LABEL: &str = "velero.io/restore-name";
-
-pub(crate) type Pvc = Arc<PersistentVolumeClaim>;
 
 #[derive(Debug, Default)]
 pub(crate) struct PvcPlan {
@@ -48,56 +54,6 @@ pub(crate) struct PvcPlan {
     /// The reason why a PVC that is marked as lost is not deleted.
     pub(crate) lost_blocker: Option<String>,
     pub(crate) replacement: Option<Replacement>,
-}
-
-/// The new volumes of the node that moves to another storage class next.
-#[derive(Debug)]
-pub(crate) struct Replacement {
-    pub(crate) node: Node,
-    pub(crate) volumes: Vec<ReplacedVolume>,
-    pub(crate) pod: Manifest,
-}
-
-#[derive(Debug)]
-pub(crate) struct ReplacedVolume {
-    pub(crate) old: Pvc,
-    pub(crate) manifest: Manifest,
-    /// The new PVC, once it has a volume that the node can use.
-    pub(crate) bound: Option<Pvc>,
-}
-
-impl Replacement {
-    fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<Self> {
-        let is_old = |node: Node, pvc: &Pvc| {
-            pvc.metadata.deletion_timestamp.is_none()
-                && !is_unused(observed, node, pvc)
-                && differs(cluster, node.0, class_of(pvc))
-        };
-        let (node, _) = in_use(cluster, observed).find(|(node, pvc)| is_old(*node, pvc))?;
-        let volume = |old: &Pvc| {
-            let manifest = replacement::pvc(cluster, node.0, &old.name_any());
-            let new = observed.replacement_pvcs.iter().find(|pvc| is_built_from(&***pvc, &manifest));
-            // The phase becomes Lost when the operator reserves the volume for the node's own PVC.
-            let bound = new.filter(|pvc| matches!(phase(pvc), Some("Bound" | "Lost"))).cloned();
-            ReplacedVolume { old: old.clone(), manifest, bound }
-        };
-        let mut volumes: Vec<_> =
-            observed.pvcs_of(node).filter(|pvc| is_old(node, pvc)).map(volume).collect();
-        let current = observed.pods.get(&node).map(|pod| &**pod);
-        let pod = replacement::pod(cluster, node, current, volumes.iter().map(|it| &it.manifest));
-        // A class with `Immediate` binding can bind a volume where the node's pod cannot run.
-        let is_scheduled =
-            observed.replacement_pods.iter().any(|it| is_built_from(&**it, &pod) && host_of(it).is_some());
-        for volume in volumes.iter_mut().filter(|_| !is_scheduled) {
-            volume.bound.take_if(|pvc| phase(pvc) == Some("Bound"));
-        }
-        Some(Self { node, volumes, pod })
-    }
-
-    /// Returns the name of a new PVC that has no usable volume yet.
-    pub(crate) fn unbound(&self) -> Option<&str> {
-        self.volumes.iter().find(|it| it.bound.is_none()).map(|it| it.manifest.name.as_str())
-    }
 }
 
 pub(crate) fn plan(
@@ -173,60 +129,10 @@ fn pods_without_pvc(
     })
 }
 
-/// Returns the PVCs of the nodes in the spec.
-pub(crate) fn in_use<'a>(
-    cluster: &'a ValidatedCluster,
-    observed: &'a ObservedCluster,
-) -> impl Iterator<Item = (Node, &'a Pvc)> {
-    observed
-        .pvcs
-        .iter()
-        .map(|((node, _), pvc)| (*node, pvc))
-        .filter(|((role, id), _)| cluster.ids(*role).contains(id))
-}
-
-pub(crate) fn phase(pvc: &PersistentVolumeClaim) -> Option<&str> {
-    pvc.status.as_ref()?.phase.as_deref()
-}
-
-/// Returns the size of the volume that a PVC is bound to.
-pub(crate) fn capacity(pvc: &PersistentVolumeClaim) -> Option<&str> {
-    Some(&pvc.status.as_ref()?.capacity.as_ref()?.get("storage")?.0)
-}
-
-/// Returns true if the PVC has never had a volume, and does not refer to existing data as a restored PVC does.
-fn is_unused(observed: &ObservedCluster, node: Node, pvc: &PersistentVolumeClaim) -> bool {
-    let is_empty = pvc.spec.as_ref().is_some_and(|spec| {
-        spec.volume_name.is_none()
-            && spec.selector.is_none()
-            && spec.data_source.is_none()
-            && spec.data_source_ref.is_none()
-    });
-    is_empty
-        && !pvc.labels().contains_key(RESTORED_LABEL)
-        && phase(pvc) == Some("Pending")
-        && !observed.pods.get(&node).is_some_and(|pod| is_running(pod))
-}
-
-fn host_of(pod: &Pod) -> Option<&str> {
-    pod.spec.as_ref()?.node_name.as_deref()
-}
-
 fn lacks_volume(cluster: &ValidatedCluster, observed: &ObservedCluster, role: Role) -> bool {
     let lacks =
         |node, volume| observed.pvcs.get(&(node, volume)).is_none_or(|pvc| is_unused(observed, node, pvc));
     cluster.ids(role).any(|id| (0..cluster.storage_of(role).volumes).any(|volume| lacks((role, id), volume)))
-}
-
-/// Returns true if the cluster's own StatefulSet would create PVCs of another class or size than the spec has.
-pub(crate) fn has_old_template(cluster: &ValidatedCluster, observed: &ObservedCluster, role: Role) -> bool {
-    let mut owners = observed.stateful_sets.get(&role).into_iter().flat_map(|set| set.owner_references());
-    let storage = cluster.storage_of(role);
-    owners.any(|owner| owner.uid == cluster.uid)
-        && observed.claim_templates(role).any(|template| {
-            class_of(template) != storage.storage_class_name.as_deref()
-                || !requested_size(template).is_some_and(|size| quantity::is_same(size, &storage.size))
-        })
 }
 
 fn is_working(observed: &ObservedCluster, view: Option<&ClusterView>, node: Node) -> bool {

@@ -7,15 +7,15 @@ use milena_core::config::file;
 use milena_core::metadata::releases;
 use serde_json::Value;
 
-use super::security;
-use super::stateful_set::CONFIG_DIR;
-use crate::cluster::observe::kafka::MIN_IN_SYNC_KEY;
+use super::{CONFIG_DIR, security};
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Listener;
 use crate::names::{REPLICATION_PORT, Role};
 
+/// The config key for the number of replicas that must be in sync before a write is acknowledged.
+pub(crate) const MIN_IN_SYNC_KEY: &str = "min.insync.replicas";
 /// The ConfigMap key, which is also the file name in the pods.
-pub(super) const FILE: &str = "server.properties";
+pub(crate) const FILE: &str = "server.properties";
 /// The ConfigMap key and file name of the external addresses.
 pub(crate) const ADDRESSES: &str = "addresses";
 /// Mount path of the first volume. Logs are in a subdirectory, because the root of a volume contains `lost+found`.
@@ -30,7 +30,7 @@ const FIRST_VOTERS_KEY: &str = "initial.controllers";
 /// The `process.roles` of a broker that can be a voter in the metadata quorum.
 const COMBINED: &str = "broker,controller";
 
-pub(super) fn mount_path(volume: i32) -> String {
+pub(crate) fn mount_path(volume: i32) -> String {
     if volume == 0 { VOLUME.to_owned() } else { format!("{VOLUME}-{volume}") }
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn server_properties(cluster: &ValidatedCluster, role: Role) -> Strin
 /// An empty volume is formatted with the voters in `first_voters`, even if the quorum has grown since it started. Once several
 /// voters have formed the quorum, `first_voters` is empty. A node that starts without its data then follows the existing quorum.
 /// It can neither start a separate quorum nor vote with an empty log.
-pub(super) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32]) -> String {
+pub(crate) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32]) -> String {
     let port = cluster.layout.controller_port;
     let address = |(role, id)| format!("{}:{port}", cluster.controller_host(role, id));
     let quorum: Vec<_> = cluster.quorum_nodes().map(address).collect();

@@ -5,12 +5,12 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use super::{ApplyError, Objects};
+use super::PvcPlan;
+use super::pvc::{LOST_ANNOTATION, OUTDATED_ANNOTATION, Pvc, REPLACED_ANNOTATION, phase};
+use super::replacement::{Replacement, is_built_from};
+use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::pvcs::{LOST_ANNOTATION, OUTDATED_ANNOTATION, Pvc, PvcPlan, Replacement, phase};
-use crate::cluster::plan::volume_migration::REPLACED_ANNOTATION;
-use crate::cluster::resources::Kind;
-use crate::cluster::resources::replacement::is_built_from;
+use crate::cluster::writes::{ApplyError, Objects};
 
 const FORBIDDEN: u16 = 403;
 /// Kubernetes sets this annotation on a PVC whose volume is provisioned dynamically.

@@ -3,12 +3,9 @@
 use kube::ResourceExt;
 use milena_core::quantity::{bytes, is_less};
 
-use super::pod_failure;
+use super::pvc::{capacity, in_use};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::pvcs::{PvcPlan, capacity, in_use};
-use crate::cluster::plan::volume_migration::is_replaced;
 use crate::cluster::validate::ValidatedCluster;
-use crate::conditions::Health;
 use crate::crd::KafkaClusterSpec;
 use crate::names::Role;
 
@@ -31,7 +28,7 @@ pub(crate) fn undersized(spec: &KafkaClusterSpec, observed: &ObservedCluster) ->
 }
 
 /// Describes the first volume that is smaller than the size in the spec.
-pub(super) fn too_small(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+pub(crate) fn too_small(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
     in_use(cluster, observed).find_map(|((role, _), pvc)| {
         let desired = &cluster.storage_of(role).size;
         let size = capacity(pvc).filter(|size| is_less(size, desired))?;
@@ -40,26 +37,4 @@ pub(super) fn too_small(cluster: &ValidatedCluster, observed: &ObservedCluster) 
             conditions.map(|it| format!("; {}", it.message.as_ref().unwrap_or(&it.type_))).collect();
         Some(format!("the PVC {} has {size} of {desired}{details}", pvc.name_any()))
     })
-}
-
-/// Describes a PVC that is being deleted although the operator is not replacing it.
-pub(super) fn deleted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
-    let (_, pvc) = in_use(cluster, observed)
-        .find(|(_, pvc)| pvc.metadata.deletion_timestamp.is_some() && !is_replaced(pvc))?;
-    Some(format!("the PVC {} is deleted; its node loses the volume at the next restart", pvc.name_any()))
-}
-
-/// Returns the state of a migration to another storage class. `message` describes its progress.
-pub(super) fn replacing(message: &str, plan: &PvcPlan, observed: &ObservedCluster) -> Health {
-    let unbound = plan
-        .replacement
-        .as_ref()
-        .and_then(|it| it.unbound())
-        .filter(|_| !observed.replacement_pvcs.is_empty());
-    let Some(pvc) = unbound else { return Health::progressing("ReplacingVolumes", message) };
-    let message = format!("{message}: the PVC {pvc} is not usable yet, so the old volume stays");
-    match observed.replacement_pods.iter().find_map(|pod| pod_failure(pod)) {
-        Some((_, failure)) => Health::failing("ReplacementNotBound", format!("{message}: {failure}")),
-        None => Health::progressing("ReplacingVolumes", message),
-    }
 }

@@ -8,14 +8,13 @@ use milena_core::quantity::{is_less, is_same};
 use milena_protocol::NodeId;
 use serde_json::json;
 
-use super::{ApplyError, Objects};
+use super::pvc::{capacity, class_of, differs, in_use, phase, requested_size};
+use crate::cluster::objects::Kind;
+use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::observe::{ObservedCluster, requested_size};
-use crate::cluster::plan::bucket::{OpenedTimeline, TIMELINE_ANNOTATION};
-use crate::cluster::plan::pvcs::{capacity, in_use, phase};
-use crate::cluster::plan::volume_migration::{class_of, differs};
-use crate::cluster::resources::Kind;
+use crate::cluster::observe::records::{OpenedTimeline, TIMELINE_ANNOTATION};
 use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::writes::{ApplyError, Objects};
 use crate::crd::KafkaCluster;
 use crate::names::{CLUSTER_ID_ANNOTATION, INSTANCE_LABEL, Role};
 

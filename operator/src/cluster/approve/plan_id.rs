@@ -1,5 +1,4 @@
-//! Describes the pending changes to a running cluster for its status, and checks whether they are approved. This module does no
-//! I/O.
+//! Checks whether the changes to a running cluster are approved.
 //!
 //! With `approval: Manual`, or before new defaults delete records, the operator waits until an annotation contains the plan id.
 //! The id is derived from the desired state, so an approval covers all steps towards that state and nothing else. Repairs do not
@@ -12,17 +11,11 @@ use kube::ResourceExt;
 use milena_core::metadata::releases;
 use serde_json::{Value, json};
 
-use super::nodes::CurrentNodes;
-use super::quorum::surplus_voters;
-use super::roll::{PodView, Roll};
-use super::scale_down;
-use super::scale_up::{Balance, ScalingPlan, Step};
-use super::target::Target;
-use super::volume_migration::VolumeMigration;
-use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::resources::{hash_of, pod_template};
+use crate::cluster::objects::hash_of;
+use crate::cluster::plan::roll::{PodView, Roll};
+use crate::cluster::template::pod_template;
 use crate::cluster::validate::ValidatedCluster;
-use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster, Plan};
+use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster};
 use crate::names::Role;
 
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
@@ -35,7 +28,7 @@ pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaClust
 
 /// Returns the id of a plan that deletes records, unless it is approved. This id covers one generation of the resource, so an
 /// annotation that remains does not approve the same edit again.
-pub(super) fn unapproved_destructive_id(
+pub(crate) fn unapproved_destructive_id(
     cluster: &ValidatedCluster,
     resource: &KafkaCluster,
 ) -> Option<String> {
@@ -44,13 +37,13 @@ pub(super) fn unapproved_destructive_id(
 }
 
 /// Returns the plan id: a hash of everything that needs approval.
-fn id(cluster: &ValidatedCluster) -> String {
+pub(crate) fn id(cluster: &ValidatedCluster) -> String {
     let templates: Vec<_> = pod_templates(cluster).into_values().collect();
     hash_of(&json!([settings(cluster).map(|(_, value)| value), templates]).to_string())
 }
 
 /// Returns the pod templates that the roles have once the cluster matches its spec, without the cluster id.
-pub(super) fn pod_templates(cluster: &ValidatedCluster) -> BTreeMap<Role, Value> {
+pub(crate) fn pod_templates(cluster: &ValidatedCluster) -> BTreeMap<Role, Value> {
     cluster.roles().map(|role| (role, pod_template(cluster, role, ""))).collect()
 }
 
@@ -74,7 +67,7 @@ fn settings(cluster: &ValidatedCluster) -> [(&'static str, Value); 12] {
 }
 
 /// Describes how the [`settings`] of two specs differ.
-pub(super) fn changes(old: &ValidatedCluster, new: &ValidatedCluster) -> Vec<String> {
+pub(crate) fn changes(old: &ValidatedCluster, new: &ValidatedCluster) -> Vec<String> {
     let changed = settings(old).into_iter().zip(settings(new)).filter(|(old, new)| old != new);
     let describe = |(_, (field, value))| match value {
         Value::Array(_) | Value::Object(_) | Value::Null => format!("change {field}"),
@@ -93,105 +86,6 @@ pub(crate) fn postpone_roll(planned: Roll, pods: &[PodView], pending: Option<&st
         }
         _ => planned,
     }
-}
-
-/// Returns true if `step` is a repair, which needs no approval. Adding a voter counts as a repair if exactly one voter is
-/// missing. Such a step either restores a lost voter, or finishes a quorum change that has already started.
-pub(crate) fn is_repair(step: &Step, cluster: &ValidatedCluster, view: &ClusterView) -> bool {
-    match step {
-        Step::RemoveVoter { id, directory } => {
-            view.observers.get(id).is_some_and(|new| new.directory != *directory)
-        }
-        Step::AddVoter(_) => view.voters.len() > 1 && view.voters.len() + 1 == cluster.voters().len(),
-        Step::SetMinInSync(desired) => view.min_in_sync.is_none_or(|count| count < *desired),
-        Step::Unthrottle(_) => true,
-        Step::Move(_) | Step::Cordon { .. } | Step::Unregister(_) => false,
-    }
-}
-
-/// The state of Kafka and of the changes that are in progress.
-#[derive(Clone, Copy)]
-pub(crate) struct Progress<'a> {
-    pub(crate) view: Option<&'a ClusterView>,
-    pub(crate) scaling: Option<&'a ScalingPlan>,
-    pub(crate) migration: &'a VolumeMigration,
-}
-
-/// Lists the pending steps in order, or returns `None` if there are none.
-pub(crate) fn plan(
-    target: &Target,
-    pods: &[PodView],
-    current: CurrentNodes,
-    Progress { view, scaling, migration }: Progress<'_>,
-) -> Option<Plan> {
-    let mut steps = Vec::new();
-    let cluster = target.desired();
-    let templates = target.proposed.as_ref().map(|new| [&target.cluster, new].map(pod_templates));
-    let will_change = |role| {
-        templates.as_ref().is_some_and(|[old, new]| new.contains_key(role) && old.get(role) != new.get(role))
-    };
-    let outdated: Vec<_> = pods
-        .iter()
-        .filter(|pod| pod.outdated || will_change(&pod.role))
-        .map(|pod| pod.name.as_str())
-        .collect();
-    if !outdated.is_empty() {
-        steps.push(format!("restart {}: the spec has changed", outdated.join(", ")));
-    }
-    if let Some(view) = view {
-        steps.extend(quorum_steps(cluster, view, current));
-        let leaving = scale_down::leaving(cluster, view, current);
-        let affected = view.partitions.iter().filter(|it| it.replicas.iter().any(|id| leaving.contains(id)));
-        if !leaving.is_empty() {
-            let names: Vec<_> = leaving.iter().map(ToString::to_string).collect();
-            let (names, count) = (names.join(", "), affected.count());
-            let size = view.required_and_free_bytes(&leaving).map_or(String::new(), |(size, _)| {
-                format!(" ({})", milena_core::quantity::format_bytes(size))
-            });
-            steps.push(format!(
-                "stop brokers {names}, once {count} partitions{size} have moved to the others"
-            ));
-        }
-    }
-    match scaling {
-        Some(ScalingPlan { progress: Some((_, message)), .. }) if steps.is_empty() => {
-            steps.push(message.clone())
-        }
-        Some(ScalingPlan { step: Some(Step::SetMinInSync(count)), .. }) => {
-            steps.push(format!("set min.insync.replicas of all brokers to {count}"));
-        }
-        Some(ScalingPlan { balance: Balance::Moving(count), .. }) if cluster.rebalance => {
-            steps
-                .push(format!("move {count} partitions or more, to balance the replicas across the brokers"));
-        }
-        _ => {}
-    }
-    if let VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) = migration {
-        steps.push(message.clone());
-    }
-    steps.extend(target.proposed.iter().flat_map(|new| changes(&target.cluster, new)));
-    steps.extend(
-        (cluster.object_storage != target.cluster.object_storage).then(|| "change objectStorage".to_owned()),
-    );
-    steps.extend(target.destructive.iter().flat_map(|plan| plan.steps.clone()));
-    let id = || target.destructive.as_ref().map_or_else(|| id(cluster), |plan| plan.id.clone());
-    (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(), steps })
-}
-
-fn quorum_steps(cluster: &ValidatedCluster, view: &ClusterView, current: CurrentNodes) -> Vec<String> {
-    let names = |ids: &[String]| ids.join(", ");
-    let to_add: Vec<_> =
-        cluster.voters().filter(|id| !view.voters.keys().any(|voter| voter.0 == *id)).collect();
-    let to_add: Vec<_> = to_add.iter().map(ToString::to_string).collect();
-    let to_remove: Vec<_> = surplus_voters(cluster, view, current).map(|id| id.to_string()).collect();
-    let mut steps = Vec::new();
-    if !to_add.is_empty() {
-        steps.push(format!("add nodes {} as voters to the metadata quorum", names(&to_add)));
-    }
-    if !to_remove.is_empty() {
-        steps.push(format!("remove nodes {} from the metadata quorum", names(&to_remove)));
-    }
-    steps
 }
 
 #[cfg(test)]

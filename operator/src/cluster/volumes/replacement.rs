@@ -3,19 +3,74 @@
 //! A storage class with `WaitForFirstConsumer` binds a volume only for a pod, and where that pod is scheduled. The pod therefore
 //! has the placement rules of the node's own pod. It does not mount the volumes, and exits immediately.
 
+use std::fmt::Debug;
+
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use super::{APPLIED_ANNOTATION, Kind, Manifest, hash_of, manifest, pod_template, set};
-use crate::cluster::observe::Node;
+use super::pvc::{Pvc, class_of, differs, in_use, is_unused, phase};
+use crate::cluster::objects::pod::host_of;
+use crate::cluster::objects::{
+    APPLIED_ANNOTATION, Kind, Manifest, Node, REPLACEMENT_LABEL, hash_of, manifest, set,
+};
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::template::pod_template;
 use crate::cluster::validate::ValidatedCluster;
 use crate::names::{MANAGED_BY_LABEL, MANAGER, POD_NAME_LABEL, Role, ZONE_LABEL};
 
-/// Label with the cluster's name. The usual labels would make Services and the brokers' anti-affinity rules select the pod.
-pub(crate) const REPLACEMENT_LABEL: &str = "kafka.milena.dev/replacement-for";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+
+/// The new volumes of the node that moves to another storage class next.
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    pub(crate) node: Node,
+    pub(crate) volumes: Vec<ReplacedVolume>,
+    pub(crate) pod: Manifest,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReplacedVolume {
+    pub(crate) old: Pvc,
+    pub(crate) manifest: Manifest,
+    /// The new PVC, once it has a volume that the node can use.
+    pub(crate) bound: Option<Pvc>,
+}
+
+impl Replacement {
+    pub(super) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<Self> {
+        let is_old = |node: Node, pvc: &Pvc| {
+            pvc.metadata.deletion_timestamp.is_none()
+                && !is_unused(observed, node, pvc)
+                && differs(cluster, node.0, class_of(pvc))
+        };
+        let (node, _) = in_use(cluster, observed).find(|(node, pvc)| is_old(*node, pvc))?;
+        let volume = |old: &Pvc| {
+            let manifest = build_pvc(cluster, node.0, &old.name_any());
+            let new = observed.replacement_pvcs.iter().find(|pvc| is_built_from(&***pvc, &manifest));
+            // The phase becomes Lost when the operator reserves the volume for the node's own PVC.
+            let bound = new.filter(|pvc| matches!(phase(pvc), Some("Bound" | "Lost"))).cloned();
+            ReplacedVolume { old: old.clone(), manifest, bound }
+        };
+        let mut volumes: Vec<_> =
+            observed.pvcs_of(node).filter(|pvc| is_old(node, pvc)).map(volume).collect();
+        let current = observed.pods.get(&node).map(|pod| &**pod);
+        let pod = build_pod(cluster, node, current, volumes.iter().map(|it| &it.manifest));
+        // A class with `Immediate` binding can bind a volume where the node's pod cannot run.
+        let is_scheduled =
+            observed.replacement_pods.iter().any(|it| is_built_from(&**it, &pod) && host_of(it).is_some());
+        for volume in volumes.iter_mut().filter(|_| !is_scheduled) {
+            volume.bound.take_if(|pvc| phase(pvc) == Some("Bound"));
+        }
+        Some(Self { node, volumes, pod })
+    }
+
+    /// Returns the name of a new PVC that has no usable volume yet.
+    pub(crate) fn unbound(&self) -> Option<&str> {
+        self.volumes.iter().find(|it| it.bound.is_none()).map(|it| it.manifest.name.as_str())
+    }
+}
 
 /// Returns true if `object` was created from `manifest` and is not being deleted.
 pub(crate) fn is_built_from(object: &impl Resource, manifest: &Manifest) -> bool {
@@ -26,7 +81,7 @@ pub(crate) fn is_built_from(object: &impl Resource, manifest: &Manifest) -> bool
 }
 
 /// Builds the replacement of the PVC `old`.
-pub(crate) fn pvc(cluster: &ValidatedCluster, role: Role, old: &str) -> Manifest {
+fn build_pvc(cluster: &ValidatedCluster, role: Role, old: &str) -> Manifest {
     let storage = cluster.storage_of(role);
     let spec = json!({
         "accessModes": ["ReadWriteOnce"],
@@ -37,7 +92,7 @@ pub(crate) fn pvc(cluster: &ValidatedCluster, role: Role, old: &str) -> Manifest
 }
 
 /// Builds the pod that uses `pvcs`. `current` is the node's pod.
-pub(crate) fn pod<'a>(
+fn build_pod<'a>(
     cluster: &ValidatedCluster,
     (role, id): Node,
     current: Option<&Pod>,

@@ -4,12 +4,15 @@
 //! a new quorum can restore the backup. A StatefulSet replaces a deleted PVC at once, so the operator may never see it missing.
 //! It therefore compares creation times, which all come from the API server. It deletes no PVC.
 
+use std::fmt::Debug;
+
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
-use super::pvcs::RESTORED_LABEL;
-use crate::cluster::observe::{Node, ObservedCluster};
+use super::pvc::RESTORED_LABEL;
+use crate::cluster::objects::Node;
+use crate::cluster::observe::ObservedCluster;
 use crate::cluster::validate::ValidatedCluster;
 use crate::crd::ObjectStorage;
 
@@ -80,8 +83,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cluster::objects::Kind;
     use crate::cluster::observe::object_storage::BackupReport;
-    use crate::cluster::resources::Kind;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;
     use crate::crd::KafkaCluster;

@@ -3,12 +3,11 @@
 use kube::ResourceExt;
 use milena_core::metadata::features;
 
-use super::{ValidatedCluster, ValidationError, check_adoption};
-use crate::cluster::is_ready;
-use crate::cluster::observe::{Node, ObservedCluster};
-use crate::cluster::plan::bucket::OpenedTimeline;
-use crate::cluster::plan::target::applied_spec;
-use crate::cluster::resources::STOPPED_ANNOTATION;
+use crate::cluster::objects::pod::is_ready;
+use crate::cluster::objects::{Node, STOPPED_ANNOTATION};
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::observe::records::{OpenedTimeline, applied_spec};
+use crate::cluster::validate::{ValidatedCluster, ValidationError, check_adoption};
 use crate::crd::{ClusterStatus, KafkaCluster};
 use crate::names::Role;
 

@@ -1,4 +1,4 @@
-//! Builds the config keys, volumes and cert-manager Certificates for TLS, authentication and authorization.
+//! Builds the config keys and volumes for TLS, authentication and authorization.
 //!
 //! A cluster that uses only plaintext needs none of them.
 
@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use super::config::listener_name;
 use crate::ca::node_user;
-use crate::cluster::certificates::{VOLUME, names, provided};
-use crate::cluster::plan::external_access::Addresses;
-use crate::cluster::plan::tls_migration::Encryption;
 use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::encryption::Encryption;
 use crate::crd::{AuthenticationType, Listener};
-use crate::names::{MANAGER, MIRRORS_VOLUME, Role};
+use crate::names::{ClusterKey, MANAGER, MIRRORS_VOLUME, Role};
 
+/// Name of the pod volume that holds the certificate of the pod's role.
+pub(crate) const VOLUME: &str = "certificates";
 /// Mount path of the node certificates.
 const CERTIFICATES_DIR: &str = "/etc/milena-certificates";
 /// The listeners that only nodes and the operator connect to.
@@ -22,7 +22,7 @@ const OAUTH_LOGIN_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.O
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// Returns the value of `listener.security.protocol.map`.
-pub(super) fn protocols(cluster: &ValidatedCluster) -> String {
+pub(crate) fn protocols(cluster: &ValidatedCluster) -> String {
     let inner = if cluster.encryption.connects_with_tls() { "SSL" } else { "PLAINTEXT" };
     let mut protocols: Vec<_> = INTERNAL_LISTENERS.iter().map(|name| format!("{name}:{inner}")).collect();
     protocols
@@ -50,7 +50,7 @@ fn listener_certificate_dir(listener: &Listener) -> String {
 }
 
 /// Returns the security config keys other than the protocol map.
-pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
+pub(crate) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
     let mut keys = Vec::new();
     let mut set = |name: String, value: &str| keys.push((name, value.to_owned()));
     if cluster.has_certificates(role) {
@@ -85,7 +85,7 @@ pub(super) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, Strin
             }
             None => {}
         }
-        if provided::secret(&cluster.key, listener).is_some() {
+        if provided_secret(&cluster.key, listener).is_some() {
             set(format!("{prefix}.ssl.keystore.location"), &listener_certificate_dir(listener));
         }
     }
@@ -123,10 +123,10 @@ fn oauth_keys(listener: &Listener) -> Vec<(&'static str, String)> {
 
 /// The ConfigMap key and file name of the client configuration in broker pods. That configuration uses the node's certificate, so
 /// anyone who can run commands in a broker pod can act as a super user.
-pub(super) const CLIENT: &str = "client.properties";
+pub(crate) const CLIENT: &str = "client.properties";
 
 /// Returns the contents of [`CLIENT`] if the brokers connect to each other with TLS.
-pub(super) fn client(cluster: &ValidatedCluster) -> Option<String> {
+pub(crate) fn client(cluster: &ValidatedCluster) -> Option<String> {
     let lines = [
         "security.protocol=SSL".to_owned(),
         format!("ssl.keystore.location={CERTIFICATES_DIR}"),
@@ -137,7 +137,7 @@ pub(super) fn client(cluster: &ValidatedCluster) -> Option<String> {
 }
 
 /// Returns the volumes with certificates and credentials, and their mounts.
-pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Value)> {
+pub(crate) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Value)> {
     let volume = |name: &str, secret: String, path: &str| {
         let mount = json!({"name": name, "mountPath": path, "readOnly": true});
         (json!({"name": name, "secret": {"secretName": secret}}), mount)
@@ -153,7 +153,7 @@ pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Val
         volumes.push((files, mount));
     }
     for listener in cluster.listeners.iter().filter(|_| role == Role::Broker) {
-        let secret = provided::secret(&cluster.key, listener);
+        let secret = provided_secret(&cluster.key, listener);
         let name = format!("{VOLUME}-{}", listener.name);
         volumes.extend(secret.map(|secret| volume(&name, secret, &listener_certificate_dir(listener))));
         if let Some(trusted) = listener.trusted_certificate() {
@@ -165,18 +165,8 @@ pub(super) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Val
     volumes
 }
 
-/// Builds the cert-manager Certificates, each with its name.
-pub(super) fn cert_manager_certificates(
-    cluster: &ValidatedCluster,
-    addresses: &Addresses,
-) -> Vec<(String, Value)> {
-    let request = |listener: &Listener| {
-        let certificate = listener.certificate.as_ref().filter(|it| it.issuer_ref.is_some())?;
-        let secret = provided::secret(&cluster.key, listener)?;
-        let names = names::for_listener(cluster, &listener.name, addresses);
-        // The names are empty until the load balancers have their addresses.
-        let request = provided::request(&secret, certificate, &names);
-        (!names.is_empty()).then(|| (cluster.key.listener(&listener.name), request))
-    };
-    cluster.listeners.iter().filter_map(request).collect()
+/// Returns the name of a listener's certificate Secret, if the certificate is externally provided.
+pub(crate) fn provided_secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
+    let certificate = listener.certificate.as_ref().filter(|_| listener.tls)?;
+    Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
 }

@@ -4,32 +4,23 @@
 //! operator keeps maintaining the recorded one, so that no Service changes and a replaced pod returns unchanged. The record also
 //! shows whether the user asked for a pending restart. Other restarts wait for a maintenance window.
 
+pub(crate) mod compatibility;
+pub(crate) mod plan_id;
+
+use std::fmt::Debug;
+
 use k8s_openapi::jiff::Timestamp;
 use k8s_openapi::jiff::tz::TimeZone;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::approval;
+use super::objects::pod::FAILURE_REASONS;
+use super::objects::{Kind, hash_of};
+use super::observe::ObservedCluster;
+use super::observe::records::{AppliedSpec, SPEC_ANNOTATION};
+use super::validate::{ValidatedCluster, validate};
 use crate::cleanup::Cleanup;
-use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::{Kind, hash_of};
-use crate::cluster::status::FAILURE_REASONS;
-use crate::cluster::validate::{ValidatedCluster, validate};
 use crate::conditions;
 use crate::crd::{APPROVED_PLAN, KafkaCluster, KafkaClusterSpec, Plan, Storage};
-use crate::names::ClusterKey;
-
-/// ConfigMap annotation with the [`AppliedSpec`].
-pub(crate) const SPEC_ANNOTATION: &str = "kafka.milena.dev/applied-spec";
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct AppliedSpec {
-    spec: KafkaClusterSpec,
-    default_image: String,
-    /// A hash of the pod templates, if a change of the spec has led to them.
-    requested_pods: Option<String>,
-}
 
 impl AppliedSpec {
     fn validate(&self, desired: &ValidatedCluster, default_image: &str) -> Option<ValidatedCluster> {
@@ -38,11 +29,6 @@ impl AppliedSpec {
         let cluster = validate(&resource, &desired.uid, default_image, desired.layout).ok()?;
         Some(ValidatedCluster { has_mirror_files: desired.has_mirror_files, ..cluster })
     }
-}
-
-/// Returns the spec that was applied last.
-pub(crate) fn applied_spec(key: &ClusterKey, observed: &ObservedCluster) -> Option<KafkaClusterSpec> {
-    observed.record::<AppliedSpec>(key, SPEC_ANNOTATION).map(|it| it.spec)
 }
 
 /// The spec that a reconcile works towards.
@@ -54,7 +40,7 @@ pub(crate) struct Target {
     /// The message about a plan that is waiting for approval. Repairs do not need that approval.
     pub(crate) pending_approval: Option<String>,
     /// The unapproved step of `proposed` that deletes records.
-    pub(super) destructive: Option<Plan>,
+    pub(crate) destructive: Option<Plan>,
     /// True if this reconcile is the first one to apply `cluster`.
     pub(crate) is_new: bool,
     applied: AppliedSpec,
@@ -73,12 +59,12 @@ impl Target {
         let destructive = before.as_ref().and_then(|it| {
             let new = Cleanup::of_cluster(&resource.spec.config);
             let step = Cleanup::of_cluster(&it.spec.config).destructive_default(&new)?;
-            let id = approval::unapproved_destructive_id(&desired, resource)?;
+            let id = plan_id::unapproved_destructive_id(&desired, resource)?;
             Some(Plan { id, steps: vec![format!("{step}, which can delete records of all topics")] })
         });
         let pending_approval = match &destructive {
             Some(plan) => Some(format!("waiting for the annotation {APPROVED_PLAN}: {}", plan.id)),
-            None => approval::pending_approval(&desired, resource),
+            None => plan_id::pending_approval(&desired, resource),
         };
         let unapproved = before.as_ref().filter(|_| pending_approval.is_some());
         let held = unapproved.and_then(|it| it.validate(&desired, &it.default_image));
@@ -150,7 +136,7 @@ fn has_earlier_objects(cluster: &ValidatedCluster, observed: &ObservedCluster) -
 }
 
 fn pods_hash(cluster: &ValidatedCluster) -> String {
-    hash_of(&json!(Vec::from_iter(approval::pod_templates(cluster).values())).to_string())
+    hash_of(&json!(Vec::from_iter(plan_id::pod_templates(cluster).values())).to_string())
 }
 
 /// Returns true if `desired` must be approved before it replaces `held`. A change to only the pods is a repair if the user makes
@@ -161,7 +147,7 @@ fn must_wait(held: &ValidatedCluster, desired: &ValidatedCluster, resource: &Kaf
         FAILURE_REASONS.contains(&it.reason.as_str())
             && it.observed_generation != resource.metadata.generation
     });
-    !approval::changes(held, desired).is_empty() || !is_repair && pods_hash(held) != pods_hash(desired)
+    !plan_id::changes(held, desired).is_empty() || !is_repair && pods_hash(held) != pods_hash(desired)
 }
 
 /// Adds the settings of `desired` that need no approval. A full disk, for example, cannot wait for one.

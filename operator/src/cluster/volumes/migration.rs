@@ -3,24 +3,24 @@
 //! next node follows.
 
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use milena_core::quantity::is_less;
 use milena_protocol::NodeId;
 
-use super::pvcs::capacity;
-use super::roll::{Roll, rolling};
+use super::PvcPlan;
+use super::pvc::{capacity, class_of, differs, in_use, is_replaced, requested_size};
+use crate::cluster::objects::Node;
+use crate::cluster::objects::pod::{is_being_restored, pod_failure};
+use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::observe::{Node, ObservedCluster, requested_size};
+use crate::cluster::plan::roll::{Roll, rolling};
 use crate::cluster::validate::ValidatedCluster;
+use crate::conditions::Health;
 use crate::names::Role;
 
-/// Annotation on a PVC that the operator is replacing. The operator may stop the pod that uses the PVC. The volume and its
-/// records are then deleted.
-pub(crate) const REPLACED_ANNOTATION: &str = "kafka.milena.dev/replaced";
-/// The init container that Velero adds to a restored pod.
-const RESTORE_CONTAINER: &str = "restore-wait";
 /// Maximum number of topics listed by name in a message.
 const NAMED_MAX: usize = 3;
 
@@ -35,21 +35,6 @@ pub(crate) enum VolumeMigration {
     Waiting(String),
     /// Replacing a volume would lose data.
     Blocked(String),
-}
-
-/// Returns true if the operator has requested the deletion of this PVC in order to replace it. The deletion completes only after
-/// the pod that uses the PVC has stopped.
-pub(crate) fn is_replaced(pvc: &PersistentVolumeClaim) -> bool {
-    pvc.metadata.deletion_timestamp.is_some() && pvc.annotations().contains_key(REPLACED_ANNOTATION)
-}
-
-/// Returns true if the spec sets a storage class other than `class`. If the spec sets none, any class is accepted.
-pub(crate) fn differs(cluster: &ValidatedCluster, role: Role, class: Option<&str>) -> bool {
-    cluster.storage_of(role).storage_class_name.as_deref().is_some_and(|desired| class != Some(desired))
-}
-
-pub(crate) fn class_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
-    pvc.spec.as_ref()?.storage_class_name.as_deref()
 }
 
 /// Chooses the next node whose volumes have the wrong storage class. Does no I/O. `view` is `None` if there is no cluster to
@@ -107,14 +92,6 @@ pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Opt
     reason.map_or(planned, rolling)
 }
 
-/// Returns true if the pod waits for Velero's File System Backup. Its successor would start with a part of the files.
-pub(super) fn is_being_restored(pod: &Pod) -> bool {
-    let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    containers.any(|it| it.name == RESTORE_CONTAINER)
-        && !conditions.any(|it| it.type_ == "Initialized" && it.status == "True")
-}
-
 /// Describes a volume of the node whose data may not fit into its replacement.
 fn shrinks(cluster: &ValidatedCluster, observed: &ObservedCluster, node: Node) -> Option<String> {
     let size = &cluster.storage_of(node.0).size;
@@ -127,7 +104,7 @@ fn shrinks(cluster: &ValidatedCluster, observed: &ObservedCluster, node: Node) -
 }
 
 /// Describes the data that would be lost with the volumes of `node`, if any.
-pub(super) fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
+pub(crate) fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
     if view.only_voter() == Some(node) {
         return Some(format!("node {node} is the only one with the cluster's metadata"));
     }
@@ -145,17 +122,42 @@ pub(super) fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
     (!topics.is_empty()).then(|| format!("node {node} has the only replica of {}{more}", named.join(", ")))
 }
 
+/// Describes a PVC that is being deleted although the operator is not replacing it.
+pub(crate) fn deleted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+    let (_, pvc) = in_use(cluster, observed)
+        .find(|(_, pvc)| pvc.metadata.deletion_timestamp.is_some() && !is_replaced(pvc))?;
+    Some(format!("the PVC {} is deleted; its node loses the volume at the next restart", pvc.name_any()))
+}
+
+/// Returns the state of a migration to another storage class. `message` describes its progress.
+pub(crate) fn replacing(message: &str, plan: &PvcPlan, observed: &ObservedCluster) -> Health {
+    let unbound = plan
+        .replacement
+        .as_ref()
+        .and_then(|it| it.unbound())
+        .filter(|_| !observed.replacement_pvcs.is_empty());
+    let Some(pvc) = unbound else { return Health::progressing("ReplacingVolumes", message) };
+    let message = format!("{message}: the PVC {pvc} is not usable yet, so the old volume stays");
+    match observed.replacement_pods.iter().find_map(|pod| pod_failure(pod)) {
+        Some((_, failure)) => Health::failing("ReplacementNotBound", format!("{message}: {failure}")),
+        None => Health::progressing("ReplacingVolumes", message),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use std::sync::Arc;
 
+    use serde_json::json;
+
     use super::*;
+    use crate::cluster::objects::pod::RESTORE_CONTAINER;
     use crate::cluster::observe::kafka::{BrokerView, MetadataReplica};
     use crate::cluster::plan::tests::in_sync;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;
+    use crate::cluster::volumes;
+    use crate::cluster::volumes::pvc::REPLACED_ANNOTATION;
     use crate::crd::KafkaCluster;
 
     fn cluster() -> ValidatedCluster {
@@ -223,11 +225,7 @@ mod tests {
         for (name, deleted) in [("other", 1), (RESTORE_CONTAINER, 0)] {
             let pod = json!({"spec": {"containers": [], "initContainers": [{"name": name}]}});
             observed.pods.insert((Role::Broker, 0), Arc::new(serde_json::from_value(pod).unwrap()));
-            assert_eq!(
-                super::super::pvcs::plan(&cluster(), &observed, None).waiting_pods.len(),
-                deleted,
-                "{name}"
-            );
+            assert_eq!(volumes::plan(&cluster(), &observed, None).waiting_pods.len(), deleted, "{name}");
         }
     }
 
