@@ -10,7 +10,7 @@ use milena_client::Admin;
 
 use crate::cache::{Caches, Queues};
 use crate::cli::RunOptions;
-use crate::cluster::apply::ApplyTracker;
+use crate::cluster::apply::server_side::ApplyTracker;
 use crate::cluster::objects::pod::is_ready;
 use crate::cluster::validate::encryption::Encryption;
 use crate::crd::{KafkaCluster, PAUSED};

@@ -20,7 +20,7 @@ use tracing::Instrument as _;
 
 use crate::cache::{Queues, Watches, unreadable};
 use crate::cli::RunOptions;
-use crate::cluster::apply::ApplyTracker;
+use crate::cluster::apply::server_side::ApplyTracker;
 use crate::cluster::apply::zone;
 use crate::error::ReconcileError;
 use crate::http::{self, Readiness};

@@ -1,4 +1,4 @@
-//! Chooses the spec that a reconcile works towards. This module does no I/O.
+//! Chooses the [`ApprovedSpec`], which a reconcile works towards.
 //!
 //! An annotation of the brokers' ConfigMap records the spec that was applied last. While a newer spec waits for approval, the
 //! operator keeps maintaining the recorded one, so that no Service changes and a replaced pod returns unchanged. The record also
@@ -7,8 +7,7 @@
 pub(crate) mod compatibility;
 pub(crate) mod plan_id;
 
-use std::fmt::Debug;
-
+use derive_more::Deref;
 use k8s_openapi::jiff::Timestamp;
 use k8s_openapi::jiff::tz::TimeZone;
 use serde_json::json;
@@ -17,26 +16,30 @@ use super::objects::pod::FAILURE_REASONS;
 use super::objects::{Kind, hash_of};
 use super::observe::ObservedCluster;
 use super::observe::records::{AppliedSpec, SPEC_ANNOTATION};
-use super::validate::{ValidatedCluster, validate};
+use super::validate::{DesiredSpec, Spec, validate};
 use crate::cleanup::Cleanup;
 use crate::conditions;
 use crate::crd::{APPROVED_PLAN, KafkaCluster, KafkaClusterSpec, Plan, Storage};
 
 impl AppliedSpec {
-    fn validate(&self, desired: &ValidatedCluster, default_image: &str) -> Option<ValidatedCluster> {
+    fn validate(&self, desired: &DesiredSpec, default_image: &str) -> Option<DesiredSpec> {
         let mut resource = KafkaCluster::new(&desired.key.name, self.spec.clone());
         resource.metadata.namespace = Some(desired.key.namespace.clone());
         let cluster = validate(&resource, &desired.uid, default_image, desired.layout).ok()?;
-        Some(ValidatedCluster { has_mirror_files: desired.has_mirror_files, ..cluster })
+        Some(cluster.with_mirror_files(desired.has_mirror_files))
     }
 }
 
-/// The spec that a reconcile works towards.
+/// The desired spec, or the previous one while the desired spec waits for approval.
+#[derive(Debug, Clone, PartialEq, Deref)]
+pub(crate) struct ApprovedSpec(Spec);
+
+/// The approved spec, and the changes that wait for approval.
 #[derive(Debug)]
 pub(crate) struct Target {
-    pub(crate) cluster: ValidatedCluster,
+    pub(crate) cluster: ApprovedSpec,
     /// The user's spec, if it must be approved before it replaces `cluster`.
-    pub(crate) proposed: Option<ValidatedCluster>,
+    pub(crate) proposed: Option<DesiredSpec>,
     /// The message about a plan that is waiting for approval. Repairs do not need that approval.
     pub(crate) pending_approval: Option<String>,
     /// The unapproved step of `proposed` that deletes records.
@@ -49,7 +52,7 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn choose(
         resource: &KafkaCluster,
-        desired: ValidatedCluster,
+        desired: DesiredSpec,
         default_image: &str,
         observed: &ObservedCluster,
     ) -> Self {
@@ -70,7 +73,7 @@ impl Target {
         let held = unapproved.and_then(|it| it.validate(&desired, &it.default_image));
         match (held.filter(|held| destructive.is_some() || must_wait(held, &desired, resource)), before) {
             (Some(held), Some(applied)) => {
-                let cluster = with_immediate_changes(held, &desired);
+                let cluster = ApprovedSpec(with_immediate_changes(Spec::clone(&held), &desired));
                 Self {
                     cluster,
                     proposed: Some(desired),
@@ -102,14 +105,15 @@ impl Target {
                     default_image: default_image.to_owned(),
                     requested_pods: is_requested.then_some(pods),
                 };
-                Self { cluster: desired, proposed: None, pending_approval, destructive, is_new, applied }
+                let cluster = ApprovedSpec(Spec::clone(&desired));
+                Self { cluster, proposed: None, pending_approval, destructive, is_new, applied }
             }
         }
     }
 
     /// Returns the user's spec, whether or not it is approved.
-    pub(crate) fn desired(&self) -> &ValidatedCluster {
-        self.proposed.as_ref().unwrap_or(&self.cluster)
+    pub(crate) fn desired(&self) -> &Spec {
+        self.proposed.as_deref().unwrap_or(&self.cluster)
     }
 
     /// Returns the value of [`SPEC_ANNOTATION`].
@@ -126,7 +130,7 @@ impl Target {
 }
 
 /// Returns true if the records belong to a deleted cluster with the same name.
-fn has_earlier_objects(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
+fn has_earlier_objects(cluster: &Spec, observed: &ObservedCluster) -> bool {
     let object = [Kind::ConfigMap, Kind::StatefulSet]
         .into_iter()
         .find_map(|kind| observed.objects.get(&(kind, cluster.key.brokers())));
@@ -135,13 +139,13 @@ fn has_earlier_objects(cluster: &ValidatedCluster, observed: &ObservedCluster) -
         .is_some_and(|uid| uid != cluster.uid)
 }
 
-fn pods_hash(cluster: &ValidatedCluster) -> String {
+fn pods_hash(cluster: &Spec) -> String {
     hash_of(&json!(Vec::from_iter(plan_id::pod_templates(cluster).values())).to_string())
 }
 
 /// Returns true if `desired` must be approved before it replaces `held`. A change to only the pods is a repair if the user makes
 /// it while a container fails to start. The pods that are ready still restart only after the approval.
-fn must_wait(held: &ValidatedCluster, desired: &ValidatedCluster, resource: &KafkaCluster) -> bool {
+fn must_wait(held: &Spec, desired: &Spec, resource: &KafkaCluster) -> bool {
     let ready = resource.status.as_ref().and_then(|status| conditions::find(&status.conditions, "Ready"));
     let is_repair = ready.is_some_and(|it| {
         FAILURE_REASONS.contains(&it.reason.as_str())
@@ -151,7 +155,7 @@ fn must_wait(held: &ValidatedCluster, desired: &ValidatedCluster, resource: &Kaf
 }
 
 /// Adds the settings of `desired` that need no approval. A full disk, for example, cannot wait for one.
-fn with_immediate_changes(mut held: ValidatedCluster, desired: &ValidatedCluster) -> ValidatedCluster {
+fn with_immediate_changes(mut held: Spec, desired: &Spec) -> Spec {
     let update = |held: &mut Storage, desired: &Storage| {
         if !held.ephemeral && held.storage_class_name == desired.storage_class_name {
             (held.size, held.annotations) = (desired.size.clone(), desired.annotations.clone());
@@ -161,11 +165,18 @@ fn with_immediate_changes(mut held: ValidatedCluster, desired: &ValidatedCluster
     if let Some((held, desired)) = held.controllers.as_mut().zip(desired.controllers.as_ref()) {
         update(&mut held.storage, &desired.storage);
     }
-    ValidatedCluster {
+    Spec {
         allowed_namespaces: desired.allowed_namespaces.clone(),
         ca: desired.ca.clone(),
         delete_claims: desired.delete_claims,
         move_rate: desired.move_rate,
         ..held
+    }
+}
+
+#[cfg(test)]
+impl From<DesiredSpec> for ApprovedSpec {
+    fn from(desired: DesiredSpec) -> Self {
+        Self(Spec::clone(&desired))
     }
 }

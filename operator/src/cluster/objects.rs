@@ -2,8 +2,6 @@
 
 pub(crate) mod pod;
 
-use std::fmt::Debug;
-
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
     ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,

@@ -11,7 +11,6 @@ pub(crate) mod service_probe;
 mod uncached;
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -25,15 +24,16 @@ use uuid::Uuid;
 
 use self::kafka::ClusterView;
 use self::nodes::CurrentNodes;
-use self::records::applied_spec;
+use self::records::{LEAVING_ANNOTATION, applied_spec};
 use super::objects::pod::{is_ready, variable};
 use super::objects::{Kind, Node, REPLACEMENT_LABEL, STOPPED_ANNOTATION};
 use super::template::config;
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
-use super::validate::{VOLUMES_MAX, ValidatedCluster};
+use super::validate::{Spec, VOLUMES_MAX};
 use crate::cache::{Cache, Caches};
 use crate::crd::{ClusterStatus, KafkaCluster, KafkaClusterSpec, Listener, ObjectStorage};
 use crate::names::{CLUSTER_ID_ANNOTATION, CLUSTER_LABEL, ClusterKey, INITIAL_CONTROLLERS_ANNOTATION, Role};
+use crate::operator::Operator;
 
 /// Maximum number of pods per role that are looked up.
 const PODS_MAX: i32 = 1000;
@@ -61,8 +61,26 @@ pub(crate) struct ObservedCluster {
     pub(crate) reports: BTreeMap<Node, nodes::NodeReport>,
 }
 
+/// Reads the objects of a cluster, and the reports of its nodes.
+pub(crate) async fn read(
+    operator: &Operator,
+    cluster: &KafkaCluster,
+) -> Result<ObservedCluster, kube::Error> {
+    let key = cluster.key();
+    let mut observed = cached(&operator.caches, &key, &cluster.spec);
+    if observed.stateful_sets.is_empty() {
+        observed.read_pvcs(&operator.client, &key).await?;
+    }
+    observed.read_orphaned_pods(&operator.client, &key).await?;
+    observed.read_reports().await;
+    if cluster.spec.object_storage.is_some() || observed.applied_storage.is_some() {
+        observed.read_backups().await;
+    }
+    Ok(observed)
+}
+
 /// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.
-pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> ObservedCluster {
+fn cached(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> ObservedCluster {
     let mut observed = ObservedCluster::default();
     let is_ours = |pvc: &PersistentVolumeClaim| {
         pvc.namespace().as_ref() == Some(&key.namespace) && node_of(key, pvc).is_some()
@@ -159,8 +177,22 @@ impl ObservedCluster {
             volumes: self.volumes(Role::Broker),
             controllers: self.replicas(Role::Controller),
             combined: config_map.is_some_and(config::is_combined),
-            leaving_from: status.and_then(|status| status.leaving.as_ref()).map(|leaving| leaving.from),
+            // Objects of version 0.3.0 lack the record.
+            leaving_from: self
+                .record(key, LEAVING_ANNOTATION)
+                .unwrap_or_else(|| Some(status?.leaving.as_ref()?.from)),
         }
+    }
+
+    /// Returns the newest revision of each StatefulSet, or `None` until their controller has observed the newest specs.
+    pub(crate) fn newest_revisions(&self) -> Option<BTreeMap<Role, &String>> {
+        let mut revisions = BTreeMap::new();
+        for (role, set) in &self.stateful_sets {
+            let status =
+                set.status.as_ref().filter(|it| it.observed_generation >= set.metadata.generation)?;
+            revisions.insert(*role, status.update_revision.as_ref()?);
+        }
+        Some(revisions)
     }
 
     /// Returns the PVCs of a node.
@@ -178,26 +210,6 @@ impl ObservedCluster {
         let stays = |pvc: &PersistentVolumeClaim| pvc.metadata.deletion_timestamp.is_none();
         let ids = self.pvcs.iter().filter(|(((node_role, _), _), pvc)| *node_role == role && stays(pvc));
         ids.map(|(((_, id), _), _)| id + 1 - role.first_id()).max().unwrap_or(0)
-    }
-
-    /// Returns true if the PodDisruptionBudgets allow evicting all of `pods` together. After the operator raises a budget,
-    /// Kubernetes needs a moment to update the budget's status. An eviction that is sent before that update is blocked, and is
-    /// retried only much later. A cluster with a single pod skips the check, because its budget is never raised.
-    pub(crate) fn allows_eviction(&self, key: &ClusterKey, pods: &[String]) -> bool {
-        let is_single = self.pods.len() == 1;
-        let of_role = |role: Role| {
-            let stopped = self
-                .pods
-                .iter()
-                .filter(|((node_role, _), pod)| *node_role == role && pods.contains(&pod.name_any()));
-            stopped.filter(|(_, pod)| is_ready(pod)).count()
-        };
-        Role::ALL.into_iter().all(|role| {
-            let budget = self.objects.get(&(Kind::PodDisruptionBudget, key.pods(role)));
-            let allowed = budget.and_then(|budget| budget["status"]["disruptionsAllowed"].as_u64());
-            let needed = of_role(role) as u64;
-            needed == 0 || is_single || allowed.is_some_and(|allowed| allowed >= needed)
-        })
     }
 
     /// Returns the Kafka cluster id. The id that the ready nodes report is preferred, because new PVCs can have retained volumes.
@@ -224,7 +236,7 @@ impl ObservedCluster {
 
     /// Returns the initial voters with which empty volumes are formatted. While a new metadata quorum is forming, this list must
     /// not change, so that all volumes get the same voters. Returns an empty list once several nodes have formed the quorum.
-    pub(crate) fn first_voters(&self, cluster: &ValidatedCluster, view: Option<&ClusterView>) -> Vec<i32> {
+    pub(crate) fn first_voters(&self, cluster: &Spec, view: Option<&ClusterView>) -> Vec<i32> {
         // A cluster on retained volumes formed its quorum earlier, even if a voter is missing now.
         let first_id =
             self.claim_templates(Role::Broker).find_map(|it| it.annotations().get(CLUSTER_ID_ANNOTATION));
@@ -244,7 +256,7 @@ impl ObservedCluster {
     }
 
     /// Returns the number of controllers that the metadata quorum started with, as recorded on the PVCs.
-    pub(crate) fn initial_controllers(&self, cluster: &ValidatedCluster) -> i32 {
+    pub(crate) fn initial_controllers(&self, cluster: &Spec) -> i32 {
         let desired = i32::try_from(cluster.voters().len()).unwrap_or(1);
         self.read_annotation(cluster.voting_role(), initial_controllers).unwrap_or(desired)
     }
@@ -303,38 +315,6 @@ mod tests {
         assert_eq!(kafka_uuid("00000000-0000-0000-0000-000000000000"), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(kafka_uuid("ffffffff-ffff-ffff-ffff-ffffffffffff"), "_____________________w");
         assert_eq!(kafka_uuid("12345678-9abc-def0-1234-56789abcdef0"), "EjRWeJq83vASNFZ4mrze8A");
-    }
-
-    #[test]
-    fn eviction_waits_until_the_budget_allows_all_pods() {
-        let key = ClusterKey::new("ns", "demo");
-        let ready = serde_json::json!({"conditions": [{"type": "Ready", "status": "True"}]});
-        let pod = |id: i32| {
-            let name = key.pod(Role::Broker, id);
-            let pod: Pod =
-                serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "status": ready}))
-                    .unwrap();
-            ((Role::Broker, id), Arc::new(pod))
-        };
-        let pods = [0, 1].map(|id| key.broker(id));
-        let with_budget = |allowed: i32| {
-            let budget = serde_json::json!({"status": {"disruptionsAllowed": allowed}});
-            ObservedCluster {
-                objects: [((Kind::PodDisruptionBudget, key.brokers()), budget)].into(),
-                pods: [pod(0), pod(1)].into(),
-                ..ObservedCluster::default()
-            }
-        };
-        assert!(!with_budget(1).allows_eviction(&key, &pods));
-        assert!(with_budget(2).allows_eviction(&key, &pods));
-        assert!(with_budget(1).allows_eviction(&key, &pods[..1]));
-        assert!(!with_budget(0).allows_eviction(&key, &pods[..1]));
-        let mut single = with_budget(0);
-        single.pods.remove(&(Role::Broker, 1));
-        assert!(
-            single.allows_eviction(&key, &pods[..1]),
-            "a single broker's eviction is left to the API server"
-        );
     }
 
     #[test]

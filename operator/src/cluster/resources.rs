@@ -1,4 +1,4 @@
-//! Builds the Kubernetes objects of a `ValidatedCluster`. This module uses no client or clock.
+//! Builds the Kubernetes objects of a [`RunningSpec`].
 
 mod cert_manager;
 pub(crate) mod certificate_names;
@@ -8,16 +8,20 @@ mod services;
 mod stateful_set;
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
 use serde_json::{Value, json};
 
 use super::objects::{Kind, Manifest, manifest, set};
+use super::observe::ObservedCluster;
+use super::plan::ClusterPlan;
 use super::plan::external_access::Addresses;
+use super::plan::nodes::RunningSpec;
+use super::plan::restart::Budget;
 use super::plan::routing::Routing;
 use super::template::{config, security};
-use super::validate::ValidatedCluster;
+use super::validate::Spec;
 use super::volumes::templates::PvcTemplate;
+use crate::cli::RunOptions;
 use crate::crd::ListenerStatus;
 use crate::names::{ClusterKey, Role};
 
@@ -26,7 +30,7 @@ use crate::names::{ClusterKey, Role};
 const BOOTSTRAP_BROKERS: usize = 3;
 
 /// The inputs of `build` that do not come from the spec.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct BuildContext<'a> {
     /// The Kafka cluster id.
     pub(crate) cluster_id: &'a str,
@@ -48,27 +52,42 @@ pub(crate) struct BuildContext<'a> {
     /// The operator's namespace, for the NetworkPolicy.
     pub(crate) operator_namespace: &'a str,
     /// The image pull Secrets of the ServiceAccount. In the pod template, they would restart the pods of existing clusters.
-    pub(crate) pull_secrets: &'a [Value],
+    pub(crate) pull_secrets: Vec<Value>,
 }
 
-/// How many healthy pods may be unavailable at once, given the current state of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Budget {
-    pub(crate) brokers: usize,
-    pub(crate) controllers: usize,
-}
-
-impl Budget {
-    fn for_role(self, role: Role) -> usize {
-        match role {
-            Role::Broker => self.brokers,
-            Role::Controller => self.controllers,
+impl<'a> BuildContext<'a> {
+    pub(crate) fn new(
+        plan: &'a ClusterPlan,
+        observed: &ObservedCluster,
+        cluster_id: &'a str,
+        options: &'a RunOptions,
+    ) -> Self {
+        let names = options.image_pull_secrets.iter().filter(|name| !name.is_empty());
+        let own = Vec::from_iter(names.map(|name| json!({"name": name})));
+        // An apply replaces the whole list of the ServiceAccount, to which OpenShift adds.
+        let account = observed.objects.get(&(Kind::ServiceAccount, plan.running.key.brokers()));
+        let present = account.and_then(|it| it["imagePullSecrets"].as_array()).filter(|_| !own.is_empty());
+        Self {
+            cluster_id,
+            first_voters: &plan.first_voters,
+            templates: &plan.volumes.templates,
+            addresses: &plan.addresses,
+            routing: &plan.routing,
+            records: &plan.records,
+            budget: plan.restart.budget,
+            console_broker: observed.first_ready_broker().unwrap_or(0),
+            operator_namespace: &options.namespace,
+            pull_secrets: own
+                .iter()
+                .chain(present.into_iter().flatten().filter(|it| !own.contains(it)))
+                .cloned()
+                .collect(),
         }
     }
 }
 
 /// Builds all objects of the cluster.
-pub(crate) fn build(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Vec<Manifest> {
+pub(crate) fn build(cluster: &RunningSpec, context: &BuildContext<'_>) -> Vec<Manifest> {
     let key = &cluster.key;
     let identity = cluster.object_storage.as_ref().map(|it| &it.service_account_annotations);
     let mut account = json!({"automountServiceAccountToken": false, "metadata": {"annotations": identity}});
@@ -132,7 +151,7 @@ pub(crate) fn disruption_budget(key: &ClusterKey, uid: &str, role: Role, budget:
 }
 
 /// Returns the bootstrap servers of each listener, for the status.
-pub(crate) fn bootstrap_servers(cluster: &ValidatedCluster, external: &Addresses) -> Vec<ListenerStatus> {
+pub(crate) fn bootstrap_servers(cluster: &Spec, external: &Addresses) -> Vec<ListenerStatus> {
     let host = cluster.key.service_host(&cluster.key.bootstrap_service());
     let address = |listener: &crate::crd::Listener| {
         let addresses = external.for_listener(&listener.name);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use self::config::{FILE, listener_name, mount_path, server_properties};
 use super::objects::{CONFIG_ANNOTATION, CONTAINER, hash_of, set};
-use super::validate::ValidatedCluster;
+use super::validate::Spec;
 use super::validate::encryption::ENCRYPTION_ANNOTATION;
 use crate::crd::ListenerType;
 use crate::names::{CONSOLE_PORT, HTTP_PORT, REPLICATION_PORT, Role, ZONE_LABEL, volume_name};
@@ -29,13 +29,13 @@ const IDENTITY_ANNOTATION: &str = "kafka.milena.dev/identity";
 const NODE_ID: &str = "$(KAFKA_NODE_ID)";
 
 /// Builds the pod template of a role. Any change to it restarts the pods.
-pub(crate) fn pod_template(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
+pub(crate) fn pod_template(cluster: &Spec, role: Role, cluster_id: &str) -> Value {
     let config_hash = hash_of(&server_properties(cluster, role));
     json!({"metadata": pod_metadata(cluster, role, &config_hash), "spec": pod(cluster, role, cluster_id)})
 }
 
 /// Merges the spec's labels and annotations with the operator's. The operator's values take precedence.
-fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Value {
+fn pod_metadata(cluster: &Spec, role: Role, config_hash: &str) -> Value {
     let mut labels = cluster.template.labels.clone();
     labels.extend(cluster.key.labels(role));
     let mut annotations = cluster.template.annotations.clone();
@@ -50,7 +50,7 @@ fn pod_metadata(cluster: &ValidatedCluster, role: Role, config_hash: &str) -> Va
     json!({"labels": labels, "annotations": annotations})
 }
 
-fn pod(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
+fn pod(cluster: &Spec, role: Role, cluster_id: &str) -> Value {
     let template = &cluster.template;
     let mut pod = json!({
         "serviceAccountName": cluster.key.brokers(),
@@ -71,13 +71,13 @@ fn pod(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
 }
 
 /// Returns true if the role has a single pod.
-fn is_alone(cluster: &ValidatedCluster, role: Role) -> bool {
+fn is_alone(cluster: &Spec, role: Role) -> bool {
     let count = if role == Role::Broker { cluster.sized_for } else { cluster.replicas(role) };
     count < 2
 }
 
 /// Returns the affinity of the spec. By default, pods prefer to run on separate Kubernetes nodes.
-fn affinity(cluster: &ValidatedCluster, role: Role) -> Value {
+fn affinity(cluster: &Spec, role: Role) -> Value {
     if cluster.template.affinity.is_some() || is_alone(cluster, role) {
         return json!(cluster.template.affinity);
     }
@@ -91,7 +91,7 @@ fn affinity(cluster: &ValidatedCluster, role: Role) -> Value {
 }
 
 /// Returns the topology spread constraints of the spec. By default, pods are spread evenly across zones where possible.
-fn spread(cluster: &ValidatedCluster, role: Role) -> Value {
+fn spread(cluster: &Spec, role: Role) -> Value {
     let constraints = &cluster.template.topology_spread_constraints;
     if !constraints.is_empty() || is_alone(cluster, role) {
         return json!(constraints);
@@ -104,7 +104,7 @@ fn spread(cluster: &ValidatedCluster, role: Role) -> Value {
     }])
 }
 
-fn container(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
+fn container(cluster: &Spec, role: Role, cluster_id: &str) -> Value {
     let mut container = json!({
         "name": CONTAINER,
         "image": cluster.image,
@@ -129,7 +129,7 @@ fn container(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value 
     container
 }
 
-fn mounts(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
+fn mounts(cluster: &Spec, role: Role) -> Vec<Value> {
     let data = |volume| json!({"name": volume_name(volume), "mountPath": mount_path(volume)});
     let mut mounts: Vec<_> = (0..cluster.storage_of(role).volumes).map(data).collect();
     mounts.push(json!({"name": "config", "mountPath": CONFIG_DIR, "readOnly": true}));
@@ -138,7 +138,7 @@ fn mounts(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
 }
 
 /// Returns the volumes that do not come from PVC templates.
-fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
+fn volumes(cluster: &Spec, role: Role) -> Vec<Value> {
     let storage = cluster.storage_of(role);
     let mut volumes = vec![json!({"name": "config", "configMap": {"name": cluster.key.pods(role)}})];
     let empty = |volume| json!({"name": volume_name(volume), "emptyDir": {"sizeLimit": storage.size}});
@@ -149,7 +149,7 @@ fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
 
 /// Returns the resources of the spec, or default requests. Without a memory request, a node under memory pressure would evict the
 /// brokers first.
-fn resources(cluster: &ValidatedCluster, role: Role) -> Value {
+fn resources(cluster: &Spec, role: Role) -> Value {
     let controller_resources = || cluster.controllers.as_ref().and_then(|it| it.resources.as_ref());
     let (desired, processor, memory) = match role {
         Role::Broker => (cluster.resources.as_ref(), "100m", "512Mi"),
@@ -162,7 +162,7 @@ fn resources(cluster: &ValidatedCluster, role: Role) -> Value {
 }
 
 /// Returns the environment variables, which hold the per-pod settings. Kubernetes substitutes the ordinal into the addresses.
-fn environment(cluster: &ValidatedCluster, role: Role, cluster_id: &str) -> Value {
+fn environment(cluster: &Spec, role: Role, cluster_id: &str) -> Value {
     let label = |name: &str| json!({"fieldRef": {"apiVersion": "v1", "fieldPath": format!("metadata.labels['{name}']")}});
     let value = |name: &str, value: String| json!({"name": name, "value": value});
     let mut variables = vec![
@@ -207,7 +207,7 @@ fn concat<T: Serialize>(mut ours: Vec<Value>, theirs: &[T]) -> Value {
 /// Returns the advertised listeners. Clients connect to the broker's Service, and other brokers connect to its pod IP. The pod IP
 /// avoids DNS, which would return the old address for a while after a restart. Also, "connection refused" from the pod IP tells
 /// the controller that the broker process has exited.
-fn advertised(cluster: &ValidatedCluster, role: Role) -> Vec<String> {
+fn advertised(cluster: &Spec, role: Role) -> Vec<String> {
     let mut advertised = Vec::new();
     if role == Role::Broker {
         advertised.push(format!("REPLICATION://[$(POD_IP)]:{REPLICATION_PORT}"));
@@ -226,7 +226,7 @@ fn advertised(cluster: &ValidatedCluster, role: Role) -> Vec<String> {
     advertised
 }
 
-fn ports(cluster: &ValidatedCluster, role: Role) -> Vec<Value> {
+fn ports(cluster: &Spec, role: Role) -> Vec<Value> {
     let mut ports = vec![("http", HTTP_PORT)];
     if role == Role::Broker {
         ports.push(("replication", REPLICATION_PORT));
@@ -250,7 +250,7 @@ fn probe(path: &str, period_seconds: i32, failures_max: i32) -> Value {
     })
 }
 
-fn security_context(cluster: &ValidatedCluster) -> Value {
+fn security_context(cluster: &Spec) -> Value {
     match &cluster.template.security_context {
         Some(context) => json!(context),
         None => json!({
@@ -264,7 +264,7 @@ fn security_context(cluster: &ValidatedCluster) -> Value {
     }
 }
 
-fn console_variables(cluster: &ValidatedCluster) -> Vec<Value> {
+fn console_variables(cluster: &Spec) -> Vec<Value> {
     let Some(console) = &cluster.console else { return Vec::new() };
     let (service, namespace) = (cluster.key.console(), &cluster.key.namespace);
     let long = cluster.key.service_host(&service);

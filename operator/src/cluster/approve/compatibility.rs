@@ -7,13 +7,13 @@ use crate::cluster::objects::pod::is_ready;
 use crate::cluster::objects::{Node, STOPPED_ANNOTATION};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::records::{OpenedTimeline, applied_spec};
-use crate::cluster::validate::{ValidatedCluster, ValidationError, check_adoption};
+use crate::cluster::validate::{DesiredSpec, Spec, ValidationError, check_adoption};
 use crate::crd::{ClusterStatus, KafkaCluster};
 use crate::names::Role;
 
 pub(crate) fn check(
     resource: &KafkaCluster,
-    cluster: &ValidatedCluster,
+    cluster: &DesiredSpec,
     observed: &ObservedCluster,
 ) -> Result<(), ValidationError> {
     let status = resource.status.clone().unwrap_or_default();
@@ -33,10 +33,7 @@ pub(crate) fn check(
 }
 
 /// Rejects a new cluster that does not match the PVCs of an earlier cluster with the same name.
-fn check_earlier_volumes(
-    cluster: &ValidatedCluster,
-    observed: &ObservedCluster,
-) -> Result<(), ValidationError> {
+fn check_earlier_volumes(cluster: &Spec, observed: &ObservedCluster) -> Result<(), ValidationError> {
     check_adoption(cluster, |role| observed.volumes(role))?;
     let is_omitted = |((role, _), volume): &&(Node, i32)| *volume >= cluster.storage_of(*role).volumes;
     if let Some(((role, _), volume)) = observed.pvcs.keys().rfind(is_omitted) {
@@ -59,7 +56,7 @@ fn check_default_image(status: &ClusterStatus) -> Result<(), ValidationError> {
 }
 
 /// Describes how the spec would separate the cluster from its timeline.
-fn bucket_problem(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+fn bucket_problem(cluster: &Spec, observed: &ObservedCluster) -> Option<String> {
     let OpenedTimeline { url, timeline } = OpenedTimeline::find(&cluster.key, observed)?;
     // The annotations can lag behind an accepted removal.
     if applied_spec(&cluster.key, observed).is_some_and(|it| it.object_storage.is_none()) {

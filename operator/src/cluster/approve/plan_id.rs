@@ -12,14 +12,13 @@ use milena_core::metadata::releases;
 use serde_json::{Value, json};
 
 use crate::cluster::objects::hash_of;
-use crate::cluster::plan::roll::{PodView, Roll};
 use crate::cluster::template::pod_template;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::crd::{APPROVED_PLAN, Approval, KafkaCluster};
 use crate::names::Role;
 
 /// Returns a message if the plan is waiting for approval, or `None` if it may start.
-pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaCluster) -> Option<String> {
+pub(crate) fn pending_approval(cluster: &Spec, resource: &KafkaCluster) -> Option<String> {
     let id = id(cluster);
     let approved = resource.annotations().get(APPROVED_PLAN).and_then(|it| it.split('-').next());
     let waits = resource.spec.approval == Approval::Manual && approved != Some(&id);
@@ -28,27 +27,24 @@ pub(crate) fn pending_approval(cluster: &ValidatedCluster, resource: &KafkaClust
 
 /// Returns the id of a plan that deletes records, unless it is approved. This id covers one generation of the resource, so an
 /// annotation that remains does not approve the same edit again.
-pub(crate) fn unapproved_destructive_id(
-    cluster: &ValidatedCluster,
-    resource: &KafkaCluster,
-) -> Option<String> {
+pub(crate) fn unapproved_destructive_id(cluster: &Spec, resource: &KafkaCluster) -> Option<String> {
     let id = format!("{}-{}", id(cluster), resource.metadata.generation.unwrap_or_default());
     (resource.annotations().get(APPROVED_PLAN) != Some(&id)).then_some(id)
 }
 
 /// Returns the plan id: a hash of everything that needs approval.
-pub(crate) fn id(cluster: &ValidatedCluster) -> String {
+pub(crate) fn id(cluster: &Spec) -> String {
     let templates: Vec<_> = pod_templates(cluster).into_values().collect();
     hash_of(&json!([settings(cluster).map(|(_, value)| value), templates]).to_string())
 }
 
 /// Returns the pod templates that the roles have once the cluster matches its spec, without the cluster id.
-pub(crate) fn pod_templates(cluster: &ValidatedCluster) -> BTreeMap<Role, Value> {
+pub(crate) fn pod_templates(cluster: &Spec) -> BTreeMap<Role, Value> {
     cluster.roles().map(|role| (role, pod_template(cluster, role, ""))).collect()
 }
 
 /// Returns the fields that need approval even if they restart no pod.
-fn settings(cluster: &ValidatedCluster) -> [(&'static str, Value); 12] {
+fn settings(cluster: &Spec) -> [(&'static str, Value); 12] {
     let controllers = cluster.controllers.as_ref();
     [
         ("brokers", json!(cluster.brokers)),
@@ -67,7 +63,7 @@ fn settings(cluster: &ValidatedCluster) -> [(&'static str, Value); 12] {
 }
 
 /// Describes how the [`settings`] of two specs differ.
-pub(crate) fn changes(old: &ValidatedCluster, new: &ValidatedCluster) -> Vec<String> {
+pub(crate) fn changes(old: &Spec, new: &Spec) -> Vec<String> {
     let changed = settings(old).into_iter().zip(settings(new)).filter(|(old, new)| old != new);
     let describe = |(_, (field, value))| match value {
         Value::Array(_) | Value::Object(_) | Value::Null => format!("change {field}"),
@@ -76,22 +72,9 @@ pub(crate) fn changes(old: &ValidatedCluster, new: &ValidatedCluster) -> Vec<Str
     changed.map(describe).collect()
 }
 
-/// Postpones the restart of ready pods while the plan is waiting for approval.
-pub(crate) fn postpone_roll(planned: Roll, pods: &[PodView], pending: Option<&str>) -> Roll {
-    let Some(message) = pending else { return planned };
-    let serves = |name: &String| pods.iter().any(|pod| pod.name == *name && pod.ready);
-    match &planned {
-        Roll::Stop { pods } if pods.iter().any(serves) => {
-            Roll::Waiting { reason: "ApprovalPending", message: message.to_owned() }
-        }
-        _ => planned,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::plan::tests::ready_pod;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;
 
@@ -115,17 +98,5 @@ mod tests {
         assert_eq!(pending_approval_for(&manual), None);
         manual.spec.brokers = 5;
         assert!(pending_approval_for(&manual).is_some());
-    }
-
-    #[test]
-    fn unready_pods_restart_without_approval() {
-        let pod = |ready| PodView { outdated: true, ready, running: ready, ..ready_pod(0) };
-        let stop = || Roll::Stop { pods: vec!["demo-broker-0".to_owned()] };
-        assert_eq!(postpone_roll(stop(), &[pod(false)], Some("waits")), stop());
-        assert_eq!(postpone_roll(stop(), &[pod(true)], None), stop());
-        assert!(matches!(
-            postpone_roll(stop(), &[pod(true)], Some("waits")),
-            Roll::Waiting { reason: "ApprovalPending", .. }
-        ));
     }
 }

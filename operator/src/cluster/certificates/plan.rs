@@ -6,7 +6,6 @@
 mod bundle;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 

@@ -3,7 +3,6 @@
 //! user's own cluster CA. It modifies none of these Secrets.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
@@ -14,9 +13,9 @@ use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, KEY, file};
 use crate::ca::{Ca, CaError};
 use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
+use crate::cluster::plan::nodes::RunningSpec;
 use crate::cluster::template::pod_template;
 use crate::cluster::template::security::{VOLUME, provided_secret};
-use crate::cluster::validate::ValidatedCluster;
 use crate::cluster::writes::ApplyError;
 use crate::names::Role;
 
@@ -35,7 +34,7 @@ pub(crate) struct ProvidedCerts {
 }
 
 /// Returns true if all broker pods mount exactly the Secrets of the spec.
-pub(super) fn are_mounted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
+pub(super) fn are_mounted(cluster: &RunningSpec, observed: &ObservedCluster) -> bool {
     let secrets = |pod: Value| {
         let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
         let ours = volumes.filter(|it| it["name"].as_str().is_some_and(|name| name.starts_with(VOLUME)));
@@ -50,7 +49,7 @@ pub(super) fn are_mounted(cluster: &ValidatedCluster, observed: &ObservedCluster
 /// Reads the provided Secrets. `node_names` are the names that the cluster CA must be able to sign.
 pub(crate) async fn observe(
     client: &Client,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     node_names: &[String],
 ) -> Result<ProvidedCerts, ApplyError> {

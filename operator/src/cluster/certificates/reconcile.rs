@@ -1,7 +1,6 @@
 //! The certificate stage of a reconcile. It derives the desired certificates from the spec, applies them, and builds their
 //! status.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -13,10 +12,10 @@ use super::provided::{self, ProvidedCerts};
 use crate::ca::{Ca, Certificate};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::external_access::Addresses;
+use crate::cluster::plan::nodes::RunningSpec;
 use crate::cluster::resources::certificate_names;
 use crate::cluster::template::config::listener_name;
 use crate::cluster::template::security::provided_secret;
-use crate::cluster::validate::ValidatedCluster;
 use crate::cluster::writes::ApplyError;
 use crate::crd::{CertificateStatus, KafkaCluster};
 use crate::deletion::deletes_all_data;
@@ -48,7 +47,7 @@ pub(crate) struct CertificatesOutcome {
 pub(crate) async fn reconcile_certificates(
     operator: &Operator,
     resource: &KafkaCluster,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     addresses: &Addresses,
 ) -> CertificatesOutcome {
@@ -69,7 +68,7 @@ pub(crate) async fn reconcile_certificates(
 
 async fn issue(
     operator: &Operator,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     owner: &Owner<'_>,
     mut pools: Pools,
@@ -132,7 +131,7 @@ async fn issue(
 }
 
 /// Describes why the CA that signs now cannot issue a usable certificate for new `names`, such as its name constraints.
-fn signing_error(operator: &Operator, cluster: &ValidatedCluster, names: &[String]) -> Option<String> {
+fn signing_error(operator: &Operator, cluster: &RunningSpec, names: &[String]) -> Option<String> {
     let certificate = |role| {
         let secret = operator.caches.certificates.get(&cluster.key.namespace, &cluster.key.pods(role))?;
         Certificate::read(super::files(&secret).get(CERTIFICATE)?)

@@ -1,7 +1,6 @@
 //! Reads from the pods' metrics which certificates they have loaded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 use k8s_openapi::api::core::v1::Pod;
 

@@ -1,7 +1,6 @@
 //! Reads the disk usage and free space of the brokers. Used only during a scale-down.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 use milena_client::Admin;
 use milena_client::admin::TopicPartition;

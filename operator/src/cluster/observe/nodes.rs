@@ -1,7 +1,6 @@
 //! The nodes that exist, and the cluster id, the version and the feature levels that each node serves at `/node`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 use milena_protocol::NodeId;
 use serde::Deserialize;

@@ -1,6 +1,5 @@
 //! Reads the Secret with the bucket's credentials, and the state of the backup that each node serves at `/backup`.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
@@ -10,7 +9,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::{ObservedCluster, pages};
-use crate::cluster::validate::{ValidatedCluster, is_owned_variable};
+use crate::cluster::validate::{Spec, is_owned_variable};
 use crate::report::error_message;
 
 /// The response of one node.
@@ -71,7 +70,7 @@ pub(crate) enum CredentialsError {
 /// Returns a hash of the data in `credentialsSecret`.
 pub(crate) async fn credentials_hash(
     client: &Client,
-    cluster: &ValidatedCluster,
+    cluster: &Spec,
 ) -> Result<Option<String>, CredentialsError> {
     let Some(name) = cluster.object_storage.as_ref().and_then(|it| it.credentials_secret.as_ref()) else {
         return Ok(None);

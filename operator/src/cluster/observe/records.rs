@@ -1,7 +1,5 @@
 //! The records that the operator keeps in annotations, and that several stages read.
 
-use std::fmt::Debug;
-
 use kube::ResourceExt;
 use milena_core::config::file;
 use serde::{Deserialize, Serialize};
@@ -10,9 +8,12 @@ use serde_json::json;
 use super::{Kind, ObservedCluster};
 use crate::cluster::objects::{CONFIG_ANNOTATION, hash_of};
 use crate::cluster::template::config::stored_properties;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::crd::KafkaClusterSpec;
 use crate::names::ClusterKey;
+
+/// The annotation with [`super::nodes::CurrentNodes::leaving_from`].
+pub(crate) const LEAVING_ANNOTATION: &str = "kafka.milena.dev/leaving-from";
 
 /// ConfigMap annotation with the [`AppliedSpec`].
 pub(crate) const SPEC_ANNOTATION: &str = "kafka.milena.dev/applied-spec";
@@ -61,7 +62,7 @@ impl OpenedTimeline {
     }
 
     /// Returns the value of [`TIMELINE_ANNOTATION`].
-    pub(crate) fn record(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+    pub(crate) fn record(cluster: &Spec, observed: &ObservedCluster) -> Option<String> {
         cluster.object_storage.as_ref()?;
         Self::find(&cluster.key, observed).map(|it| json!(it).to_string())
     }

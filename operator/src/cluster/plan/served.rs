@@ -4,7 +4,6 @@
 //! mount the same ConfigMap, so a container that starts while the ConfigMap has other listeners may serve those instead.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -14,7 +13,7 @@ use crate::cluster::objects::pod::is_running;
 use crate::cluster::objects::{CONFIG_ANNOTATION, CONTAINER, Kind, hash_of};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::template::config::{server_properties, stored_properties};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::names::{ClusterKey, Role};
 
 /// The annotation with the [`ServedRecord`].
@@ -162,7 +161,7 @@ impl ServedRecord {
     }
 
     /// Returns true if `cluster` has other listeners than the existing ConfigMap.
-    pub(super) fn is_changed_by(&self, cluster: &ValidatedCluster) -> bool {
+    pub(super) fn is_changed_by(&self, cluster: &Spec) -> bool {
         self.stored
             .as_ref()
             .is_some_and(|stored| *stored != Served::parse(&server_properties(cluster, Role::Broker)))

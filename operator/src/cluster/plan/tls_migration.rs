@@ -10,7 +10,7 @@
 //! Nodes in adjacent stages can communicate. Each stage is applied with a normal rolling restart, and the next stage starts once
 //! every pod has the current one. A pod annotation records the stage.
 
-use super::roll::PodView;
+use super::restart::pods::PodView;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::validate::encryption::Encryption;
 
@@ -43,7 +43,7 @@ pub(crate) fn desired_stage(
     let all_pods_updated = !observed.stateful_sets.is_empty()
         && observed.nodes() == count
         && pod_stages.into_iter().all(|stage| stage == current);
-    let is_settled = pods.is_some_and(|pods| pods.iter().all(|pod| !pod.outdated && pod.ready));
+    let is_settled = pods.is_some_and(|pods| pods.iter().all(|pod| !pod.is_outdated() && pod.ready));
     if all_pods_updated && is_settled { current.toward(target) } else { current }
 }
 
@@ -55,6 +55,7 @@ mod tests {
 
     use super::Encryption::{Offered, Plain, Required, Spoken};
     use super::*;
+    use crate::cluster::plan::restart::pods::PodView;
     use crate::cluster::plan::tests::ready_pod;
     use crate::cluster::validate::encryption::{ENCRYPTION_ANNOTATION, Encryption};
     use crate::names::Role;

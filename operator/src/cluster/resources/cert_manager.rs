@@ -8,11 +8,11 @@ use super::certificate_names;
 use crate::cluster::objects::set;
 use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::template::security::provided_secret;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::crd::{KeyAlgorithm, Listener, ListenerCertificate};
 
 /// Builds the cert-manager Certificates, each with its name.
-pub(super) fn certificates(cluster: &ValidatedCluster, addresses: &Addresses) -> Vec<(String, Value)> {
+pub(super) fn certificates(cluster: &Spec, addresses: &Addresses) -> Vec<(String, Value)> {
     let build = |listener: &Listener| {
         let certificate = listener.certificate.as_ref().filter(|it| it.issuer_ref.is_some())?;
         let secret = provided_secret(&cluster.key, listener)?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::plan::external_access::Addresses;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::names::Role;
 
 /// Maximum number of brokers that are listed by name in the certificate, because Java clients read at most 32 KiB of a
@@ -13,7 +13,7 @@ const NAMED_MAX: i32 = 200;
 /// The default DNS domain of Kubernetes clusters.
 const DOMAIN: &str = "cluster.local";
 
-pub(crate) fn for_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addresses) -> Vec<String> {
+pub(crate) fn for_pool(cluster: &Spec, role: Role, addresses: &Addresses) -> Vec<String> {
     let key = &cluster.key;
     let peers = key.service_host(&key.headless_service(role));
     let mut names = BTreeSet::from([format!("*.{peers}"), format!("*.{peers}.{DOMAIN}")]);
@@ -33,7 +33,7 @@ pub(crate) fn for_pool(cluster: &ValidatedCluster, role: Role, addresses: &Addre
 }
 
 /// Returns the names under which clients reach one listener.
-pub(crate) fn for_listener(cluster: &ValidatedCluster, name: &str, addresses: &Addresses) -> Vec<String> {
+pub(crate) fn for_listener(cluster: &Spec, name: &str, addresses: &Addresses) -> Vec<String> {
     let listener = cluster.listeners.iter().find(|listener| listener.name == name);
     let Some(listener) = listener else { return Vec::new() };
     let mut names: BTreeSet<_> = listener.alternative_names.iter().cloned().collect();
@@ -45,14 +45,14 @@ pub(crate) fn for_listener(cluster: &ValidatedCluster, name: &str, addresses: &A
     names.into_iter().collect()
 }
 
-fn bootstrap_names(cluster: &ValidatedCluster) -> impl Iterator<Item = String> {
+fn bootstrap_names(cluster: &Spec) -> impl Iterator<Item = String> {
     cluster.bootstrap_services().flat_map(|service| {
         let host = cluster.key.service_host(&service);
         [format!("{service}.{}", cluster.key.namespace), format!("{host}.{DOMAIN}"), host, service]
     })
 }
 
-fn broker_names(cluster: &ValidatedCluster) -> Vec<String> {
+fn broker_names(cluster: &Spec) -> Vec<String> {
     if cluster.brokers > NAMED_MAX {
         return vec![cluster.key.service_host("*")];
     }

@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 use super::BuildContext;
 use super::services::pod_selector;
 use crate::cluster::objects::Kind;
+use crate::cluster::plan::nodes::RunningSpec;
 use crate::cluster::plan::routing::{ACCESS_ANNOTATION, console_access_hash};
-use crate::cluster::validate::ValidatedCluster;
 use crate::names::{CONSOLE_PORT, Role};
 
 const SERVICE_PORT: i32 = 8080;
 
 /// Builds the Service and the route. The Service selects one broker, because sessions and graphs are in that broker's memory.
-pub(super) fn objects(cluster: &ValidatedCluster, context: BuildContext<'_>) -> Vec<(Kind, Value)> {
+pub(super) fn objects(cluster: &RunningSpec, context: &BuildContext<'_>) -> Vec<(Kind, Value)> {
     let Some(console) = &cluster.console else { return Vec::new() };
     let mut selector = pod_selector(cluster, Role::Broker, context.console_broker);
     selector.extend(context.routing.console_selector(context.console_broker));

@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 
 use super::BuildContext;
 use crate::cluster::objects::STOPPED_ANNOTATION;
+use crate::cluster::plan::nodes::RunningSpec;
 use crate::cluster::template::pod_template;
-use crate::cluster::validate::ValidatedCluster;
 use crate::cluster::validate::layout::CONTROLLER_PORT_ANNOTATION;
 use crate::cluster::volumes::templates::pvc_template;
 use crate::names::Role;
 
-pub(super) fn stateful_set(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
+pub(super) fn stateful_set(cluster: &RunningSpec, role: Role, context: &BuildContext<'_>) -> Value {
     let when_deleted = if cluster.delete_claims { "Delete" } else { "Retain" };
     let mut set = json!({"spec": {
         "replicas": cluster.replicas(role),

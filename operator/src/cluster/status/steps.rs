@@ -1,47 +1,32 @@
 //! Lists the pending changes to a running cluster for `status.plan`.
 
 use super::Balance;
-use crate::cluster::approve::Target;
 use crate::cluster::approve::plan_id::{self, pod_templates};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::nodes::CurrentNodes;
 use crate::cluster::plan::quorum::surplus_voters;
-use crate::cluster::plan::roll::PodView;
-use crate::cluster::plan::scale_down;
+use crate::cluster::plan::restart::pods::{PodView, Reason, describe};
 use crate::cluster::plan::scale_up::{ScalingPlan, Step};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::plan::{ClusterPlan, PlanInputs, scale_down};
+use crate::cluster::validate::Spec;
 use crate::cluster::volumes::migration::VolumeMigration;
 use crate::crd::Plan;
-
-/// The state of Kafka and of the changes that are in progress.
-#[derive(Clone, Copy)]
-pub(crate) struct Progress<'a> {
-    pub(crate) view: Option<&'a ClusterView>,
-    pub(crate) scaling: Option<&'a ScalingPlan>,
-    pub(crate) migration: &'a VolumeMigration,
-}
+use crate::names::Role;
 
 /// Lists the pending steps in order, or returns `None` if there are none.
 pub(crate) fn plan(
-    target: &Target,
-    pods: &[PodView],
-    current: CurrentNodes,
-    Progress { view, scaling, migration }: Progress<'_>,
+    inputs: &PlanInputs<'_>,
+    plan: &ClusterPlan,
+    scaling: Option<&ScalingPlan>,
 ) -> Option<Plan> {
-    let mut steps = Vec::new();
+    let PlanInputs { target, view, current, .. } = *inputs;
     let cluster = target.desired();
-    let templates = target.proposed.as_ref().map(|new| [&target.cluster, new].map(pod_templates));
-    let will_change = |role| {
+    let templates = target.proposed.as_ref().map(|new| [&*target.cluster, new].map(pod_templates));
+    let will_change = |role: &Role| {
         templates.as_ref().is_some_and(|[old, new]| new.contains_key(role) && old.get(role) != new.get(role))
     };
-    let outdated: Vec<_> = pods
-        .iter()
-        .filter(|pod| pod.outdated || will_change(&pod.role))
-        .map(|pod| pod.name.as_str())
-        .collect();
-    if !outdated.is_empty() {
-        steps.push(format!("restart {}: the spec has changed", outdated.join(", ")));
-    }
+    let reason = |pod: &PodView| pod.reason.or(will_change(&pod.role).then_some(Reason::Spec));
+    let mut steps = describe(plan.pods.all.iter().filter_map(|pod| Some((pod, reason(pod)?))));
     if let Some(view) = view {
         steps.extend(quorum_steps(cluster, view, current));
         let leaving = scale_down::leaving(cluster, view, current);
@@ -70,7 +55,8 @@ pub(crate) fn plan(
         }
         _ => {}
     }
-    if let VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) = migration {
+    if let VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) = &plan.volumes.migration
+    {
         steps.push(message.clone());
     }
     steps.extend(target.proposed.iter().flat_map(|new| plan_id::changes(&target.cluster, new)));
@@ -82,7 +68,7 @@ pub(crate) fn plan(
     (!steps.is_empty() || target.proposed.is_some()).then(|| Plan { id: id(), steps })
 }
 
-fn quorum_steps(cluster: &ValidatedCluster, view: &ClusterView, current: CurrentNodes) -> Vec<String> {
+fn quorum_steps(cluster: &Spec, view: &ClusterView, current: CurrentNodes) -> Vec<String> {
     let names = |ids: &[String]| ids.join(", ");
     let to_add: Vec<_> =
         cluster.voters().filter(|id| !view.voters.keys().any(|voter| voter.0 == *id)).collect();

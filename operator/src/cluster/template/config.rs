@@ -8,7 +8,7 @@ use milena_core::metadata::releases;
 use serde_json::Value;
 
 use super::{CONFIG_DIR, security};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::crd::Listener;
 use crate::names::{REPLICATION_PORT, Role};
 
@@ -39,7 +39,7 @@ pub(crate) fn listener_name(name: &str) -> String {
     name.to_ascii_uppercase()
 }
 
-pub(crate) fn server_properties(cluster: &ValidatedCluster, role: Role) -> String {
+pub(crate) fn server_properties(cluster: &Spec, role: Role) -> String {
     let mut keys = defaults(cluster.sized_for);
     keys.extend(cluster.config.iter().map(|(key, value)| (key.clone(), value.clone())));
     keys.extend(managed_keys(cluster, role));
@@ -53,7 +53,7 @@ pub(crate) fn server_properties(cluster: &ValidatedCluster, role: Role) -> Strin
 /// An empty volume is formatted with the voters in `first_voters`, even if the quorum has grown since it started. Once several
 /// voters have formed the quorum, `first_voters` is empty. A node that starts without its data then follows the existing quorum.
 /// It can neither start a separate quorum nor vote with an empty log.
-pub(crate) fn startup_properties(cluster: &ValidatedCluster, first_voters: &[i32]) -> String {
+pub(crate) fn startup_properties(cluster: &Spec, first_voters: &[i32]) -> String {
     let port = cluster.layout.controller_port;
     let address = |(role, id)| format!("{}:{port}", cluster.controller_host(role, id));
     let quorum: Vec<_> = cluster.quorum_nodes().map(address).collect();
@@ -98,7 +98,7 @@ pub(crate) fn is_combined(config_map: &Value) -> bool {
 }
 
 /// Returns the cluster's default `min.insync.replicas`.
-pub(crate) fn desired_min_in_sync(cluster: &ValidatedCluster) -> i32 {
+pub(crate) fn desired_min_in_sync(cluster: &Spec) -> i32 {
     let set = cluster.config.get(MIN_IN_SYNC_KEY).and_then(|value| value.trim().parse().ok());
     set.unwrap_or(MIN_IN_SYNC.min(cluster.sized_for - 1).max(1))
 }
@@ -128,7 +128,7 @@ fn defaults(brokers: i32) -> BTreeMap<String, String> {
 }
 
 /// Returns the keys that the operator manages, because they must match the other generated objects.
-fn managed_keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
+fn managed_keys(cluster: &Spec, role: Role) -> Vec<(String, String)> {
     let mut listeners = Vec::new();
     if role == Role::Broker {
         listeners.push(format!("REPLICATION://:{REPLICATION_PORT}"));
@@ -167,7 +167,7 @@ fn managed_keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)>
 
 /// Returns the value of `process.roles`. In combined mode all brokers get the controller role, even those that are not voters.
 /// The metadata quorum stores the list of voters itself.
-fn process_roles(cluster: &ValidatedCluster, role: Role) -> &'static str {
+fn process_roles(cluster: &Spec, role: Role) -> &'static str {
     match role {
         Role::Broker if cluster.controller_nodes.combined => COMBINED,
         Role::Broker => "broker",

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::config::listener_name;
 use crate::ca::node_user;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::cluster::validate::encryption::Encryption;
 use crate::crd::{AuthenticationType, Listener};
 use crate::names::{ClusterKey, MANAGER, MIRRORS_VOLUME, Role};
@@ -22,7 +22,7 @@ const OAUTH_LOGIN_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.O
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// Returns the value of `listener.security.protocol.map`.
-pub(crate) fn protocols(cluster: &ValidatedCluster) -> String {
+pub(crate) fn protocols(cluster: &Spec) -> String {
     let inner = if cluster.encryption.connects_with_tls() { "SSL" } else { "PLAINTEXT" };
     let mut protocols: Vec<_> = INTERNAL_LISTENERS.iter().map(|name| format!("{name}:{inner}")).collect();
     protocols
@@ -50,7 +50,7 @@ fn listener_certificate_dir(listener: &Listener) -> String {
 }
 
 /// Returns the security config keys other than the protocol map.
-pub(crate) fn keys(cluster: &ValidatedCluster, role: Role) -> Vec<(String, String)> {
+pub(crate) fn keys(cluster: &Spec, role: Role) -> Vec<(String, String)> {
     let mut keys = Vec::new();
     let mut set = |name: String, value: &str| keys.push((name, value.to_owned()));
     if cluster.has_certificates(role) {
@@ -126,7 +126,7 @@ fn oauth_keys(listener: &Listener) -> Vec<(&'static str, String)> {
 pub(crate) const CLIENT: &str = "client.properties";
 
 /// Returns the contents of [`CLIENT`] if the brokers connect to each other with TLS.
-pub(crate) fn client(cluster: &ValidatedCluster) -> Option<String> {
+pub(crate) fn client(cluster: &Spec) -> Option<String> {
     let lines = [
         "security.protocol=SSL".to_owned(),
         format!("ssl.keystore.location={CERTIFICATES_DIR}"),
@@ -137,7 +137,7 @@ pub(crate) fn client(cluster: &ValidatedCluster) -> Option<String> {
 }
 
 /// Returns the volumes with certificates and credentials, and their mounts.
-pub(crate) fn volumes(cluster: &ValidatedCluster, role: Role) -> Vec<(Value, Value)> {
+pub(crate) fn volumes(cluster: &Spec, role: Role) -> Vec<(Value, Value)> {
     let volume = |name: &str, secret: String, path: &str| {
         let mount = json!({"name": name, "mountPath": path, "readOnly": true});
         (json!({"name": name, "secret": {"secretName": secret}}), mount)

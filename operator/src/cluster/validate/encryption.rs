@@ -1,7 +1,6 @@
 //! The TLS stages of the traffic between nodes. `plan::tls_migration` moves a cluster through them.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;

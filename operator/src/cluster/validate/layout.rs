@@ -9,7 +9,6 @@
 //! | pods have default CPU and memory requests | no | yes |
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
 use crate::crd::Listener;
 use crate::names::{HTTP_PORT, REPLICATION_PORT};

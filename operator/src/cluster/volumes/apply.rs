@@ -1,21 +1,94 @@
-//! Executes a [`PvcPlan`]: recreates StatefulSets, whose PVC templates are immutable, and replaces PVCs.
+//! Executes a [`PvcPlan`]: resizes, replaces and deletes PVCs, and recreates StatefulSets, whose PVC templates are immutable.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use super::PvcPlan;
 use super::pvc::{LOST_ANNOTATION, OUTDATED_ANNOTATION, Pvc, REPLACED_ANNOTATION, phase};
 use super::replacement::{Replacement, is_built_from};
+use super::{PvcPlan, ReplacementStep};
 use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::writes::{ApplyError, Objects};
+use crate::crd::KafkaCluster;
 
 const FORBIDDEN: u16 = 403;
 /// Kubernetes sets this annotation on a PVC whose volume is provisioned dynamically.
 const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
 const PVC: Kind = Kind::PersistentVolumeClaim;
+
+/// Requests the new sizes. Returns the first error.
+pub(crate) async fn resize(objects: Objects<'_>, plan: &PvcPlan) -> Result<(), ApplyError> {
+    let mut result = Ok(());
+    for (pvc, size) in &plan.resize {
+        let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
+        result = result.and(objects.merge(PVC, &pvc.name_any(), &patch).await);
+    }
+    result
+}
+
+/// Changes labels and annotations. Returns the first error.
+pub(crate) async fn update_metadata(objects: Objects<'_>, plan: &PvcPlan) -> Result<(), ApplyError> {
+    let mut result = Ok(());
+    for (pvc, metadata) in &plan.metadata {
+        result = result.and(objects.merge(PVC, &pvc.name_any(), &json!({"metadata": metadata})).await);
+    }
+    result
+}
+
+/// Deletes the PVCs that are no longer needed, and executes the next step of a replacement.
+pub(crate) async fn delete_and_replace(
+    objects: Objects<'_>,
+    observed: &ObservedCluster,
+    plan: &PvcPlan,
+) -> Result<(), ApplyError> {
+    for pvc in &plan.removed {
+        objects.delete(PVC, &pvc.metadata).await?;
+    }
+    discard(objects, observed, plan).await?;
+    delete_unused_replacements(objects, observed, plan.replacement.as_ref()).await?;
+    match plan.replacement.as_ref().zip(plan.step) {
+        Some((replacement, ReplacementStep::Request)) => request(objects, observed, replacement).await,
+        Some((replacement, ReplacementStep::Replace)) => replace(objects, replacement).await,
+        None => Ok(()),
+    }
+}
+
+/// Applies `deleteClaims: false` even if the rest of the spec is rejected or must wait, because the cluster may be deleted
+/// first. `deleteClaims: true` is never applied from a rejected spec. The next valid spec sets the PVC retention policy again.
+pub(crate) async fn retain_on_deletion(
+    objects: Objects<'_>,
+    cluster: &KafkaCluster,
+    observed: &ObservedCluster,
+) -> Result<(), ApplyError> {
+    if cluster.spec.delete_claims {
+        return Ok(());
+    }
+    let patch = json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain"}}});
+    for set in observed.stateful_sets.values().filter(|set| deletes_pvcs(cluster, set)) {
+        objects.merge(Kind::StatefulSet, &set.name_any(), &patch).await?;
+    }
+    // The StatefulSet controller updates only the PVCs that have a pod.
+    for ((node, _), pvc) in &observed.pvcs {
+        let uid = observed.stateful_sets.get(&node.0).and_then(|set| set.uid());
+        let others = Vec::from_iter(pvc.owner_references().iter().filter(|it| Some(&it.uid) != uid.as_ref()));
+        if !observed.pods.contains_key(node) && others.len() < pvc.owner_references().len() {
+            let patch = json!({"metadata": {"uid": pvc.uid(), "ownerReferences": others}});
+            objects.merge(PVC, &pvc.name_any(), &patch).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the cluster owns `set` and deleting `set` would also delete its PVCs.
+fn deletes_pvcs(cluster: &KafkaCluster, set: &StatefulSet) -> bool {
+    let is_own = set.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref());
+    let spec = set.spec.as_ref();
+    let policy = spec.and_then(|spec| spec.persistent_volume_claim_retention_policy.as_ref());
+    is_own && policy.and_then(|policy| policy.when_deleted.as_deref()) == Some("Delete")
+}
 
 /// Deletes StatefulSets and leaves their pods running. The next reconcile creates the StatefulSets again, which adopt the pods.
 pub(crate) async fn recreate_stateful_sets(
@@ -35,11 +108,7 @@ pub(crate) async fn recreate_stateful_sets(
 }
 
 /// Deletes PVCs that hold no needed data. Deleting the pod makes the StatefulSet create the PVC again.
-pub(crate) async fn discard(
-    objects: Objects<'_>,
-    observed: &ObservedCluster,
-    plan: &PvcPlan,
-) -> Result<(), ApplyError> {
+async fn discard(objects: Objects<'_>, observed: &ObservedCluster, plan: &PvcPlan) -> Result<(), ApplyError> {
     for pvc in &plan.found {
         objects
             .merge(PVC, &pvc.name_any(), &json!({"metadata": {"annotations": {LOST_ANNOTATION: null}}}))
@@ -65,7 +134,7 @@ pub(crate) async fn discard(
 }
 
 /// Deletes the replacement PVCs and pods that do not belong to `replacement`. They never hold data.
-pub(crate) async fn delete_unused_replacements(
+async fn delete_unused_replacements(
     objects: Objects<'_>,
     observed: &ObservedCluster,
     replacement: Option<&Replacement>,
@@ -88,7 +157,7 @@ pub(crate) async fn delete_unused_replacements(
 }
 
 /// Creates the PVCs of a replacement, and then its pod.
-pub(crate) async fn request(
+async fn request(
     objects: Objects<'_>,
     observed: &ObservedCluster,
     replacement: &Replacement,
@@ -110,7 +179,7 @@ pub(crate) async fn request(
 
 /// Reserves the bound replacement volumes for the node, and deletes its old PVCs. Kubernetes keeps the old volumes until the
 /// node's pod has stopped.
-pub(crate) async fn replace(objects: Objects<'_>, replacement: &Replacement) -> Result<(), ApplyError> {
+async fn replace(objects: Objects<'_>, replacement: &Replacement) -> Result<(), ApplyError> {
     for volume in &replacement.volumes {
         let Some(new) = &volume.bound else { continue };
         let name = new.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();

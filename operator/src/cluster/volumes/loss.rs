@@ -4,16 +4,14 @@
 //! a new quorum can restore the backup. A StatefulSet replaces a deleted PVC at once, so the operator may never see it missing.
 //! It therefore compares creation times, which all come from the API server. It deletes no PVC.
 
-use std::fmt::Debug;
-
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
 use super::pvc::RESTORED_LABEL;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::objects::Node;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::validate::ValidatedCluster;
 use crate::crd::ObjectStorage;
 
 /// The annotation with the [`VolumeRecord`].
@@ -32,7 +30,7 @@ pub(crate) struct VolumeRecord {
 
 /// Returns the record to store. After a new loss, also replaces `first_voters`. Both are written to the same ConfigMap.
 pub(crate) fn plan(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     observed: &ObservedCluster,
     first_voters: &mut Vec<i32>,
 ) -> VolumeRecord {
@@ -63,7 +61,7 @@ pub(crate) fn plan(
 }
 
 /// Lists all volumes, including those of removed nodes. An ephemeral volume is as old as its pod.
-fn creation_times(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Vec<(Node, Option<i64>)> {
+fn creation_times(cluster: &ApprovedSpec, observed: &ObservedCluster) -> Vec<(Node, Option<i64>)> {
     let pvcs = observed.pvcs.iter().map(|((node, _), pvc)| (*node, pvc.creation_timestamp()));
     let pods = observed.pods.iter().filter(|((role, _), _)| cluster.storage_of(*role).ephemeral);
     let volumes = pvcs.chain(pods.map(|(node, pod)| (*node, pod.creation_timestamp())));
@@ -112,7 +110,7 @@ mod tests {
         let spec =
             format!("{{brokers: 3, storage: {{size: 1Gi}}, objectStorage: {{url: 's3://a', {fields}}}}}");
         let resource = KafkaCluster::new("demo", serde_saphyr::from_str(&spec).unwrap());
-        let cluster = validate(&resource, "uid", "image", Layout::FIRST).unwrap();
+        let cluster = validate(&resource, "uid", "image", Layout::FIRST).unwrap().into();
         let mut voters = Vec::new();
         (plan(&cluster, observed, &mut voters), voters.len())
     }

@@ -3,21 +3,18 @@
 //! next node follows.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use milena_core::quantity::is_less;
 use milena_protocol::NodeId;
 
-use super::PvcPlan;
-use super::pvc::{capacity, class_of, differs, in_use, is_replaced, requested_size};
+use super::pvc::{class_of, differs, in_use, is_replaced};
+use super::{PvcPlan, size};
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::objects::Node;
-use crate::cluster::objects::pod::{is_being_restored, pod_failure};
+use crate::cluster::objects::pod::pod_failure;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::plan::roll::{Roll, rolling};
-use crate::cluster::validate::ValidatedCluster;
 use crate::conditions::Health;
 use crate::names::Role;
 
@@ -25,9 +22,10 @@ use crate::names::Role;
 const NAMED_MAX: usize = 3;
 
 /// The state of a volume migration.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum VolumeMigration {
     /// All volumes have the storage class of the spec.
+    #[default]
     Done,
     /// The volumes of this node may be replaced now.
     Next { role: Role, id: i32, message: String },
@@ -40,7 +38,7 @@ pub(crate) enum VolumeMigration {
 /// Chooses the next node whose volumes have the wrong storage class. Does no I/O. `view` is `None` if there is no cluster to
 /// query.
 pub(crate) fn plan(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     observed: &ObservedCluster,
     view: Option<&ClusterView>,
 ) -> VolumeMigration {
@@ -59,7 +57,9 @@ pub(crate) fn plan(
     };
     let ids: Vec<_> = old.iter().map(|(_, id)| id.to_string()).collect();
     let message = format!("nodes {} still need volumes of the new storage class", ids.join(", "));
-    if let Some(reason) = only_copies(view, NodeId(id)).or_else(|| shrinks(cluster, observed, (role, id))) {
+    if let Some(reason) =
+        only_copies(view, NodeId(id)).or_else(|| size::shrinks(cluster, observed, (role, id)))
+    {
         return VolumeMigration::Blocked(reason);
     }
     let blocker = view.sync_problem().or_else(|| view.stop_blocker(&BTreeSet::from([NodeId(id)])));
@@ -67,40 +67,6 @@ pub(crate) fn plan(
         Some(blocker) => VolumeMigration::Waiting(format!("{message}: {blocker}")),
         None => VolumeMigration::Next { role, id, message },
     }
-}
-
-/// Postpones the rolling restart if it would delete the only copy of some data. Stopping a pod deletes those of its volumes whose
-/// PVCs are deleted. The check in `plan` is not enough, because a topic may have been created or a replica lost since that
-/// check.
-pub(crate) fn postpone_roll(planned: Roll, observed: &ObservedCluster, view: Option<&ClusterView>) -> Roll {
-    let Roll::Stop { pods } = &planned else { return planned };
-    if let Some(pod) =
-        observed.pods.values().find(|pod| pods.contains(&pod.name_any()) && is_being_restored(pod))
-    {
-        return rolling(format!("Velero is restoring the volumes of {}", pod.name_any()));
-    }
-    let is_stopped = |node: &Node| observed.pods.get(node).is_some_and(|pod| pods.contains(&pod.name_any()));
-    let replaced = observed
-        .pvcs
-        .iter()
-        .filter(|(_, pvc)| pvc.metadata.deletion_timestamp.is_some())
-        .map(|((node, _), _)| node);
-    let reason = replaced.filter(|node| is_stopped(node)).find_map(|(_, id)| match view {
-        Some(view) => only_copies(view, NodeId(*id)),
-        None => Some(format!("cannot check whether node {id} has the only copy of any data")),
-    });
-    reason.map_or(planned, rolling)
-}
-
-/// Describes a volume of the node whose data may not fit into its replacement.
-fn shrinks(cluster: &ValidatedCluster, observed: &ObservedCluster, node: Node) -> Option<String> {
-    let size = &cluster.storage_of(node.0).size;
-    // A volume can be larger than its request, and a failed expansion leaves a request that is larger than the volume.
-    let is_larger = |pvc: &PersistentVolumeClaim| {
-        [capacity(pvc), requested_size(pvc)].iter().all(|old| old.is_some_and(|old| is_less(size, old)))
-    };
-    let pvc = observed.pvcs_of(node).find(|pvc| is_larger(pvc))?;
-    Some(format!("the PVC {} is larger than the size {size} in the spec", pvc.name_any()))
 }
 
 /// Describes the data that would be lost with the volumes of `node`, if any.
@@ -123,7 +89,7 @@ pub(crate) fn only_copies(view: &ClusterView, node: NodeId) -> Option<String> {
 }
 
 /// Describes a PVC that is being deleted although the operator is not replacing it.
-pub(crate) fn deleted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+pub(crate) fn deleted(cluster: &ApprovedSpec, observed: &ObservedCluster) -> Option<String> {
     let (_, pvc) = in_use(cluster, observed)
         .find(|(_, pvc)| pvc.metadata.deletion_timestamp.is_some() && !is_replaced(pvc))?;
     Some(format!("the PVC {} is deleted; its node loses the volume at the next restart", pvc.name_any()))
@@ -151,19 +117,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cluster::approve::ApprovedSpec;
     use crate::cluster::objects::pod::RESTORE_CONTAINER;
     use crate::cluster::observe::kafka::{BrokerView, MetadataReplica};
     use crate::cluster::plan::tests::in_sync;
     use crate::cluster::validate::layout::Layout;
     use crate::cluster::validate::validate;
     use crate::cluster::volumes;
-    use crate::cluster::volumes::pvc::REPLACED_ANNOTATION;
     use crate::crd::KafkaCluster;
 
-    fn cluster() -> ValidatedCluster {
+    fn cluster() -> ApprovedSpec {
         let spec = json!({"brokers": 3, "storage": {"size": "1Gi", "storageClassName": "fast"}});
         let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-        validate(&cluster, "uid", "image", Layout::for_new_cluster(&[])).unwrap()
+        validate(&cluster, "uid", "image", Layout::for_new_cluster(&[])).unwrap().into()
     }
 
     fn observed(classes: [&str; 3]) -> ObservedCluster {
@@ -198,26 +164,6 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_keeps_a_volume_that_became_the_only_one() {
-        let pod = json!({"metadata": {"name": "demo-broker-0"}});
-        let pvc = json!({"metadata": {
-            "name": "x",
-            "deletionTimestamp": "2026-01-01T00:00:00Z",
-            "annotations": {REPLACED_ANNOTATION: "true"},
-        }});
-        let node = (Role::Broker, 0);
-        let mut observed = observed(["old"; 3]);
-        observed.pods.insert(node, Arc::new(serde_json::from_value(pod).unwrap()));
-        let stop = || Roll::Stop { pods: vec!["demo-broker-0".to_owned()] };
-        assert_eq!(postpone_roll(stop(), &observed, None), stop(), "its volume is not being replaced");
-        observed.pvcs.insert((node, 0), Arc::new(serde_json::from_value(pvc).unwrap()));
-        assert_eq!(postpone_roll(stop(), &observed, Some(&view(&[0, 1]))), stop());
-        for view in [Some(&view(&[0])), None] {
-            assert!(matches!(postpone_roll(stop(), &observed, view), Roll::Waiting { .. }), "{view:?}");
-        }
-    }
-
-    #[test]
     fn pod_that_is_being_restored_is_kept_although_its_pvc_is_missing() {
         let set = json!({"spec": {"selector": {}, "template": {}, "volumeClaimTemplates": [{}]}});
         let mut observed = ObservedCluster::default();
@@ -225,7 +171,11 @@ mod tests {
         for (name, deleted) in [("other", 1), (RESTORE_CONTAINER, 0)] {
             let pod = json!({"spec": {"containers": [], "initContainers": [{"name": name}]}});
             observed.pods.insert((Role::Broker, 0), Arc::new(serde_json::from_value(pod).unwrap()));
-            assert_eq!(volumes::plan(&cluster(), &observed, None).waiting_pods.len(), deleted, "{name}");
+            assert_eq!(
+                volumes::plan(&cluster(), &observed, None, false).waiting_pods.len(),
+                deleted,
+                "{name}"
+            );
         }
     }
 

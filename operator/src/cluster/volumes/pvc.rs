@@ -5,10 +5,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::objects::Node;
 use crate::cluster::objects::pod::is_running;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::validate::ValidatedCluster;
 use crate::names::Role;
 
 /// Annotation on an unbound PVC that was created from an earlier PVC template.
@@ -28,7 +28,7 @@ pub(crate) type Pvc = Arc<PersistentVolumeClaim>;
 
 /// Returns the PVCs of the nodes in the spec.
 pub(crate) fn in_use<'a>(
-    cluster: &'a ValidatedCluster,
+    cluster: &'a ApprovedSpec,
     observed: &'a ObservedCluster,
 ) -> impl Iterator<Item = (Node, &'a Pvc)> {
     observed
@@ -58,7 +58,7 @@ pub(crate) fn class_of(pvc: &PersistentVolumeClaim) -> Option<&str> {
 }
 
 /// Returns true if the spec sets a storage class other than `class`. If the spec sets none, any class is accepted.
-pub(crate) fn differs(cluster: &ValidatedCluster, role: Role, class: Option<&str>) -> bool {
+pub(crate) fn differs(cluster: &ApprovedSpec, role: Role, class: Option<&str>) -> bool {
     cluster.storage_of(role).storage_class_name.as_deref().is_some_and(|desired| class != Some(desired))
 }
 

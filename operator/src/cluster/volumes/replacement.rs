@@ -3,20 +3,19 @@
 //! A storage class with `WaitForFirstConsumer` binds a volume only for a pod, and where that pod is scheduled. The pod therefore
 //! has the placement rules of the node's own pod. It does not mount the volumes, and exits immediately.
 
-use std::fmt::Debug;
-
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
 use super::pvc::{Pvc, class_of, differs, in_use, is_unused, phase};
+use super::size;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::objects::pod::host_of;
 use crate::cluster::objects::{
     APPLIED_ANNOTATION, Kind, Manifest, Node, REPLACEMENT_LABEL, hash_of, manifest, set,
 };
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::template::pod_template;
-use crate::cluster::validate::ValidatedCluster;
 use crate::names::{MANAGED_BY_LABEL, MANAGER, POD_NAME_LABEL, Role, ZONE_LABEL};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -39,7 +38,7 @@ pub(crate) struct ReplacedVolume {
 }
 
 impl Replacement {
-    pub(super) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<Self> {
+    pub(super) fn new(cluster: &ApprovedSpec, observed: &ObservedCluster) -> Option<Self> {
         let is_old = |node: Node, pvc: &Pvc| {
             pvc.metadata.deletion_timestamp.is_none()
                 && !is_unused(observed, node, pvc)
@@ -81,11 +80,11 @@ pub(crate) fn is_built_from(object: &impl Resource, manifest: &Manifest) -> bool
 }
 
 /// Builds the replacement of the PVC `old`.
-fn build_pvc(cluster: &ValidatedCluster, role: Role, old: &str) -> Manifest {
+fn build_pvc(cluster: &ApprovedSpec, role: Role, old: &str) -> Manifest {
     let storage = cluster.storage_of(role);
     let spec = json!({
         "accessModes": ["ReadWriteOnce"],
-        "resources": {"requests": {"storage": storage.size}},
+        "resources": {"requests": {"storage": size::desired(cluster, role)}},
         "storageClassName": storage.storage_class_name,
     });
     build(cluster, Kind::PersistentVolumeClaim, old, &spec)
@@ -93,7 +92,7 @@ fn build_pvc(cluster: &ValidatedCluster, role: Role, old: &str) -> Manifest {
 
 /// Builds the pod that uses `pvcs`. `current` is the node's pod.
 fn build_pod<'a>(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     (role, id): Node,
     current: Option<&Pod>,
     pvcs: impl Iterator<Item = &'a Manifest>,
@@ -151,7 +150,7 @@ fn push(object: &mut Value, field: &str, item: Value) {
     set(object, field, items);
 }
 
-fn build(cluster: &ValidatedCluster, kind: Kind, replaced: &str, spec: &Value) -> Manifest {
+fn build(cluster: &ApprovedSpec, kind: Kind, replaced: &str, spec: &Value) -> Manifest {
     let name = format!("{replaced}-next");
     let mut manifest = manifest(&cluster.key, &cluster.uid, kind, Role::Broker, name, json!({"spec": spec}));
     let metadata = &mut manifest.body["metadata"];

@@ -1,16 +1,16 @@
 //! The PVC templates of the StatefulSets. Kubernetes does not allow changing them.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
 use kube::ResourceExt;
-use milena_core::quantity;
 use serde_json::{Value, json};
 
 use super::pvc::{class_of, requested_size};
+use super::size;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::objects::set;
 use crate::cluster::observe::{self, ObservedCluster};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::cluster::validate::layout::CONTROLLER_PORT_ANNOTATION;
 use crate::names::{CLUSTER_ID_ANNOTATION, INITIAL_CONTROLLERS_ANNOTATION, Role, volume_name};
 
@@ -28,7 +28,7 @@ pub(crate) struct PvcTemplate {
 }
 
 /// Returns the PVC template of each role: the existing one, or else the one from the spec.
-pub(crate) fn choose(cluster: &ValidatedCluster, observed: &ObservedCluster) -> BTreeMap<Role, PvcTemplate> {
+pub(crate) fn choose(cluster: &Spec, observed: &ObservedCluster) -> BTreeMap<Role, PvcTemplate> {
     let template = |role| match observed.claim_templates(role).next() {
         Some(pvc) => PvcTemplate {
             cluster_id: pvc.annotations().get(CLUSTER_ID_ANNOTATION).cloned(),
@@ -38,7 +38,7 @@ pub(crate) fn choose(cluster: &ValidatedCluster, observed: &ObservedCluster) -> 
         },
         None => PvcTemplate {
             cluster_id: None,
-            size: cluster.storage_of(role).size.clone(),
+            size: size::desired(cluster, role).to_owned(),
             class: cluster.storage_of(role).storage_class_name.clone(),
             initial_controllers: match role == cluster.voting_role() {
                 true => observed.initial_controllers(cluster),
@@ -50,20 +50,20 @@ pub(crate) fn choose(cluster: &ValidatedCluster, observed: &ObservedCluster) -> 
 }
 
 /// Returns true if the cluster's own StatefulSet would create PVCs of another class or size than the spec has.
-pub(crate) fn has_old_template(cluster: &ValidatedCluster, observed: &ObservedCluster, role: Role) -> bool {
+pub(crate) fn has_old_template(cluster: &ApprovedSpec, observed: &ObservedCluster, role: Role) -> bool {
     let mut owners = observed.stateful_sets.get(&role).into_iter().flat_map(|set| set.owner_references());
     let storage = cluster.storage_of(role);
     owners.any(|owner| owner.uid == cluster.uid)
         && observed.claim_templates(role).any(|template| {
             class_of(template) != storage.storage_class_name.as_deref()
-                || !requested_size(template).is_some_and(|size| quantity::is_same(size, &storage.size))
+                || !size::is_requested(cluster, role, template)
         })
 }
 
 /// Builds a PVC template. Its annotations record the cluster id and the initial quorum size. A recreated cluster reads both
 /// values when it adopts the PVC.
 pub(crate) fn pvc_template(
-    cluster: &ValidatedCluster,
+    cluster: &Spec,
     role: Role,
     template: &PvcTemplate,
     cluster_id: &str,

@@ -17,7 +17,6 @@
 //! - One of the CAs is imported. Its path length may forbid cross-signing, so the second step is delayed instead.
 //! - The key of the old CA is lost. The new CA signs at once, but the nodes keep their certificates.
 
-use std::fmt::Debug;
 use std::str::FromStr;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};

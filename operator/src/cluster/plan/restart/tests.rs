@@ -1,11 +1,19 @@
 //! Table tests: the pods and the cluster view determine which pods stop next.
 
+use std::sync::Arc;
+
 use serde_json::json;
 
 use super::next_pods as next_pods_after;
+use super::pods::{CREDENTIALS_ANNOTATION, PodView, Reason};
 use super::*;
+use crate::cluster::objects::Kind;
 use crate::cluster::observe::kafka::{BrokerView, MetadataReplica, PartitionView};
+use crate::cluster::plan::Pods;
+use crate::cluster::plan::served::ServedRecord;
 use crate::cluster::plan::tests::{in_sync, nodes};
+use crate::cluster::volumes::pvc::REPLACED_ANNOTATION;
+use crate::names::{ClusterKey, REVISION_LABEL};
 
 /// Parses pods written as `id:state`. States: `o` outdated, `n` newest, `r` ready, `u` running but not ready, `d` down, `s`
 /// stopping.
@@ -17,7 +25,7 @@ fn pods(text: &str) -> Vec<PodView> {
             id: NodeId(id),
             role: if id < 1000 { Role::Broker } else { Role::Controller },
             name: format!("p-{id}"),
-            outdated: state.contains('o'),
+            reason: state.contains('o').then_some(Reason::Spec),
             ready: state.contains('r'),
             running: !state.contains('d'),
             stopping: state.contains('s'),
@@ -227,8 +235,37 @@ fn nothing_is_stopped_before_the_change_is_seen() {
         pods: [((Role::Broker, 0), pod.clone().into())].into(),
         ..ObservedCluster::default()
     };
-    assert_eq!(super::pods(&observed(3)), Err(applying()));
-    assert_eq!(super::pods(&observed(2)), Ok(pods("0:or")));
+    let found = |generation| Pods::new(&observed(generation), &ServedRecord::default());
+    assert_eq!(found(3), Pods::default());
+    assert_eq!((found(2).are_known, found(2).all), (true, pods("0:or")));
+}
+
+#[test]
+fn each_restart_has_its_reason() {
+    let template = json!({"metadata": {"annotations": {CREDENTIALS_ANNOTATION: "new"}}});
+    let set = json!({"spec": {"selector": {}, "template": template}, "status": {"updateRevision": "b", "replicas": 5}});
+    let mut observed = ObservedCluster::default();
+    observed.stateful_sets.insert(Role::Broker, Arc::new(serde_json::from_value(set).unwrap()));
+    for (id, (revision, credentials)) in
+        (0..).zip([("b", "new"), ("a", "new"), ("a", "old"), ("a", "old"), ("b", "new")])
+    {
+        let (labels, annotations) =
+            (json!({REVISION_LABEL: revision}), json!({CREDENTIALS_ANNOTATION: credentials}));
+        let pod =
+            json!({"metadata": {"name": format!("p-{id}"), "labels": labels, "annotations": annotations}});
+        observed.pods.insert((Role::Broker, id), Arc::new(serde_json::from_value(pod).unwrap()));
+    }
+    let pvc = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z", "annotations": {REPLACED_ANNOTATION: "true"}}});
+    observed.pvcs.insert(((Role::Broker, 4), 0), Arc::new(serde_json::from_value(pvc).unwrap()));
+    let found = Pods::new(&observed, &ServedRecord::default());
+    assert_eq!(
+        pods::describe(found.all.iter().filter_map(|pod| Some((pod, pod.reason?)))),
+        [
+            "restart p-4: the volumes are replaced",
+            "restart p-2, p-3: the credentials of the bucket have changed",
+            "restart p-1: the spec has changed"
+        ]
+    );
 }
 
 #[test]
@@ -237,4 +274,35 @@ fn only_broker_restarts_after_new_brokers_have_joined() {
     let first = Some("node 1 becomes a voter");
     waits(&next_pods_after(Some(&view), &pods("0:or 1:nr 2:nr"), false, first), "node 1 becomes a voter");
     assert_eq!(next_pods_after(Some(&view), &pods("0:ou 1:nr 2:nr"), false, first), stops(&["p-0"]));
+}
+
+#[test]
+fn eviction_waits_until_the_budget_allows_all_pods() {
+    let key = ClusterKey::new("ns", "demo");
+    let ready = serde_json::json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    let pod = |id: i32| {
+        let name = key.pod(Role::Broker, id);
+        let pod: Pod =
+            serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "status": ready})).unwrap();
+        ((Role::Broker, id), Arc::new(pod))
+    };
+    let pods = [0, 1].map(|id| key.broker(id));
+    let with_budget = |allowed: i32| {
+        let budget = serde_json::json!({"status": {"disruptionsAllowed": allowed}});
+        ObservedCluster {
+            objects: [((Kind::PodDisruptionBudget, key.brokers()), budget)].into(),
+            pods: [pod(0), pod(1)].into(),
+            ..ObservedCluster::default()
+        }
+    };
+    assert!(!allows_eviction(&with_budget(1), &key, &pods));
+    assert!(allows_eviction(&with_budget(2), &key, &pods));
+    assert!(allows_eviction(&with_budget(1), &key, &pods[..1]));
+    assert!(!allows_eviction(&with_budget(0), &key, &pods[..1]));
+    let mut single = with_budget(0);
+    single.pods.remove(&(Role::Broker, 1));
+    assert!(
+        allows_eviction(&single, &key, &pods[..1]),
+        "a single broker's eviction is left to the API server"
+    );
 }

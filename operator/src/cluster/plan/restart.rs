@@ -1,4 +1,4 @@
-//! Plans a rolling restart: which pods to evict next, so that they restart with the newest revision. This module does no I/O.
+//! Decides whether a pod may stop. [`pods`] gives the reason for each restart, and `apply::evict` evicts the chosen pods.
 //!
 //! | state | action |
 //! |---|---|
@@ -12,21 +12,69 @@
 //! | another pod of a registered node is not ready | wait for it |
 //! | a replica has not caught up | wait for it |
 //! | otherwise | stop the outdated pods of one rack that can safely stop together, the active controller last |
+//!
+//! The chosen pods then wait for each of the [`guards`]. Node drains follow the same rules through the PodDisruptionBudgets.
+
+mod guards;
+pub(crate) mod pods;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use milena_protocol::NodeId;
 
+use self::pods::PodView;
+use super::{PlanInputs, Pods};
+use crate::cluster::objects::Kind;
 use crate::cluster::objects::pod::{is_ready, is_running};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::resources::Budget;
-use crate::cluster::volumes::pvc::is_replaced;
-use crate::names::{REVISION_LABEL, Role};
+use crate::names::{ClusterKey, Role};
+
+/// The reason of a rolling restart that has stopped because of an error.
+pub(crate) const ROLL_STOPPED: &str = "RollStopped";
+
+/// The restarts that one reconcile plans.
+#[derive(Debug)]
+pub(crate) struct RestartPlan {
+    pub(crate) roll: Roll,
+    pub(crate) budget: Budget,
+    /// False until Kubernetes has observed `budget`. An earlier eviction would be blocked, and retried only much later.
+    pub(crate) is_budget_observed: bool,
+}
+
+/// Plans the next restarts. `first` describes work that must finish before brokers restart.
+pub(super) fn plan(inputs: &PlanInputs<'_>, pods: &Pods, first: Option<&str>) -> RestartPlan {
+    let roll =
+        if pods.are_known { next_pods(inputs.view, &pods.all, inputs.is_single, first) } else { applying() };
+    let roll = match &roll {
+        Roll::Stop { pods: next } => guards::check(inputs, pods, next).unwrap_or(roll),
+        _ => roll,
+    };
+    RestartPlan {
+        budget: budget(inputs.view, &pods.all, &roll, inputs.is_single),
+        is_budget_observed: !matches!(&roll, Roll::Stop { pods } if !allows_eviction(inputs.observed, &inputs.target.cluster.key, pods)),
+        roll,
+    }
+}
+
+/// How many healthy pods may be unavailable at once, given the current state of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Budget {
+    pub(crate) brokers: usize,
+    pub(crate) controllers: usize,
+}
+
+impl Budget {
+    pub(crate) fn for_role(self, role: Role) -> usize {
+        match role {
+            Role::Broker => self.brokers,
+            Role::Controller => self.controllers,
+        }
+    }
+}
 
 /// The state of a rolling restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,69 +87,10 @@ pub(crate) enum Roll {
     Stop { pods: Vec<String> },
 }
 
-/// The information about a pod that is needed to plan a rolling restart.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PodView {
-    pub(crate) id: NodeId,
-    pub(crate) role: Role,
-    pub(crate) name: String,
-    /// True if the pod has an older revision than its StatefulSet, or a PVC that is being replaced.
-    pub(crate) outdated: bool,
-    pub(crate) ready: bool,
-    /// True if the broker process is running.
-    pub(crate) running: bool,
-    pub(crate) stopping: bool,
-}
-
-/// Returns the pods of a cluster. Returns `Err(Roll::Waiting)` if the StatefulSet controller has not observed the newest spec
-/// yet.
-pub(crate) fn pods(observed: &ObservedCluster) -> Result<Vec<PodView>, Roll> {
-    let mut newest = BTreeMap::new();
-    for (role, set) in &observed.stateful_sets {
-        newest.insert(*role, newest_revision(set).ok_or_else(applying)?);
-    }
-    let is_replaced = |node: &(Role, i32)| observed.pvcs_of(*node).any(|pvc| is_replaced(pvc));
-    let view = |(node @ (role, id), pod): (&(Role, i32), &std::sync::Arc<Pod>)| {
-        let newest = newest.get(role)?;
-        Some(PodView {
-            id: NodeId(*id),
-            role: *role,
-            name: pod.name_any(),
-            outdated: pod.labels().get(REVISION_LABEL).is_some_and(|revision| revision != newest)
-                || is_replaced(node),
-            ready: is_ready(pod),
-            running: is_running(pod),
-            stopping: pod.metadata.deletion_timestamp.is_some(),
-        })
-    };
-    Ok(observed.pods.iter().filter_map(view).collect())
-}
-
-/// Treats the running pods as up to date, unless their volumes are being replaced. Returns how many of them were outdated.
-pub(crate) fn defer(pods: &mut [PodView], observed: &ObservedCluster) -> usize {
-    let mut count = 0;
-    for pod in pods.iter_mut().filter(|pod| pod.outdated && pod.running) {
-        pod.outdated = observed.pvcs_of((pod.role, pod.id.0)).any(|pvc| is_replaced(pvc));
-        count += usize::from(!pod.outdated);
-    }
-    count
-}
-
-fn newest_revision(set: &StatefulSet) -> Option<String> {
-    let status = set.status.as_ref()?;
-    let is_observed = status.observed_generation >= set.metadata.generation;
-    status.update_revision.clone().filter(|_| is_observed)
-}
-
 /// Returns the pods to evict next, or the reason to wait. `view` is `None` if the cluster does not respond. `single` is true for
 /// a cluster with one node. `first` describes work that must finish before brokers restart.
-pub(crate) fn next_pods(
-    view: Option<&ClusterView>,
-    pods: &[PodView],
-    single: bool,
-    first: Option<&str>,
-) -> Roll {
-    let outdated: Vec<_> = pods.iter().filter(|pod| pod.outdated).collect();
+fn next_pods(view: Option<&ClusterView>, pods: &[PodView], single: bool, first: Option<&str>) -> Roll {
+    let outdated: Vec<_> = pods.iter().filter(|pod| pod.is_outdated()).collect();
     if outdated.is_empty() {
         return Roll::Settled;
     }
@@ -202,6 +191,25 @@ pub(crate) fn applying() -> Roll {
 
 pub(crate) fn rolling(message: String) -> Roll {
     Roll::Waiting { reason: "Rolling", message }
+}
+
+/// Returns true if the status of the PodDisruptionBudgets allows evicting all of `pods` together. The budget of a single pod is
+/// never raised.
+fn allows_eviction(observed: &ObservedCluster, key: &ClusterKey, pods: &[String]) -> bool {
+    let is_single = observed.pods.len() == 1;
+    let of_role = |role: Role| {
+        let stopped = observed
+            .pods
+            .iter()
+            .filter(|((node_role, _), pod)| *node_role == role && pods.contains(&pod.name_any()));
+        stopped.filter(|(_, pod)| is_ready(pod)).count()
+    };
+    Role::ALL.into_iter().all(|role| {
+        let budget = observed.objects.get(&(Kind::PodDisruptionBudget, key.pods(role)));
+        let allowed = budget.and_then(|budget| budget["status"]["disruptionsAllowed"].as_u64());
+        let needed = of_role(role) as u64;
+        needed == 0 || is_single || allowed.is_some_and(|allowed| allowed >= needed)
+    })
 }
 
 #[cfg(test)]
