@@ -5,6 +5,7 @@
 //! name again, because pod addresses change.
 
 pub mod admin;
+mod batches;
 pub mod connection;
 pub mod consumer;
 mod dialer;

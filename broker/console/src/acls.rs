@@ -7,9 +7,9 @@ use milena_core::acl::{CLUSTER, Kind, Operation};
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
-use crate::fields::Fields;
+use crate::fields::{Fields, link};
 use crate::form::{Forms, panel};
-use crate::page::{Page, Pagination, link, table};
+use crate::page::{Page, Pagination, table};
 use crate::route::Done;
 use crate::user::ConsoleUser;
 

@@ -11,8 +11,9 @@ use milena_protocol::{NodeId, STRING_BYTES_MAX};
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
+use crate::fields::link;
 use crate::form::{Forms, panel};
-use crate::page::{Page, Pagination, link, table};
+use crate::page::{Page, Pagination, table};
 use crate::quantity::{self, UNLIMITED};
 use crate::route::Done;
 use crate::user::ConsoleUser;

@@ -4,8 +4,7 @@ use std::fmt::Display;
 
 use jiff::fmt::friendly::{Designator, Spacing, SpanPrinter};
 use jiff::{Span, SpanRound, Unit};
-
-use crate::text::size;
+use milena_core::quantity::format_bytes as size;
 
 pub(crate) const UNLIMITED: &str = "unlimited";
 

@@ -8,8 +8,9 @@ use milena_core::acl::Operation;
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
+use crate::fields::link;
 use crate::form::{Forms, panel};
-use crate::page::{Page, Pagination, link, number, table};
+use crate::page::{Page, Pagination, number, table};
 use crate::quantity::grouped;
 use crate::route::Done;
 use crate::user::ConsoleUser;

@@ -10,15 +10,18 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::{ClientError, Refused};
 
+/// The newest Fetch version that identifies topics by name instead of by id.
+pub(crate) const FETCH_VERSION_MAX: i16 = 12;
+
 /// Batch header fields that apply to each record of the batch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct BatchInfo {
-    pub(super) leader_epoch: LeaderEpoch,
-    pub(super) is_append_time: bool,
+pub(crate) struct BatchInfo {
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) is_append_time: bool,
 }
 
 /// Returns the next fetch offset, and the records at or after `offset`.
-pub(super) fn read(
+pub(crate) fn read(
     data: PartitionData,
     offset: Offset,
     read_committed: bool,
