@@ -234,15 +234,6 @@ def clashes(all_schemas):
     return twice
 
 
-def directory(title, files):
-    """Returns the Rust module file of a directory, with its submodules and re-exports. `files` maps module -> names."""
-    modules = "".join(f"pub mod {module};\n" for module in sorted(files))
-    exports = "".join(f"pub use {module}::{{{', '.join(names)}}};\n" for module, names in sorted(files.items()))
-    if "topic_record" in files:
-        exports += "pub use crate::metadata_record::MetadataRecord;\n"
-    return f"//! {title}\n\n{modules}\n{exports}"
-
-
 def valid(schema):
     return schema["validVersions"] != "none"
 
@@ -269,22 +260,28 @@ def print_all(found, target):
         for module, members in files.items():
             stem = members[0]["name"] if len(members) == 1 else re.sub(r"Key$", "", members[0]["name"])
             write(target / name / f"{module}.rs", file_of(f"{stem}, as Kafka writes it.", [(m, None) for m in members]))
-        tables[name] = {module: [m["name"] for m in members] for module, members in files.items()}
-        write(target / f"{name}.rs", directory(title, tables[name]))
+        tables[name] = (title, {module: [m["name"] for m in members] for module, members in files.items()})
     for module in map(snake, EXTENSIONS):
         shutil.copy(SOURCE / "messages" / f"{module}.rs", target)
     write(target.with_suffix(".rs"), root(apis, tables))
 
 
+def catalogue_lines(files, depth=2):
+    """Returns one line for each module with the names of its messages."""
+    return "".join(f"{'    ' * depth}{module}: {', '.join(names)};\n" for module, names in files)
+
+
+def directory(name, title, files):
+    export = " + crate::metadata_record::MetadataRecord" if "topic_record" in files else ""
+    return f"        /// {title}\n        {name}{export} {{\n{catalogue_lines(sorted(files.items()), 3)}        }}\n"
+
+
 def root(apis, tables):
     """Returns the content of src/messages.rs."""
-    modules = sorted([*apis, *tables, *map(snake, EXTENSIONS), "header"])
-    exports = {module: names for module, (_, names) in apis.items()} | {"header": OF_CLIENTS["header"][1]}
-    exports |= {snake(api): [f"{api}Request", f"{api}Response"] for api in EXTENSIONS}
-    extensions = "".join(f"        {api}Request,\n" for api in EXTENSIONS)
-    requests = "".join(f"        {names[0]},\n" for _, names in sorted(apis.values()))
-    records = "".join(f"        {group}::{name},\n" for group, files in tables.items()
-                      for name in sorted(name for names in files.values() for name in names))
+    modules = sorted([*map(snake, EXTENSIONS), "header"])
+    extensions = catalogue_lines((snake(api), [f"{api}Request", f"{api}Response"]) for api in EXTENSIONS)
+    requests = catalogue_lines((module, names) for module, (_, names) in sorted(apis.items(), key=lambda api: api[1]))
+    records = "".join(directory(name, *table) for name, table in tables.items())
     return f"""\
 //! Every message of Kafka 4.4, one file per API, and the records of its logs, one directory per log.
 //!
@@ -294,15 +291,14 @@ def root(apis, tables):
 #![allow(missing_docs, reason = "the fields have the names and the meaning that Kafka's schemas give them")]
 
 {"".join(f"pub mod {module};" + chr(10) for module in modules)}
-{"".join(f"pub use {module}::{{{', '.join(names)}}};" + chr(10) for module, names in sorted(exports.items()))}
+pub use header::{{RequestHeader, ResponseHeader}};
+
 crate::catalogue::catalogue! {{
     requests {{
 {requests}    }}
     extensions {{
 {extensions}    }}
-    others {{
-        header::RequestHeader,
-        header::ResponseHeader,
+    records {{
 {records}    }}
 }}
 """

@@ -72,7 +72,8 @@ impl Default for Options {
 }
 
 /// A handle on an open connection; clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Connection({}, {:?})", inner.address, inner.end)]
 pub struct Connection {
     inner: Arc<Inner>,
 }
@@ -331,15 +332,6 @@ impl Connection {
             report(&error);
         }
         error
-    }
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection")
-            .field("address", &self.inner.address)
-            .field("end", &self.inner.end)
-            .finish()
     }
 }
 

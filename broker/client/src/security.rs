@@ -3,7 +3,6 @@
 //! [`TlsSettings`] reads Apache Kafka's `ssl.*` keys, which are the same for clients and listeners. The settings of a [`Tls`] can
 //! be replaced while it is in use. Existing connections keep their old settings.
 
-use std::fmt;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -93,7 +92,8 @@ impl Security {
 }
 
 /// The TLS configuration of outgoing connections. Clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Tls")]
 pub struct Tls(Arc<RwLock<Arc<ClientConfig>>>);
 
 impl Tls {
@@ -152,12 +152,6 @@ impl Tls {
     {
         let config = self.0.read().clone();
         TlsConnector::from(config).connect(server_name(address), stream).await.map_err(explain_tls_error)
-    }
-}
-
-impl fmt::Debug for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Tls")
     }
 }
 

@@ -2,7 +2,6 @@
 //! Kafka's internal topics; Avro, Protobuf or JSON after a schema id; JSON; UTF-8; Protobuf fields without a schema; hexadecimal.
 //! Every record can therefore be displayed.
 
-use std::fmt;
 use std::sync::Arc;
 
 use maud::{Markup, Render, html};
@@ -34,7 +33,8 @@ const STRUCTURED_BYTES_MAX: usize = 256 * 1024;
 const LINE_BYTES_MAX: usize = 240;
 
 /// The text that a page displays for a key, value or header.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, derive_more::Display)]
+#[display("{text}{}", if *is_cut { "…" } else { "" })]
 pub(crate) struct DisplayValue {
     pub(crate) text: String,
     /// The format that was used to decode the bytes.
@@ -192,12 +192,6 @@ impl DisplayValue {
 
     fn coloured(&self, text: &str) -> Markup {
         html! { @if self.is_json() { (highlight::json(text)) } @else { (text) } }
-    }
-}
-
-impl fmt::Display for DisplayValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.text, if self.is_cut { "…" } else { "" })
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Users, Failure> {
         Pagination::paginate(&user.fields, user.image.credentials().filter(|it| matches_search(&it.name)))?;
     let rows = displayed.into_iter().map(|it| Row {
         name: it.name.to_string(),
-        mechanism: Hash::from_code(it.mechanism).map_or("unknown", |hash| Mechanism::Scram(hash).name()),
+        mechanism: Hash::from_repr(it.mechanism).map_or("unknown", |hash| Mechanism::Scram(hash).name()),
         iterations: it.iterations,
     });
     Ok(Users { part, users: rows.collect() })
@@ -62,7 +62,7 @@ pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
         .image
         .credentials()
         .filter(|it| *it.name == *name)
-        .filter_map(|it| Hash::from_code(it.mechanism))
+        .filter_map(|it| Hash::from_repr(it.mechanism))
         .collect();
     if hashes.is_empty() || !user.fields.text("mechanism").is_empty() {
         hashes = vec![chosen_hash(&user)?];

@@ -1,36 +1,18 @@
 //! Newtypes for numbers that must not be confused. They wrap wire values, but the structs of Kafka's messages do not use them.
 
-use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use derive_more::{Display, From, Into};
 pub use uuid::Uuid;
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display, From, Into)]
         pub struct $name(pub $inner);
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(f)
-            }
-        }
-
-        impl From<$inner> for $name {
-            fn from(value: $inner) -> Self {
-                Self(value)
-            }
-        }
-
-        impl From<$name> for $inner {
-            fn from(value: $name) -> Self {
-                value.0
-            }
-        }
     };
 }
 
@@ -138,8 +120,9 @@ impl Timestamp {
     }
 }
 
-/// The unique id of a topic. A topic that is recreated with the same name gets a new id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+/// The unique id of a topic. A topic that is recreated with the same name gets a new id. It is displayed as in Kafka.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display, From, Into)]
+#[display("{}", base64(*_0))]
 pub struct TopicId(pub Uuid);
 
 impl TopicId {
@@ -149,25 +132,6 @@ impl TopicId {
     /// Returns whether this is the zero id, which means no topic.
     pub const fn is_zero(self) -> bool {
         self.0.is_nil()
-    }
-}
-
-impl From<Uuid> for TopicId {
-    fn from(id: Uuid) -> Self {
-        Self(id)
-    }
-}
-
-impl From<TopicId> for Uuid {
-    fn from(id: TopicId) -> Self {
-        id.0
-    }
-}
-
-/// Formats the id as Kafka does: 22 characters of URL-safe base64.
-impl fmt::Display for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&base64(self.0))
     }
 }
 
@@ -183,6 +147,22 @@ pub fn base64(id: Uuid) -> String {
 /// Parses the output of [`base64`]. Padding is accepted.
 pub fn from_base64(text: &str) -> Option<Uuid> {
     Uuid::from_slice(&BASE64_URL.decode(text.trim_end_matches('=')).ok()?).ok()
+}
+
+/// The type of a configuration resource. The numbers are those of `ConfigResource.Type`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
+#[repr(i8)]
+pub enum ResourceType {
+    /// A topic, by name.
+    Topic = 2,
+    /// One broker, by node id. The empty name means all brokers.
+    Broker = 4,
+    /// The log levels of a broker, by node id.
+    BrokerLogger = 8,
+    /// A subscription of client metrics, by name.
+    ClientMetrics = 16,
+    /// A group, by name.
+    Group = 32,
 }
 
 #[cfg(test)]

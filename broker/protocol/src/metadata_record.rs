@@ -37,7 +37,7 @@ pub const CORDONING_LEVEL: i16 = 30;
 macro_rules! metadata_records {
     ($($name:ident),* $(,)?) => {
         /// A record of the metadata log.
-        #[derive(Debug, Clone, PartialEq)]
+        #[derive(Debug, Clone, PartialEq, derive_more::From)]
         pub enum MetadataRecord {
             $(
                 #[doc = concat!("See [`", stringify!($name), "`].")]
@@ -46,14 +46,6 @@ macro_rules! metadata_records {
             /// A record of another type.
             Unknown(UnknownRecord),
         }
-
-        $(
-            impl From<$name> for MetadataRecord {
-                fn from(record: $name) -> Self {
-                    Self::$name(record)
-                }
-            }
-        )*
 
         impl Inspect for MetadataRecord {
             fn to_value(&self, version: i16) -> Value {

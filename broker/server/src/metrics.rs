@@ -31,7 +31,8 @@ pub(crate) use usage::{Usage, UsageGuard};
 pub(crate) use page::{Family, Page, family};
 
 /// Handles to every series; clones share them.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Deref)]
+#[deref(forward)]
 pub(crate) struct Metrics(Arc<Series>);
 
 /// All recorded series, grouped by subject.
@@ -42,14 +43,6 @@ pub(crate) struct Series {
     pub(crate) changes: Changes,
     pub(crate) sync_time: Arc<Histogram>,
     pub(crate) process: process::Process,
-}
-
-impl std::ops::Deref for Metrics {
-    type Target = Series;
-
-    fn deref(&self) -> &Series {
-        &self.0
-    }
 }
 
 impl Metrics {

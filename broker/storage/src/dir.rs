@@ -52,7 +52,8 @@ pub const DELETED_SUFFIX: &str = "-delete";
 pub(crate) const DIR_NAME_BYTES_MAX: usize = 255;
 
 /// A topic name and partition index, as used in directory names and checkpoint files.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{topic}-{index}")]
 pub struct PartitionKey {
     /// Name of the topic.
     pub topic: String,
@@ -80,12 +81,6 @@ impl PartitionKey {
         let mut name = self.topic.clone();
         name.truncate(name.floor_char_boundary(DIR_NAME_BYTES_MAX - suffix.len()));
         name + &suffix
-    }
-}
-
-impl fmt::Display for PartitionKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.index)
     }
 }
 

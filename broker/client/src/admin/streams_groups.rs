@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use milena_protocol::PartitionIndex;
 use milena_protocol::messages::streams_group_describe::{
@@ -82,7 +81,8 @@ pub struct StreamsTasks {
 }
 
 /// The id of a task. It is displayed as in the logs of Kafka Streams: `0_3` is partition 3 of subtopology 0.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{subtopology}_{partition}")]
 pub struct TaskId {
     /// The id of the subtopology.
     pub subtopology: String,
@@ -92,12 +92,6 @@ pub struct TaskId {
 
 /// The input topics of each subtopology with their partition counts, largest count first.
 type Inputs<'a> = BTreeMap<&'a str, Vec<(&'a String, usize)>>;
-
-impl fmt::Display for TaskId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}_{}", self.subtopology, self.partition)
-    }
-}
 
 impl SubtopologyDescription {
     fn input_topics(&self) -> impl Iterator<Item = &String> {

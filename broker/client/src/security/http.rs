@@ -34,7 +34,8 @@ pub enum Place {
 }
 
 /// A server URL and its TLS configuration.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{url}")]
 pub struct Endpoint {
     /// Without `credentials`.
     url: String,
@@ -42,12 +43,6 @@ pub struct Endpoint {
     credentials: Option<String>,
     address: String,
     client: Client,
-}
-
-impl std::fmt::Debug for Endpoint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.url)
-    }
 }
 
 /// An error while reading a document.

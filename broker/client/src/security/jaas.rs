@@ -19,19 +19,13 @@ use super::SecurityError;
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// One login module with its options.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Module({class})")] // Omits the options, which contain secrets.
 pub struct Module {
     /// The Java class.
     pub class: String,
     /// The module's options, by name.
     pub options: BTreeMap<String, String>,
-}
-
-/// Omits the options, because they contain secrets.
-impl std::fmt::Debug for Module {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Module").field("class", &self.class).finish_non_exhaustive()
-    }
 }
 
 /// The sections of a file, by name.

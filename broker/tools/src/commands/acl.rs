@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use clap::Subcommand;
+use heck::ToKebabCase as _;
 use milena_client::Refused;
 use milena_client::admin::AclBinding;
+use milena_core::acl::text::{KINDS, OPERATIONS, PATTERNS, PERMISSIONS, name_for_code};
 
 use super::confirm::ConfirmArgs;
 use super::table::{Format, Table};
 use crate::Out;
-use crate::acls::{
-    ALLOW, CLUSTER, DENY, GROUP, KINDS, LITERAL, OPERATIONS, PATTERNS, PERMISSIONS, PREFIXED, TOPIC,
-    TRANSACTIONAL_ID,
-};
+use crate::acls::{ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 
@@ -166,13 +165,10 @@ fn principal(user: &str) -> String {
 }
 
 fn columns(acl: &AclBinding) -> [String; 7] {
-    let name = |names: &[&str], code: i8| {
-        let name = usize::try_from(code).ok().and_then(|index| names.get(index));
-        name.map_or_else(|| code.to_string(), |name| name.to_lowercase().replace('_', "-"))
-    };
+    let name = |names, code| name_for_code(names, code).to_kebab_case();
     [
         acl.principal.to_string(),
-        name(&PERMISSIONS, acl.permission),
+        name(&PERMISSIONS[..], acl.permission),
         name(&OPERATIONS, acl.operation),
         name(&KINDS, acl.resource),
         acl.name.to_string(),

@@ -8,7 +8,8 @@ use kube::ResourceExt;
 /// Pod annotation with the pod's stage. It is absent for the plain stage.
 pub(crate) const ENCRYPTION_ANNOTATION: &str = "kafka.milena.dev/encryption";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub(crate) enum Encryption {
     #[default]
     Plain,
@@ -22,12 +23,7 @@ impl Encryption {
 
     /// Returns the value of the pod annotation.
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Plain => "plain",
-            Self::Offered => "offered",
-            Self::Spoken => "spoken",
-            Self::Required => "required",
-        }
+        self.into()
     }
 
     pub(crate) fn from_annotations(annotations: Option<&BTreeMap<String, String>>) -> Self {

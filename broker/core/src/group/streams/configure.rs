@@ -66,15 +66,11 @@ pub(super) fn configure(topology: &Topology, image: &MetadataImage) -> Result<Co
     }
 }
 
+#[derive(derive_more::From)]
 enum Failure {
     NotReady(Status),
+    #[from]
     Invalid(Rejection),
-}
-
-impl From<Rejection> for Failure {
-    fn from(rejection: Rejection) -> Self {
-        Self::Invalid(rejection)
-    }
 }
 
 /// Partition counts by topic name.
