@@ -68,9 +68,6 @@ pub struct Security {
 
 impl Security {
     /// Reads a client's `security.protocol`, and the `ssl.*` and `sasl.*` keys that this protocol needs.
-    ///
-    /// # Errors
-    /// Fails if a key is missing or invalid.
     pub fn read(key: Lookup<'_>) -> Result<Self, SecurityError> {
         let protocol = key("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (has_tls, has_sasl) = match protocol.trim().to_uppercase().as_str() {

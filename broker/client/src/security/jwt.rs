@@ -163,17 +163,11 @@ fn decode_object(part: &str) -> Option<Map<String, Value>> {
 
 impl TokenRules {
     /// Checks a signed token.
-    ///
-    /// # Errors
-    /// Returns the first validation failure.
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
         self.check_signed(token, keys, |claims| self.check_audience(claims))
     }
 
     /// Like [`Self::check`], but accepts a token with any audience or none.
-    ///
-    /// # Errors
-    /// Returns the first validation failure.
     pub fn check_ignoring_audience(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
         self.check_signed(token, keys, |_| Ok(()))
     }
@@ -206,9 +200,6 @@ impl TokenRules {
     }
 
     /// Checks an unsigned token.
-    ///
-    /// # Errors
-    /// Returns the first validation failure.
     pub fn check_unsigned(&self, token: &str) -> Result<AccessToken, Invalid> {
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, ""] = parts[..] else { return Err("the token is not an unsigned JWT".into()) };
