@@ -106,6 +106,6 @@ fn an_unregistered_controller_stays_unregistered_after_a_restart() {
     assert_eq!(unregister(&client, 7), 0);
     broker.stop();
     broker.restart().unwrap();
-    assert_eq!(unregister(&controller, 7)::ControllerIdNotRegistered.code());
+    assert_eq!(unregister(&controller, 7), ErrorCode::ControllerIdNotRegistered.code());
     assert_eq!(unregister(&controller, 8), 0);
 }

@@ -8,16 +8,17 @@
 //! The connection also closes when its last handle is dropped. It never reconnects by itself: call [`Connection::dial`] again,
 //! which also repeats the DNS lookup.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, Request, Segment, frames};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
+use transport::{Call, PendingCalls, Reply};
 
 use crate::net::{self, TcpStream, spawn};
 use crate::{ClientError, Security};
@@ -27,8 +28,6 @@ mod negotiate;
 mod transport;
 
 pub use negotiate::{Versions, api_versions_request};
-use transport::{Call, PendingCalls, Reply};
-
 /// A connection sends requests only during this fraction of its SASL session's lifetime. After that it counts as closed.
 const SESSION_LIFETIME_FRACTION: f64 = 0.85;
 

@@ -53,7 +53,7 @@ impl Metrics {
             connections: Connections::default(),
             storage: StorageMetrics::default(),
             changes: Changes::default(),
-            sync_time: Arc::new(Histogram::for_times()),
+            sync_time: Arc::default(),
             process: process::Process::started_now(),
         }))
     }

@@ -16,7 +16,7 @@
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log that is being deleted |
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::Path;

@@ -10,7 +10,7 @@ use milena_client::admin::BrokerDescription;
 use milena_client::{Admin, ClientError, Connection, Refused, Security, patiently};
 use milena_core::config::file;
 use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
-use milena_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, DescribeClusterResponse};
+use milena_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use milena_protocol::{ErrorCode, NodeId};
 
 use crate::failure::Failure;

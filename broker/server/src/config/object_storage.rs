@@ -23,7 +23,6 @@ pub(super) struct SimulatedBuckets {
     others: Option<Opener>,
 }
 
-#[cfg(feature = "simulation")]
 impl Config {
     /// Makes the node use `bucket` instead of opening `object.storage.url`. That key must still be valid.
     #[cfg(feature = "simulation")]

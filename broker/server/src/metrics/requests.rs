@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use milena_protocol::ErrorCode;
 use milena_sync::Mutex;
 
 use super::Histogram;
@@ -35,7 +36,7 @@ struct Api {
 
 impl Api {
     fn new(name: &'static str) -> Self {
-        let time = Histogram::for_times;
+        let time = Histogram::default;
         let size = Histogram::for_sizes;
         Self {
             name,

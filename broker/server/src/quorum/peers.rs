@@ -15,7 +15,6 @@ use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_core::metadata::history::Activation;
 use milena_core::raft::{Address, FetchContent, PeerRequest, PeerResponse, RequestFailure};
-use milena_protocol::messages::api_versions::ApiVersionsRequest;
 use milena_protocol::{ErrorCode, NodeId};
 use milena_sync::Mutex;
 use tokio::sync::watch;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use milena_protocol::frames;
 
-use super::{addresses, api_versions, is_local};
+use super::{addresses, is_local};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const CORRELATION_ID: i32 = 0x6d69_6c65;

@@ -18,8 +18,6 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ErrorCode, Message as _, NodeId, Request as _};
 
-use crate::connect::api_versions;
-
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// DescribeMirrors and DescribeHistory, which Apache Kafka does not have.
 const OWN_API_KEYS: [i16; 2] = [20_000, 20_001];

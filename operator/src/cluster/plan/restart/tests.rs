@@ -1,7 +1,10 @@
 //! Table tests: the pods and the cluster view determine which pods stop next.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::next_pods as next_pods_after;
