@@ -11,7 +11,7 @@ use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
 use milena_protocol::messages::{CATALOGUE, DescribeMirrorsRequest};
 
 use crate::Out;
-use crate::connect::{self, Cluster};
+use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{self, Options};
 

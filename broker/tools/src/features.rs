@@ -8,7 +8,7 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::UpdateFeaturesRequest;
 use milena_protocol::messages::update_features::FeatureUpdateKey;
 
-use crate::connect::{self, Cluster};
+use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
 use crate::releases::{self, METADATA_VERSION};
