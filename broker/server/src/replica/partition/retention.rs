@@ -9,6 +9,67 @@ use super::tier::{RemotePart, remote_part};
 use super::{DeferredProducers, Failure, Partition};
 use crate::runtime::clock::now;
 
+/// Applies the decisions of [`retention::decide`] to a partition.
+pub(super) struct Retention<'a>(pub(super) &'a Partition);
+
+impl Retention<'_> {
+    fn delete_expired(&self, limits: Limits, kept_from: Offset) -> Result<usize, Failure> {
+        let (log, limit) = (self.state(self.0.high_watermark().min(kept_from)), self.0.retention_limit());
+        let Some(expiry) = self.expiry(limits, LogState { uploads: limit.uploads(), ..log })? else {
+            return Ok(0);
+        };
+        limit.record_deletion(expiry);
+        let segments = self.0.change_log(|log| log.delete_below(expiry.end))?;
+        if segments > 0 {
+            let start = self.0.log().start_offset().0;
+            tracing::info!(topic = %self.0.topic, partition = self.0.index.0, segments, start, reason = ?expiry.reason, "deleted old segments");
+        }
+        Ok(segments)
+    }
+
+    /// Returns the facts by which segments can be deleted without a listing of the bucket. Blocks.
+    fn state(&self, deletable_end: Offset) -> LogState {
+        let (config, log) = (self.0.config.load(), self.0.log());
+        let remote = (!remote_part(&log).is_empty()).then(|| RemoteRecords {
+            timestamp: self
+                .0
+                .progress()
+                .is_leader
+                .then(|| self.0.read_log(Log::remote_timestamp).ok()?)
+                .flatten(),
+            are_tiered: config.remote_storage_enable,
+        });
+        let needs_disk = config.restored_at.is_some() || self.0.retention_limit().is_enabled();
+        let disk = if needs_disk { self.disk_state() } else { DiskState::HasSpace };
+        LogState { start: log.start_offset(), deletable_end, remote, uploads: None, disk }
+    }
+
+    /// Blocks.
+    pub(super) fn disk_state(&self) -> DiskState {
+        if self.0.dir().health.is_full() {
+            return DiskState::Full;
+        }
+        self.0
+            .log()
+            .space()
+            .map_or(DiskState::HasSpace, |it| DiskState::from_space(it.usable_bytes, it.total_bytes))
+    }
+
+    /// The caller holds the directory lock, so that the log is not truncated.
+    pub(super) fn expiry(&self, limits: Limits, state: LogState) -> Result<Option<Expiry>, Failure> {
+        let now = now();
+        let segments = self.0.change_log(|log| log.inspect_segments(limits.cutoff(now), limits.bytes_max))?;
+        Ok(retention::decide(now, &segments, limits, state))
+    }
+
+    /// Rolls if all records have expired, because the active segment cannot be deleted. The caller holds the directory lock.
+    pub(super) fn roll_if_expired(&self, limits: Limits, state: LogState) -> Result<(), Failure> {
+        let Some(Expiry { end, .. }) = self.expiry(limits, state)? else { return Ok(()) };
+        let _writes = self.0.lock_writes();
+        self.0.change_log(|log| log.roll_at(end, now(), &DeferredProducers::new(self.0)))
+    }
+}
+
 impl Partition {
     /// Deletes the segments that the topic's retention no longer keeps, and returns their number.
     pub(crate) fn clean(&self) -> Result<usize, Failure> {
@@ -21,69 +82,14 @@ impl Partition {
             if !config.cleanup_delete {
                 return Ok(0);
             }
-            let limits = Limits::total(&config);
-            let rolled = self.roll_if_expired(limits, self.retention_state(self.high_watermark()));
+            let (retention, limits) = (Retention(self), Limits::total(&config));
+            let rolled = retention.roll_if_expired(limits, retention.state(self.high_watermark()));
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
-            let deleted = self.delete_expired(limits, kept_from);
+            let deleted = retention.delete_expired(limits, kept_from);
             self.publish(&self.lock());
             rolled.and(flushed).and(deleted)
         })?;
         Ok(deleted.unwrap_or(0))
-    }
-
-    fn delete_expired(&self, limits: Limits, kept_from: Offset) -> Result<usize, Failure> {
-        let (log, limit) =
-            (self.retention_state(self.high_watermark().min(kept_from)), self.retention_limit());
-        let Some(expiry) = self.expiry(limits, LogState { uploads: limit.uploads(), ..log })? else {
-            return Ok(0);
-        };
-        limit.record_deletion(expiry);
-        let segments = self.change_log(|log| log.delete_below(expiry.end))?;
-        if segments > 0 {
-            let start = self.log().start_offset().0;
-            tracing::info!(topic = %self.topic, partition = self.index.0, segments, start, reason = ?expiry.reason, "deleted old segments");
-        }
-        Ok(segments)
-    }
-
-    /// Returns the facts by which segments can be deleted without a listing of the bucket. Blocks.
-    fn retention_state(&self, deletable_end: Offset) -> LogState {
-        let (config, log) = (self.config.load(), self.log());
-        let remote = (!remote_part(&log).is_empty()).then(|| RemoteRecords {
-            timestamp: self
-                .progress()
-                .is_leader
-                .then(|| self.read_log(Log::remote_timestamp).ok()?)
-                .flatten(),
-            are_tiered: config.remote_storage_enable,
-        });
-        let needs_disk = config.restored_at.is_some() || self.retention_limit().is_enabled();
-        let disk = if needs_disk { self.disk_state() } else { DiskState::HasSpace };
-        LogState { start: log.start_offset(), deletable_end, remote, uploads: None, disk }
-    }
-
-    /// Blocks.
-    pub(super) fn disk_state(&self) -> DiskState {
-        if self.dir().health.is_full() {
-            return DiskState::Full;
-        }
-        self.log()
-            .space()
-            .map_or(DiskState::HasSpace, |it| DiskState::from_space(it.usable_bytes, it.total_bytes))
-    }
-
-    /// The caller holds the directory lock, so that the log is not truncated.
-    pub(super) fn expiry(&self, limits: Limits, state: LogState) -> Result<Option<Expiry>, Failure> {
-        let now = now();
-        let segments = self.change_log(|log| log.inspect_segments(limits.cutoff(now), limits.bytes_max))?;
-        Ok(retention::decide(now, &segments, limits, state))
-    }
-
-    /// Rolls if all records have expired, because the active segment cannot be deleted. The caller holds the directory lock.
-    pub(super) fn roll_if_expired(&self, limits: Limits, state: LogState) -> Result<(), Failure> {
-        let Some(Expiry { end, .. }) = self.expiry(limits, state)? else { return Ok(()) };
-        let _writes = self.lock_writes();
-        self.change_log(|log| log.roll_at(end, now(), &DeferredProducers::new(self)))
     }
 
     /// Runs `flush` to sync the producer snapshots, which keep the producer state of deleted batches. Returns the offset below

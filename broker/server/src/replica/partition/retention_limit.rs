@@ -8,6 +8,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_sync::MutexGuard;
 
 use super::Partition;
+use super::retention::Retention;
 
 /// The retention limit of one log. Its lock is never held during a disk call, or while another lock is taken.
 #[derive(Debug, Default)]
@@ -99,7 +100,7 @@ impl RetentionLimit<'_> {
     pub(super) fn permitted_end(&self, wanted: Offset) -> Offset {
         let Some(uploads) = self.uploads().filter(|it| it.end < wanted) else { return wanted };
         self.mark_reached();
-        uploads.permitted_end(wanted, self.0.disk_state())
+        uploads.permitted_end(wanted, Retention(self.0).disk_state())
     }
 
     fn mark_reached(&self) {

@@ -10,6 +10,7 @@ use milena_core::retention::{Limits, LogState};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::Log;
 
+use super::retention::Retention;
 use super::{Failure, Partition};
 
 /// The remote part of a log, and the topic configuration that applies to it.
@@ -65,12 +66,13 @@ impl RemotePart<'_> {
                 (Limits::local(&self.0.config.load()), self.0.progress().last_stable_offset);
             let state = LogState { start: self.0.log().start_offset(), deletable_end, ..LogState::default() };
             // Do not roll a mirrored log. It needs its last batch on disk, to compare it with the mirror's source.
-            let rolled = if self.0.is_read_only() { Ok(()) } else { self.0.roll_if_expired(limits, state) };
+            let rolled =
+                if self.0.is_read_only() { Ok(()) } else { Retention(self.0).roll_if_expired(limits, state) };
             let inactive =
                 LogState { deletable_end: deletable_end.min(self.0.log().active_base_offset()), ..state };
             // Ignore a failed roll here, because on a full disk it may succeed only after these segments are deleted.
             if let Some(expiry) =
-                self.0.expiry(limits, inactive)?.filter(|it| it.end > self.0.local_start_offset())
+                Retention(self.0).expiry(limits, inactive)?.filter(|it| it.end > self.0.local_start_offset())
             {
                 return Ok(Some(expiry.end));
             }
