@@ -3,6 +3,7 @@
 //! [`TlsSettings`] reads Apache Kafka's `ssl.*` keys, which are the same for clients and listeners. The settings of a [`Tls`] can
 //! be replaced while it is in use. Existing connections keep their old settings.
 
+use std::fmt;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -54,7 +55,8 @@ pub fn is_same_secret(left: &str, right: &str) -> bool {
 
 /// Returns the fingerprint of a DER certificate: its SHA-256 hash in hexadecimal.
 pub fn fingerprint(certificate: &[u8]) -> String {
-    hex::encode(digest(&SHA256, certificate))
+    let digest = digest(&SHA256, certificate);
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The TLS and SASL settings of connections. Clones share them.
@@ -68,6 +70,9 @@ pub struct Security {
 
 impl Security {
     /// Reads a client's `security.protocol`, and the `ssl.*` and `sasl.*` keys that this protocol needs.
+    ///
+    /// # Errors
+    /// Fails if a key is missing or invalid.
     pub fn read(key: Lookup<'_>) -> Result<Self, SecurityError> {
         let protocol = key("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (has_tls, has_sasl) = match protocol.trim().to_uppercase().as_str() {
@@ -89,8 +94,7 @@ impl Security {
 }
 
 /// The TLS configuration of outgoing connections. Clones share it.
-#[derive(Clone, derive_more::Debug)]
-#[debug("Tls")]
+#[derive(Clone)]
 pub struct Tls(Arc<RwLock<Arc<ClientConfig>>>);
 
 impl Tls {
@@ -149,6 +153,12 @@ impl Tls {
     {
         let config = self.0.read().clone();
         TlsConnector::from(config).connect(server_name(address), stream).await.map_err(explain_tls_error)
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tls")
     }
 }
 

@@ -22,6 +22,5 @@ pub mod quantity;
 pub mod quota;
 pub mod raft;
 pub mod remote;
-pub mod retention;
 pub mod share;
 pub mod transaction;

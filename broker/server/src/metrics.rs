@@ -31,8 +31,7 @@ pub(crate) use usage::{Usage, UsageGuard};
 pub(crate) use page::{Family, Page, family};
 
 /// Handles to every series; clones share them.
-#[derive(Clone, derive_more::Deref)]
-#[deref(forward)]
+#[derive(Clone)]
 pub(crate) struct Metrics(Arc<Series>);
 
 /// All recorded series, grouped by subject.
@@ -45,6 +44,14 @@ pub(crate) struct Series {
     pub(crate) process: process::Process,
 }
 
+impl std::ops::Deref for Metrics {
+    type Target = Series;
+
+    fn deref(&self) -> &Series {
+        &self.0
+    }
+}
+
 impl Metrics {
     /// Creates the metrics with a series for each API. `apis` yields the API keys and names.
     pub(crate) fn new(apis: impl Iterator<Item = (i16, &'static str)>) -> Self {
@@ -53,7 +60,7 @@ impl Metrics {
             connections: Connections::default(),
             storage: StorageMetrics::default(),
             changes: Changes::default(),
-            sync_time: Arc::default(),
+            sync_time: Arc::new(Histogram::for_times()),
             process: process::Process::started_now(),
         }))
     }

@@ -34,7 +34,6 @@ use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::update_queue::Key;
-use crate::runtime::backoff::Backoff;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
@@ -226,8 +225,7 @@ impl Repairs {
             }
         };
         let resignations = async {
-            let mut backoff = Backoff::new(RESIGN_AFTER, Duration::MAX);
-            let mut pause = backoff.advance();
+            let mut pause = RESIGN_AFTER;
             loop {
                 sleep(pause).await;
                 if let Some(partition) =
@@ -238,7 +236,7 @@ impl Repairs {
                     let partitions = self.partitions.clone();
                     task::spawn_blocking(move || partitions.resign_damaged(&partition)).await.ok();
                     // The controller can elect another damaged replica, which returns the leadership.
-                    pause = backoff.advance();
+                    pause = pause.saturating_mul(2);
                 }
             }
         };

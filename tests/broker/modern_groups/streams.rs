@@ -54,11 +54,8 @@ pub(crate) fn missing_topics(response: &StreamsGroupHeartbeatResponse) -> Option
 }
 
 fn describe(fixture: &Fixture, group: &str) -> DescribedGroup {
-    let request = StreamsGroupDescribeRequest {
-        group_ids: vec![group.into()],
-        include_authorized_operations: true,
-        ..Default::default()
-    };
+    let request =
+        StreamsGroupDescribeRequest { group_ids: vec![group.into()], include_authorized_operations: true };
     fixture.call(&request).groups.remove(0)
 }
 

@@ -21,6 +21,7 @@ pub struct LogDirDescription {
 
 /// All log directories of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LogDirs {
     /// The directories without an error.
     pub online: Vec<LogDirDescription>,

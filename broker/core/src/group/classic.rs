@@ -31,7 +31,7 @@ use super::table::Group;
 pub(super) const CONSUMER: &str = "consumer";
 
 /// The state of a classic group. There is no Dead state, because a dead group is removed from the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Empty,
     PreparingRebalance,
@@ -40,8 +40,13 @@ pub(super) enum State {
 }
 
 impl State {
-    pub(super) fn name(self) -> &'static str {
-        self.into()
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::PreparingRebalance => "PreparingRebalance",
+            Self::CompletingRebalance => "CompletingRebalance",
+            Self::Stable => "Stable",
+        }
     }
 }
 

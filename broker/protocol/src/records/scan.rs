@@ -44,15 +44,10 @@ pub(super) fn scan<R: BufRead>(
 /// The stream ended without an I/O error, but in the middle of a record.
 const TRUNCATED: ScanError = ScanError::Malformed("record is truncated");
 
-#[derive(derive_more::From)]
 enum ScanError {
     Malformed(&'static str),
     TooLarge,
-    RecordTooLarge {
-        size_bytes: usize,
-        bytes_max: usize,
-    },
-    #[from]
+    RecordTooLarge { size_bytes: usize, bytes_max: usize },
     Io(io::Error),
 }
 
@@ -66,6 +61,12 @@ impl ScanError {
             }
             Self::Io(error) => codec.decompress_error(&error),
         }
+    }
+}
+
+impl From<io::Error> for ScanError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
     }
 }
 

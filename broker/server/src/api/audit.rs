@@ -7,9 +7,8 @@
 
 use bytestring::ByteString;
 use milena_core::acl::Operation;
-use milena_protocol::ErrorCode;
+use milena_protocol::error_code::error_name;
 use serde::Serialize;
-use serde_with::skip_serializing_none;
 
 use crate::logging::{AuditLog, truncated};
 use crate::request::RequestContext;
@@ -19,7 +18,6 @@ mod changes;
 pub(super) use changes::PendingAudit;
 
 /// One line of the audit log.
-#[skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 struct Line<'a> {
     time: String,
@@ -31,14 +29,18 @@ struct Line<'a> {
     client_id: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     request: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<String>,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     resources: &'a [String],
     /// The ACL that denied the operation. Absent if the operation was denied because no ACL allowed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
     /// The reason why authentication failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     /// The errors in the response. Empty if the whole request succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
     errors: Option<Vec<&'static str>>,
 }
 
@@ -112,5 +114,5 @@ fn operation_name(operation: Operation) -> String {
 
 /// Returns the names of the error codes in a response.
 fn error_names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
-    errors.map(|code| ErrorCode::from(code).name()).collect()
+    errors.map(error_name).collect()
 }

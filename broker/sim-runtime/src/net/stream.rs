@@ -67,6 +67,9 @@ impl TcpListener {
     }
 
     /// Returns the address of the listener.
+    ///
+    /// # Errors
+    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.address)
     }
@@ -211,6 +214,9 @@ impl TcpStream {
     }
 
     /// Does nothing, because simulated segments are never delayed for coalescing.
+    ///
+    /// # Errors
+    /// Never fails.
     pub fn set_nodelay(&self, _: bool) -> io::Result<()> {
         Ok(())
     }

@@ -2,20 +2,18 @@
 
 use milena_protocol::NodeId;
 
-use super::nodes::RunningSpec;
-use super::restart::pods::PodView;
-use crate::cluster::approve::ApprovedSpec;
+use super::roll::PodView;
 use crate::cluster::observe::kafka::{BrokerView, ClusterView, MetadataReplica, PartitionView};
 use crate::cluster::validate::layout::Layout;
-use crate::cluster::validate::{Spec, validate};
+use crate::cluster::validate::{ValidatedCluster, validate};
 use crate::crd::KafkaCluster;
 use crate::names::Role;
 
-pub(super) fn cluster(spec: &str) -> ApprovedSpec {
+pub(super) fn cluster(spec: &str) -> ValidatedCluster {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
     let mut cluster = KafkaCluster::new("demo", spec);
     cluster.metadata.namespace = Some("ns".to_owned());
-    validate(&cluster, "uid", "image", Layout::FIRST).unwrap().into()
+    validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
 }
 
 pub(crate) fn nodes(ids: &[i32]) -> Vec<NodeId> {
@@ -45,20 +43,14 @@ pub(crate) fn in_sync(topic: &str, index: i32, replicas: &[i32]) -> PartitionVie
 }
 
 /// Returns the pod of a broker that is ready and has the newest revision.
-pub(crate) fn ready_pod(id: i32) -> PodView {
+pub(super) fn ready_pod(id: i32) -> PodView {
     PodView {
         id: NodeId(id),
         role: Role::Broker,
         name: format!("demo-broker-{id}"),
-        reason: None,
+        outdated: false,
         ready: true,
         running: true,
         stopping: false,
-    }
-}
-
-impl From<Spec> for RunningSpec {
-    fn from(spec: Spec) -> Self {
-        Self(spec)
     }
 }

@@ -11,8 +11,7 @@ use super::{Partitions, TopicPartition};
 const ROUNDS_MAX: usize = 16;
 
 /// A server-side assignment strategy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
-#[strum(serialize_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
     /// Gives members equal numbers of partitions, and moves as few partitions as possible.
     Uniform,
@@ -38,8 +37,12 @@ struct Pool {
 
 impl Assignor {
     /// Returns the name that clients use to select the assignor.
-    pub fn name(self) -> &'static str {
-        self.into()
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Uniform => "uniform",
+            Self::Range => "range",
+            Self::Simple => "simple",
+        }
     }
 
     /// Returns the target assignment of each member, in the order of `members`.

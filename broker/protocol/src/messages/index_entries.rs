@@ -1,0 +1,5 @@
+//! The entries of the index files of a segment.
+
+pub mod aborted_txn;
+
+pub use aborted_txn::AbortedTxn;
