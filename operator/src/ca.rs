@@ -59,17 +59,12 @@ pub(crate) struct Ca {
 }
 
 /// A new certificate and its key, both in PEM.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("IssuedCertificate({not_after:?})")] // Omits the key.
 pub(crate) struct IssuedCertificate {
     pub(crate) certificate: String,
     pub(crate) key: String,
     pub(crate) not_after: Timestamp,
-}
-
-impl std::fmt::Debug for IssuedCertificate {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Issued").field("not_after", &self.not_after).finish_non_exhaustive()
-    }
 }
 
 impl Ca {

@@ -273,21 +273,18 @@ impl Caches {
             &self.disruption_budgets.watches,
             &self.pods.watches,
             &self.pvcs.watches,
+            &self.secrets.watches,
+            &self.certificates.watches,
         ]
         .into_iter()
         .flatten()
-    }
-
-    /// Returns the watches for which an installation of version 0.1.0 lacks the CRD or the RBAC permissions.
-    fn optional_watches(&self) -> impl Iterator<Item = &Arc<WatchStatus>> {
-        [&self.users.watches, &self.secrets.watches, &self.certificates.watches].into_iter().flatten()
     }
 
     pub(crate) fn watches(&self) -> impl Iterator<Item = &Arc<WatchStatus>> {
         self.cluster_watches()
             .chain(&self.topics.watches)
             .chain(&self.mirrors.watches)
-            .chain(self.optional_watches())
+            .chain(&self.users.watches)
     }
 
     async fn wait(&self) {
@@ -295,12 +292,6 @@ impl Caches {
         let is_skipped = |watch: &WatchStatus| watch.is_failing() && tokio::time::Instant::now() > deadline;
         while !self.watches().all(|watch| watch.is_listed() || is_skipped(watch)) {
             tokio::time::sleep(START_POLL_INTERVAL).await;
-        }
-        if !self.optional_watches().all(|watch| watch.is_listed()) {
-            tracing::warn!("cannot watch KafkaUsers or Secrets; continuing without them");
-        }
-        if !self.mirrors.watches.iter().all(|watch| watch.is_listed()) {
-            tracing::warn!("cannot watch KafkaMirrors; continuing without them");
         }
     }
 

@@ -27,9 +27,10 @@ use self::observe::ObservedMirror;
 use self::plan::Action;
 pub(crate) use self::reserved::reserved_topics;
 use self::validate::{Rejection, ValidatedMirror};
+use crate::cache::unreadable::wait_for_cluster;
 use crate::conditions::{Health, find};
 use crate::crd::{KafkaMirror, MirrorStatus, MirrorTarget};
-use crate::error::ResourceError;
+use crate::error::ReconcileError;
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused};
@@ -42,7 +43,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reconciles all mirrors that refer to the cluster `key`.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ResourceError> {
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ReconcileError> {
+    if let Some(problem) = operator.caches.cluster_problem(key) {
+        return wait_for_cluster(
+            operator,
+            operator.caches.mirrors.filter(|it| it.cluster() == *key),
+            problem,
+        )
+        .await;
+    }
     let mut mirrors = operator.caches.mirrors.filter(|mirror| mirror.cluster() == *key);
     // Failovers come first, because the check of another mirror's source can take seconds.
     mirrors.sort_by_key(|mirror| mirror.spec.state != MirrorTarget::FailedOver);
@@ -66,11 +75,10 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
 }
 
 /// Removes the files that no mirror needs. Returns the delay until the next check, if there may be some left.
-async fn remove_orphans(operator: &Operator, key: &ClusterKey) -> Result<Option<Duration>, ResourceError> {
+async fn remove_orphans(operator: &Operator, key: &ClusterKey) -> Result<Option<Duration>, ReconcileError> {
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
     let Some(cluster) = cluster.filter(|_| files::has_orphans(operator, key)) else { return Ok(None) };
-    let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
-    if is_up || operator.sessions.is_overridden() {
+    if operator.can_reach(&cluster) {
         let admin = operator.admin_from(&operator.mirror_sessions, key, cluster.brokers());
         if let Err(error) = apply::remove_orphans(operator, &admin, key).await {
             admin.move_on().await;
@@ -90,7 +98,7 @@ async fn reconcile_one(
     operator: &Operator,
     key: &ClusterKey,
     mirror: &KafkaMirror,
-) -> Result<Option<Duration>, ResourceError> {
+) -> Result<Option<Duration>, ReconcileError> {
     if !is_in_namespace_of(mirror, key) {
         without_cluster(operator, mirror, &Rejection::NamespaceNotAllowed(key.clone()).health()).await?;
         return Ok(None);
@@ -108,8 +116,7 @@ async fn reconcile_one(
         report::pause(operator, mirror).await?;
         return Ok(None);
     }
-    let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
-    if !is_up && !operator.sessions.is_overridden() {
+    if !operator.can_reach(&cluster) {
         let message = format!("waiting until KafkaCluster {key} has a ready broker");
         report::wait(operator, mirror, &Health::progressing("ClusterNotReady", message)).await?;
         return Ok(None);
@@ -124,7 +131,7 @@ async fn reconcile_one(
         }
         Err(error) => Err(error.into()),
     };
-    if let Err(ResourceError::ClusterUnreachable(source)) = &result {
+    if let Err(ReconcileError::ClusterUnreachable(source)) = &result {
         admin.move_on().await;
         let health = Health::progressing("ClusterUnreachable", format!("KafkaCluster {key}: {source}"));
         report::wait(operator, mirror, &health).await?;
@@ -137,7 +144,7 @@ async fn without_cluster(
     operator: &Operator,
     mirror: &KafkaMirror,
     health: &Health,
-) -> Result<(), ResourceError> {
+) -> Result<(), ReconcileError> {
     if finalizer::set(operator, mirror, false).await? && !mirror.is_terminating() {
         report::health(operator, mirror, health).await?;
     }
@@ -149,7 +156,7 @@ async fn reconcile_in_kafka(
     admin: &Admin,
     mirror: &KafkaMirror,
     observed: Option<&ObservedMirror>,
-) -> Result<Option<Duration>, ResourceError> {
+) -> Result<Option<Duration>, ReconcileError> {
     let desired = validate::validate(mirror, |name| observe::secret_version(operator, mirror, name));
     let suffix =
         format!("{}{}", operator.timeline_suffix(&mirror.cluster()), files::version_suffix(operator, mirror));

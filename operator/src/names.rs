@@ -70,16 +70,11 @@ impl Role {
 }
 
 /// The namespace and name of a cluster. It is the key of the work queues.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{namespace}/{name}")]
 pub(crate) struct ClusterKey {
     pub(crate) namespace: String,
     pub(crate) name: String,
-}
-
-impl fmt::Display for ClusterKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
 }
 
 /// Returns the name of a pod volume and of its PVC template. `volume` starts at 0.

@@ -10,10 +10,10 @@ use milena_client::Admin;
 
 use crate::cache::{Caches, Queues};
 use crate::cli::RunOptions;
-use crate::cluster::apply::ApplyTracker;
-use crate::cluster::is_ready;
-use crate::cluster::plan::tls_migration::Encryption;
-use crate::crd::PAUSED;
+use crate::cluster::apply::server_side::ApplyTracker;
+use crate::cluster::objects::pod::is_ready;
+use crate::cluster::validate::encryption::Encryption;
+use crate::crd::{KafkaCluster, PAUSED};
 use crate::kafka::Sessions;
 use crate::metrics::Metrics;
 use crate::names::{ClusterKey, REPLICATION_PORT, Role};
@@ -72,6 +72,12 @@ impl Operator {
         let cluster = self.caches.clusters.get(&key.namespace, &key.name);
         let timeline = cluster.and_then(|it| it.status.as_ref()?.object_storage.as_ref()?.timeline.clone());
         timeline.map(|timeline| format!("/{timeline}")).unwrap_or_default()
+    }
+
+    /// Returns true if the cluster has a broker to connect to.
+    pub(crate) fn can_reach(&self, cluster: &KafkaCluster) -> bool {
+        cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0)
+            || self.sessions.is_overridden()
     }
 
     /// Closes the connection to a cluster that no topic or user refers to.

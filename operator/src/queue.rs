@@ -118,7 +118,7 @@ impl State {
 }
 
 fn backoff(failures: u32) -> Duration {
-    BACKOFF_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(BACKOFF_MAX)
+    milena_client::backoff_delay(BACKOFF_FIRST, BACKOFF_MAX, failures.saturating_sub(1))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use futures::future::BoxFuture;
 use kube::runtime::events::Reporter;
 use kube::{Client, Config};
 use tokio::net::TcpListener;
@@ -19,15 +20,16 @@ use tracing::Instrument as _;
 
 use crate::cache::{Queues, Watches, unreadable};
 use crate::cli::RunOptions;
-use crate::cluster::apply::ApplyTracker;
+use crate::cluster::apply::server_side::ApplyTracker;
 use crate::cluster::apply::zone;
+use crate::error::ReconcileError;
 use crate::http::{self, Readiness};
 use crate::kafka::Sessions;
 use crate::lease::Candidate;
 use crate::metrics::Metrics;
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::Operator;
-use crate::queue::Requeue;
+use crate::queue::{Queue, Requeue};
 use crate::report::OperatorEvents;
 use crate::shutdown;
 use crate::{cluster, mirror, topic, user};
@@ -43,6 +45,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Read timeout for watches. It must be longer than the lifetime of an idle watch: the API server ends such a watch after 290
 /// seconds, and the client's watcher ends it after 295 seconds.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
+
+type Reconcile = for<'a> fn(&'a Operator, &'a ClusterKey) -> BoxFuture<'a, Result<Requeue, ReconcileError>>;
 
 /// State shared by all tasks of the process.
 #[derive(Clone)]
@@ -124,12 +128,25 @@ impl Process {
         let operator = Arc::new(operator);
         self.metrics.export_resources(&operator);
         self.tasks.spawn(work_on_unreadable(operator.clone(), self.stop.clone()));
-        for _ in 0..WORKERS {
-            self.tasks.spawn(work_on_clusters(operator.clone(), self.stop.clone()));
-            self.tasks.spawn(work_on_topics(operator.clone(), self.stop.clone()));
-            self.tasks.spawn(work_on_mirrors(operator.clone(), self.stop.clone()));
-            self.tasks.spawn(work_on_users(operator.clone(), self.stop.clone()));
-        }
+        self.start_workers(
+            &operator,
+            "cluster",
+            |it| &it.clusters,
+            |it, key| Box::pin(cluster::reconcile(it, key)),
+        );
+        self.start_workers(
+            &operator,
+            "topic",
+            |it| &it.topics,
+            |it, key| Box::pin(topic::reconcile(it, key)),
+        );
+        self.start_workers(
+            &operator,
+            "mirror",
+            |it| &it.mirrors,
+            |it, key| Box::pin(mirror::reconcile(it, key)),
+        );
+        self.start_workers(&operator, "user", |it| &it.users, |it, key| Box::pin(user::reconcile(it, key)));
         self.readiness.set(true);
         self.stop.cancelled().await;
         Ok(())
@@ -170,81 +187,36 @@ impl Process {
         })
     }
 
+    /// Starts the workers of one queue.
+    fn start_workers(
+        &self,
+        operator: &Arc<Operator>,
+        kind: &'static str,
+        queue: fn(&Queues) -> &Queue,
+        reconcile: Reconcile,
+    ) {
+        for _ in 0..WORKERS {
+            let (operator, stop) = (operator.clone(), self.stop.clone());
+            self.tasks.spawn(async move {
+                let queue = queue(&operator.queues);
+                while let Some(key) = stop.run_until_cancelled(queue.next()).await {
+                    let (started_at, span) =
+                        (Instant::now(), tracing::info_span!("reconcile", kind, cluster = %key));
+                    let result = reconcile(&operator, &key).instrument(span).await;
+                    operator.metrics.record_reconcile(kind, started_at.elapsed());
+                    let retry = |error: ReconcileError| failed(&operator, kind, &key, error.reason(), &error);
+                    queue.done(&key, result.unwrap_or_else(retry));
+                }
+            });
+        }
+    }
+
     async fn end(&self) {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
             tracing::warn!("timed out waiting for workers to stop");
         }
-    }
-}
-
-/// The span of one reconcile.
-fn span(kind: &'static str, key: &ClusterKey) -> tracing::Span {
-    tracing::info_span!("reconcile", kind, cluster = %key)
-}
-
-async fn work_on_clusters(operator: Arc<Operator>, stop: CancellationToken) {
-    let queue = &operator.queues.clusters;
-    while let Some(key) = stop.run_until_cancelled(queue.next()).await {
-        let started_at = Instant::now();
-        let result = cluster::reconcile(&operator, &key).instrument(span("cluster", &key)).await;
-        operator.metrics.record_reconcile("cluster", started_at.elapsed());
-        let requeue =
-            result.unwrap_or_else(|error| failed(&operator, "cluster", &key, error.reason(), &error));
-        queue.done(&key, requeue);
-    }
-}
-
-async fn work_on_topics(operator: Arc<Operator>, stop: CancellationToken) {
-    let queue = &operator.queues.topics;
-    while let Some(key) = stop.run_until_cancelled(queue.next()).await {
-        let started_at = Instant::now();
-        let result = match operator.caches.cluster_problem(&key) {
-            None => topic::reconcile(&operator, &key).instrument(span("topic", &key)).await,
-            Some(problem) => {
-                let topics = operator.caches.topics.filter(|topic| topic.cluster() == key);
-                unreadable::wait_for_cluster(&operator, topics, problem).await.map_err(Into::into)
-            }
-        };
-        operator.metrics.record_reconcile("topic", started_at.elapsed());
-        let requeue = result.unwrap_or_else(|error| failed(&operator, "topic", &key, error.reason(), &error));
-        queue.done(&key, requeue);
-    }
-}
-
-async fn work_on_users(operator: Arc<Operator>, stop: CancellationToken) {
-    let queue = &operator.queues.users;
-    while let Some(key) = stop.run_until_cancelled(queue.next()).await {
-        let started_at = Instant::now();
-        let result = match operator.caches.cluster_problem(&key) {
-            None => user::reconcile(&operator, &key).instrument(span("user", &key)).await,
-            Some(problem) => {
-                let users = operator.caches.users.filter(|user| user.cluster() == key);
-                unreadable::wait_for_cluster(&operator, users, problem).await.map_err(Into::into)
-            }
-        };
-        operator.metrics.record_reconcile("user", started_at.elapsed());
-        let requeue = result.unwrap_or_else(|error| failed(&operator, "user", &key, error.reason(), &error));
-        queue.done(&key, requeue);
-    }
-}
-
-async fn work_on_mirrors(operator: Arc<Operator>, stop: CancellationToken) {
-    let queue = &operator.queues.mirrors;
-    while let Some(key) = stop.run_until_cancelled(queue.next()).await {
-        let started_at = Instant::now();
-        let result = match operator.caches.cluster_problem(&key) {
-            None => mirror::reconcile(&operator, &key).instrument(span("mirror", &key)).await,
-            Some(problem) => {
-                let mirrors = operator.caches.mirrors.filter(|mirror| mirror.cluster() == key);
-                unreadable::wait_for_cluster(&operator, mirrors, problem).await.map_err(Into::into)
-            }
-        };
-        operator.metrics.record_reconcile("mirror", started_at.elapsed());
-        let requeue =
-            result.unwrap_or_else(|error| failed(&operator, "mirror", &key, error.reason(), &error));
-        queue.done(&key, requeue);
     }
 }
 

@@ -20,15 +20,16 @@ use std::time::Duration;
 use futures::StreamExt;
 use k8s_openapi::jiff::Timestamp;
 use milena_client::{Admin, ClientError};
-use thiserror::Error;
 
 use self::apply::Batch;
 use self::claim::Claim;
 use self::observe::Reassignments;
 use self::status::{Attempt, TopicOutcome};
 use self::validate::{Ownership, Rejection, ValidatedTopic};
+use crate::cache::unreadable::wait_for_cluster;
 use crate::conditions::Health;
 use crate::crd::{KafkaCluster, KafkaTopic, TopicDeletion};
+use crate::error::ReconcileError;
 use crate::finalizer;
 use crate::mirror;
 use crate::names::ClusterKey;
@@ -43,27 +44,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The kind of the ownership entries.
 const KIND: &str = "topic";
 const DELETION_DISABLED: &str = "delete.topic.enable is false";
-
-/// An error that aborted the reconcile of a cluster's topics. The variant's name is the metric's label.
-#[derive(Debug, Error)]
-pub(crate) enum TopicError {
-    #[error("cluster {cluster} cannot be reached: {source}")]
-    ClusterUnreachable { cluster: ClusterKey, source: ClientError },
-    #[error(transparent)]
-    Finalizer(#[from] finalizer::FinalizerError),
-    #[error(transparent)]
-    Report(#[from] ReportError),
-}
-
-impl TopicError {
-    pub(crate) fn reason(&self) -> &'static str {
-        match self {
-            Self::ClusterUnreachable { .. } => "ClusterUnreachable",
-            Self::Finalizer(_) => "FinalizerFailed",
-            Self::Report(_) => "ReportFailed",
-        }
-    }
-}
 
 /// A KafkaTopic resource that manages its Kafka topic. If several resources name the same topic, only one of them is the owner.
 #[derive(Debug)]
@@ -87,11 +67,15 @@ struct Reconciler<'a> {
     /// False if some KafkaTopics cannot be listed or decoded.
     is_complete: bool,
     /// The first failed write for a single resource. It is returned after all other resources are reconciled.
-    error: Option<TopicError>,
+    error: Option<ReconcileError>,
 }
 
 /// Reconciles all topics that refer to the cluster `key`.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, TopicError> {
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ReconcileError> {
+    if let Some(problem) = operator.caches.cluster_problem(key) {
+        return wait_for_cluster(operator, operator.caches.topics.filter(|it| it.cluster() == *key), problem)
+            .await;
+    }
     let mut store = OwnershipStore::open(operator, key, KIND).await;
     // A watch can fail or recover while the resources are read.
     let was_complete = operator.caches.topics.is_complete();
@@ -135,7 +119,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     let others = run_all(others.into_iter().map(settle).collect()).await;
     paused.retain(|topic| topic.metadata.deletion_timestamp.is_none());
     let paused = run_all(paused.iter().map(|topic| report::pause(operator, &**topic)).collect()).await;
-    let error = others.and(paused.map_err(TopicError::from)).err();
+    let error = others.and(paused.map_err(ReconcileError::from)).err();
     let mut reconciler = Reconciler { operator, store, owners, unreferenced, is_complete, error };
     let has_work = !reconciler.owners.is_empty() || !deletion::list(&reconciler.store).is_empty();
     let requeue = match cluster {
@@ -177,7 +161,11 @@ fn rejected(rejection: &Rejection) -> Health {
 }
 
 /// Handles a resource that owns no topic. Its finalizer is removed, so that it cannot block a deletion.
-async fn without_topic(operator: &Operator, topic: &KafkaTopic, health: Health) -> Result<(), TopicError> {
+async fn without_topic(
+    operator: &Operator,
+    topic: &KafkaTopic,
+    health: Health,
+) -> Result<(), ReconcileError> {
     let is_terminating = topic.metadata.deletion_timestamp.is_some();
     if is_paused(topic) && !is_terminating {
         return Ok(report::pause(operator, topic).await?);
@@ -195,10 +183,9 @@ async fn without_topic(operator: &Operator, topic: &KafkaTopic, health: Health) 
 }
 
 impl Reconciler<'_> {
-    async fn run(&mut self, key: &ClusterKey, cluster: &KafkaCluster) -> Result<Requeue, TopicError> {
+    async fn run(&mut self, key: &ClusterKey, cluster: &KafkaCluster) -> Result<Requeue, ReconcileError> {
         let operator = self.operator;
-        let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
-        if !is_up && !operator.sessions.is_overridden() {
+        if !operator.can_reach(cluster) {
             operator.sessions.close(key);
             let message = format!("waiting until KafkaCluster {key} has a ready broker");
             wait(operator, &self.owners, "ClusterNotReady", &message).await?;
@@ -218,7 +205,7 @@ impl Reconciler<'_> {
                 admin.move_on().await;
                 let message = format!("KafkaCluster {key}: {source}");
                 wait(operator, &self.owners, "ClusterUnreachable", &message).await?;
-                Err(TopicError::ClusterUnreachable { cluster: key.clone(), source })
+                Err(source.into())
             }
         }
     }
@@ -382,7 +369,7 @@ async fn prepare(
     operator: &Operator,
     owner: Owner,
     topics: &observe::Topics,
-) -> Result<Option<Owner>, TopicError> {
+) -> Result<Option<Owner>, ReconcileError> {
     let desired = validate::deletes(&owner.resource);
     let is_settled = owner.is_terminating()
         || (finalizer::set(operator, &*owner.resource, desired).await?
@@ -396,7 +383,7 @@ async fn record_config_keys(
     operator: &Operator,
     owner: &Owner,
     topics: &observe::Topics,
-) -> Result<bool, TopicError> {
+) -> Result<bool, ReconcileError> {
     // A topic that could not be described is not changed.
     let Some(Ok(existing)) = topics.get(&owner.name) else { return Ok(true) };
     let Some(status) = status::with_new_keys(owner, existing.as_ref()) else { return Ok(true) };
@@ -454,7 +441,7 @@ async fn finish(
     owner: &Owner,
     topic_outcome: TopicOutcome,
     deleted_at: Option<Timestamp>,
-) -> Result<(), TopicError> {
+) -> Result<(), ReconcileError> {
     let (resource, schedule) = (&*owner.resource, owner.scheduled_deletion());
     if let Some(time) = deleted_at
         && (!owner.must_delete_topic()

@@ -31,10 +31,11 @@ use self::plan::{ITERATIONS, PasswordStep};
 use self::secret::AppliedSecret;
 use self::status::Attempt;
 use self::validate::{Credential, principal};
+use crate::cache::unreadable::wait_for_cluster;
 use crate::conditions::Health;
 use crate::crd::{KafkaCluster, KafkaUser};
 use crate::deletion::DelayedDeletions;
-use crate::error::ResourceError;
+use crate::error::ReconcileError;
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused, run_all, run_concurrently};
@@ -43,7 +44,11 @@ use crate::queue::Requeue;
 use crate::report;
 
 /// Reconciles all users that refer to the cluster `key`.
-pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ResourceError> {
+pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<Requeue, ReconcileError> {
+    if let Some(problem) = operator.caches.cluster_problem(key) {
+        return wait_for_cluster(operator, operator.caches.users.filter(|it| it.cluster() == *key), problem)
+            .await;
+    }
     let mut store = OwnershipStore::open(operator, key, "user").await;
     let users = operator.caches.users.filter(|user| user.cluster() == *key);
     let cluster = operator.caches.clusters.get(&key.namespace, &key.name);
@@ -87,7 +92,7 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     };
     let requeue =
         requeue.map(|requeue| if store.has_failed() { Requeue::Backoff } else { delayed.requeue(requeue) });
-    others.and(paused.and(waiting).map_err(ResourceError::from)).and(requeue)
+    others.and(paused.and(waiting).map_err(ReconcileError::from)).and(requeue)
 }
 
 /// Handles a resource that has no state in the cluster. Its finalizer is removed, so that it cannot block a deletion.
@@ -95,7 +100,7 @@ async fn without_cluster(
     operator: &Operator,
     user: &KafkaUser,
     health: &Health,
-) -> Result<(), ResourceError> {
+) -> Result<(), ReconcileError> {
     let is_terminating = user.metadata.deletion_timestamp.is_some();
     if is_paused(user) && !is_terminating {
         return Ok(report::pause(operator, user).await?);
@@ -112,7 +117,7 @@ async fn with_cluster(
     cluster: &KafkaCluster,
     store: &mut OwnershipStore,
     managed_users: Vec<ManagedUser>,
-) -> Result<Requeue, ResourceError> {
+) -> Result<Requeue, ReconcileError> {
     let issuer = Issuer::from_cache(operator, key);
     // Certificates are issued even if no broker is ready.
     let with_certificates = run_concurrently(
@@ -129,14 +134,13 @@ async fn with_cluster(
         )
         .await
     };
-    let is_up = cluster.status.as_ref().is_some_and(|status| status.ready_brokers > 0);
-    if !is_up && !operator.sessions.is_overridden() {
+    if !operator.can_reach(cluster) {
         wait("ClusterNotReady", format!("waiting until KafkaCluster {key} has a ready broker")).await?;
         return Ok(Requeue::Never);
     }
     let admin = operator.admin(key, cluster.brokers());
     let requeue = reconcile_in_kafka(operator, &admin, store, &managed_users, &issuer).await;
-    if let Err(ResourceError::ClusterUnreachable(source)) = &requeue {
+    if let Err(ReconcileError::ClusterUnreachable(source)) = &requeue {
         admin.move_on().await;
         wait("ClusterUnreachable", format!("KafkaCluster {key}: {source}")).await?;
     }
@@ -158,7 +162,7 @@ async fn reconcile_in_kafka(
     store: &mut OwnershipStore,
     managed_users: &[ManagedUser],
     issuer: &Issuer,
-) -> Result<Requeue, ResourceError> {
+) -> Result<Requeue, ReconcileError> {
     let observed = observe::observe(admin, managed_users).await?;
     let planned = managed_users
         .iter()
@@ -209,7 +213,7 @@ async fn reconcile_in_kafka(
 
 /// Adds the finalizer if the plan writes to Kafka. Returns `None` if the cached resource is stale; the newer version then
 /// triggers another reconcile.
-async fn add_finalizer<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, ResourceError> {
+async fn add_finalizer<'a>(operator: &Operator, work: Work<'a>) -> Result<Option<Work<'a>>, ReconcileError> {
     let is_prepared = work.member.is_terminating()
         || work.plan.intended.is_empty()
         || finalizer::set(operator, &*work.member.resource, true).await?;
@@ -221,7 +225,7 @@ async fn record_intent(
     operator: &Operator,
     store: &mut OwnershipStore,
     planned: &mut Vec<Work<'_>>,
-) -> Result<(), ResourceError> {
+) -> Result<(), ReconcileError> {
     for work in planned.iter().filter(|work| work.plan.intended != work.member.written) {
         claim::set(store, work.member, &work.plan.intended);
     }
@@ -278,7 +282,7 @@ async fn finish(
     store: &OwnershipStore,
     managed_user: &ManagedUser,
     attempt: Attempt,
-) -> Result<bool, ResourceError> {
+) -> Result<bool, ReconcileError> {
     let user = &*managed_user.resource;
     if let Some(health) = store.failure(&claim::name(user)) {
         report::health(operator, user, health).await?;

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use bytes::Bytes;
 use milena_client::security::Mechanism;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::ApiVersionsRequest;
+use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::{DescribeClusterRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use milena_tests::ports::free_port;
 use milena_tests::{Flavor, TestBroker, eventually, frame};

@@ -6,7 +6,7 @@ use milena_protocol::messages::{
     ControllerRegistrationRequest, CreateTopicsRequest, DescribeClusterRequest, EnvelopeRequest,
     EnvelopeResponse, MetadataRequest, UnregisterControllerRequest,
 };
-use milena_protocol::{ErrorCode, ExtendedErrorCode, Message as _, frames};
+use milena_protocol::{ErrorCode, Message as _, frames};
 use milena_tests::{TestBroker, eventually, frame, request};
 
 use crate::TIMEOUT;
@@ -106,6 +106,6 @@ fn an_unregistered_controller_stays_unregistered_after_a_restart() {
     assert_eq!(unregister(&client, 7), 0);
     broker.stop();
     broker.restart().unwrap();
-    assert_eq!(unregister(&controller, 7), ExtendedErrorCode::ControllerIdNotRegistered.code());
+    assert_eq!(unregister(&controller, 7), ErrorCode::ControllerIdNotRegistered.code());
     assert_eq!(unregister(&controller, 8), 0);
 }

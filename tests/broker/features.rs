@@ -37,8 +37,11 @@ fn update(
 
 /// Returns the finalized level of each feature, and the finalized features epoch.
 fn finalized(stream: &mut TcpStream) -> (Vec<(String, i16)>, i64) {
-    let request =
-        ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     let response = stream.call(4, &request);
     let levels = response.finalized_features.iter().map(|f| (f.name.to_string(), f.max_version_level));
     let mut levels: Vec<_> = levels.collect();

@@ -100,8 +100,11 @@ impl Client {
     }
 
     fn finalized(&mut self) -> Vec<(String, i16)> {
-        let request =
-            ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
+        let request = ApiVersionsRequest {
+            client_software_name: "test".into(),
+            client_software_version: "1".into(),
+            ..Default::default()
+        };
         let levels = self.0.call(4, &request).finalized_features;
         let mut levels: Vec<_> =
             levels.iter().map(|level| (level.name.to_string(), level.max_version_level)).collect();

@@ -275,7 +275,11 @@ fn silent_connections_are_probed_and_idle_ones_ended() {
 }
 
 fn hello() -> ApiVersionsRequest {
-    ApiVersionsRequest { client_software_name: "harness".into(), client_software_version: "1".into() }
+    ApiVersionsRequest {
+        client_software_name: "harness".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    }
 }
 
 /// Returns the seconds until the broker's socket sends a keepalive probe, from the kernel's socket table.

@@ -160,8 +160,11 @@ fn late_transaction_is_aborted() {
 fn new_clusters_have_version_2() {
     let broker = TestBroker::start().unwrap();
     let mut stream = frame::connect(&broker.bootstrap()).unwrap();
-    let request =
-        ApiVersionsRequest { client_software_name: "tests".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "tests".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     let response = stream.call(4, &request);
     let level = response.finalized_features.iter().find(|feature| feature.name == "transaction.version");
     assert_eq!(level.map(|feature| feature.max_version_level), Some(2));

@@ -114,7 +114,7 @@ impl SaslCluster {
         // Pairs of coordinator key type and ACL resource type.
         let kinds = [(0, 3), (1, 5)];
         let acl = |(_, resource)| client::allow("User:ANONYMOUS", DESCRIBE, (resource, "shop"));
-        let created = self.admin().create_access_rules(&kinds.map(acl)).await.unwrap();
+        let created = self.admin().create_acls(&kinds.map(acl)).await.unwrap();
         assert!(created.iter().all(Result::is_ok), "{created:?}");
         for (broker, (key_type, _)) in self.cluster.nodes().iter().rev().zip(kinds) {
             let request = request::find_coordinator(key_type, "shop");

@@ -119,8 +119,11 @@ fn compare_gaps(driver: &mut Driver, scenario: &Scenario) {
 
 /// Returns the finalized levels above 0.
 pub(crate) fn feature_levels(node: &Node) -> BTreeMap<String, i16> {
-    let request =
-        ApiVersionsRequest { client_software_name: "harness".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "harness".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     let features = node.send(4, &request).unwrap().finalized_features.into_iter();
     let levels = features.map(|feature| (feature.name.to_string(), feature.max_version_level));
     levels.filter(|(_, level)| *level > 0).collect()

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource, GroupDescription};
+use milena_client::admin::{ConfigChange, ConfigResource, GroupDescription, ResourceType};
 use milena_client::{Admin, Options};
 use milena_tests::{Process, TestCluster, client, eventually, java, paths, within};
 use tokio::runtime::Runtime;
@@ -78,7 +78,7 @@ impl Fixture {
         let (cluster, runtime) = (TestCluster::start(3, &SETTINGS).unwrap(), Runtime::new().unwrap());
         let admin = Admin::new(cluster.bootstrap().split(',').map(Into::into), Options::default());
         let earliest = ("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()));
-        let group = ConfigResource { kind: ConfigKind::Group, name: NAME.to_owned() };
+        let group = ConfigResource { kind: ResourceType::Group, name: NAME.to_owned() };
         runtime.block_on(admin.incremental_alter_configs(&[(group, [earliest].into())], false)).unwrap();
         let topic = client::topic(NAME, partitions, Some(3), &[]);
         runtime.block_on(admin.create_topics(&[topic], false)).unwrap();

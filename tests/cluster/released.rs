@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::ensure;
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
 use milena_client::security::scram::Hash;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::StreamsGroupHeartbeatRequest;
@@ -205,8 +205,8 @@ async fn check_user(cluster: &TestCluster) {
     assert_eq!(credentials[&user], BTreeMap::from([(Hash::Sha512, 4096)]));
     let quotas = admin.describe_user_quotas().await.unwrap();
     assert_eq!(quotas[&user], BTreeMap::from([("producer_byte_rate".to_owned(), 5_000_000.0)]));
-    let may_read_orders = AccessRule { pattern: 4, ..client::allow("User:shop", 3, (2, "orders.")) };
-    assert_eq!(Vec::from_iter(admin.describe_access_rules().await.unwrap()), [may_read_orders]);
+    let may_read_orders = AclBinding { pattern: 4, ..client::allow("User:shop", 3, (2, "orders.")) };
+    assert_eq!(Vec::from_iter(admin.describe_acls().await.unwrap()), [may_read_orders]);
 }
 
 /// Aborts the open transaction, unless its timeout has done that already. Checks the producer id that the archive has for it.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use milena_protocol::messages::create_partitions::CreatePartitionsTopic;
@@ -87,7 +87,7 @@ fn every_broker_accepts_acl_changes_and_shows_them_at_once() {
         operation: ANY,
         permission_type: ANY,
     };
-    let all = AccessRule::describe_all_request();
+    let all = AclBinding::describe_all_request();
     for node in cluster.nodes() {
         let created = node.send(3, &CreateAclsRequest { creations: vec![acl.clone()] }).unwrap();
         assert_eq!(ErrorCode::from(created.results[0].error_code), ErrorCode::None, "broker {}", node.id());

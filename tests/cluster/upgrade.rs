@@ -1,4 +1,4 @@
-//! A cluster of a released commit upgrades node by node under load, and can go back until its owner asks for the new format.
+//! A cluster of a released commit upgrades node by node under load. Its chunks in format 1 stay readable.
 //!
 //! `make test-upgrade` builds that commit's broker, and passes it in `MILENA_RELEASED_BROKER`.
 
@@ -27,26 +27,24 @@ const MIRRORED: &str = "orders";
 const RELEASED_NAME_FIELDS: usize = 5;
 
 #[test]
-fn cluster_upgrades_and_goes_back_until_its_owner_asks_for_the_new_format() {
+fn cluster_upgrades_under_load_and_writes_the_new_format() {
     let released =
         PathBuf::from(std::env::var_os("MILENA_RELEASED_BROKER").expect("run `make test-upgrade`"));
     let current = paths::binary("milena-broker");
     let mut upgrade = Upgrade::start(&released);
     let timeline = upgrade.tiered.timeline();
-    for program in [&current, &released, &current] {
-        NODES.into_iter().for_each(|id| upgrade.replace(id, program));
-        upgrade.check_backup(&timeline);
-        assert_eq!(upgrade.name_fields(0), [RELEASED_NAME_FIELDS].into());
-    }
-
-    let alter = "kafka-configs --alter --entity-type brokers --entity-default";
-    run_tool(&upgrade.tiered.cluster, &format!("{alter} --add-config object.storage.format.version=2"));
+    assert_eq!(upgrade.name_fields(0), [RELEASED_NAME_FIELDS].into());
+    NODES.into_iter().for_each(|id| upgrade.replace(id, &current));
+    upgrade.check_backup(&timeline);
     eventually("chunks in the new format from all nodes", TIMEOUT, || {
         let base = upgrade.end;
         upgrade.write();
         upgrade.check_records();
         upgrade.name_fields(base).pop_first().filter(|fewest| *fewest > RELEASED_NAME_FIELDS)
     });
+    // The manual of 0.3.0 shows this command.
+    let alter = "kafka-configs --alter --entity-type brokers --entity-default";
+    run_tool(&upgrade.tiered.cluster, &format!("{alter} --add-config object.storage.format.version=2"));
     upgrade.load.await_progress(now_ms());
     upgrade.load.finish(&upgrade.tiered.cluster);
     upgrade.check_backup(&timeline);
@@ -65,8 +63,8 @@ struct Upgrade {
 
 impl Upgrade {
     fn start(program: &Path) -> Self {
-        let mut tiered =
-            Tiered::prepare(directory(), NODES.len(), &[BACKUP, &[("min.insync.replicas", "2")]].concat());
+        let settings = [("min.insync.replicas", "2"), ("object.storage.format.version", "1")];
+        let mut tiered = Tiered::prepare(directory(), NODES.len(), &[BACKUP, &settings].concat());
         NODES.into_iter().for_each(|id| tiered.cluster.set_command_line(id, vec![program.into()]));
         tiered.start_all();
         let topic = tiered.create(TOPIC, PARTITIONS);

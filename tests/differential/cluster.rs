@@ -1,7 +1,7 @@
 //! Random requests that concern the whole cluster.
 
+use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
-use milena_protocol::messages::kafka_4_4::ApiVersionsRequest;
 use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::messages::{
     DescribeClusterRequest, DescribeLogDirsRequest, FindCoordinatorRequest, UpdateFeaturesRequest,

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use milena_protocol::messages::DeleteGroupsRequest;
 use milena_protocol::messages::join_group::JoinGroupRequestProtocol;
-use milena_protocol::messages::kafka_4_4::DeleteGroupsRequest;
 use milena_protocol::messages::leave_group::MemberIdentity;
 use milena_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};

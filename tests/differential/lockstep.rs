@@ -281,8 +281,11 @@ pub(crate) fn normalized_text<R: DebugRequest>(
 }
 
 fn advertised(side: &mut Side) -> BTreeMap<i16, RangeInclusive<i16>> {
-    let request =
-        ApiVersionsRequest { client_software_name: "harness".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "harness".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     let Reply::Response(response) = side.exchange(4, &request) else { panic!("no ApiVersions") };
     response.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect()
 }

@@ -13,10 +13,10 @@
 //! | the state filter of ListGroups also accepts `NotReady` | the filter is `not_ready` |
 //! | ties are not decided by hash order | `scaling` compares only stable groups |
 
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest as Heartbeat, StreamsGroupHeartbeatResponse as Response,
 };
-use milena_protocol::messages::kafka_4_4::{DeleteGroupsRequest, StreamsGroupDescribeRequest};
+use milena_protocol::messages::{DeleteGroupsRequest, StreamsGroupDescribeRequest};
 use milena_protocol::messages::{ListGroupsRequest, StreamsGroupTopologyDescriptionUpdateRequest};
 use milena_tests::{Random, request};
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use milena_protocol::messages::describe_producers::TopicRequest;
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
+use milena_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeProducersRequest, DescribeTransactionsRequest,
     EndTxnRequest, FetchRequest, InitProducerIdRequest, ListTransactionsRequest, ProduceRequest,

@@ -5,7 +5,7 @@
 
 use anyhow::{Context as _, ensure};
 use milena_protocol::messages::ListGroupsRequest;
-use milena_protocol::messages::kafka_4_4::StreamsGroupDescribeRequest;
+use milena_protocol::messages::StreamsGroupDescribeRequest;
 use milena_tests::{Node, TestCluster, request};
 
 use self::assignment::{INPUT_TOPICS, await_assignment, describe};

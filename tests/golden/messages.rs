@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use milena_protocol::messages::{self, CATALOGUE};
-use milena_protocol::{Decoder, ErrorCode, ExtendedErrorCode, Message, MetadataRecord, Request};
+use milena_protocol::messages::CATALOGUE;
+use milena_protocol::{ErrorCode, MetadataRecord};
 
 use crate::vector::{self, ALL, Filling, Vector};
 
@@ -26,35 +26,6 @@ fn every_message_reads_and_writes_kafkas_bytes() {
         }
     }
     assert!(broken.is_empty(), "{} differ\n{}", broken.len(), broken.join("\n"));
-}
-
-fn assert_recodes<M: Message>(version_max: i16) {
-    assert_eq!(M::VERSIONS, 0..=version_max, "{}", M::NAME);
-    for version in M::VERSIONS {
-        let is_wanted = |vector: &&Vector| {
-            vector.entry.name == M::NAME
-                && vector.filling == Filling::Full
-                && vector.versions.contains(&version)
-        };
-        let bytes = &ALL.iter().find(is_wanted).expect("a vector").bytes;
-        assert_eq!(
-            M::decode(&mut Decoder::new(bytes.clone()), version).expect("a valid message").to_bytes(version),
-            bytes
-        );
-    }
-}
-
-#[test]
-fn released_types_of_revised_apis_keep_their_versions_and_bytes() {
-    fn check<R: Request>(version_max: i16) {
-        assert_recodes::<R>(version_max);
-        assert_recodes::<R::Response>(version_max);
-    }
-    check::<messages::ApiVersionsRequest>(4);
-    check::<messages::DeleteGroupsRequest>(2);
-    check::<messages::StreamsGroupDescribeRequest>(0);
-    check::<messages::StreamsGroupHeartbeatRequest>(0);
-    check::<messages::TxnOffsetCommitRequest>(5);
 }
 
 #[test]
@@ -106,11 +77,10 @@ fn records_of_the_metadata_log_have_kafkas_frame() {
 #[test]
 fn error_codes_are_kafkas() {
     let ours = ErrorCode::ALL.iter().map(|code| (code.code(), code.name().to_owned(), code.retriable()));
-    let extended = ExtendedErrorCode::ALL.iter().map(|it| (it.code(), it.name().to_owned(), it.retriable()));
     let kafka_values = vector::lines("errors").into_iter().map(|line| {
         (line[0].parse().expect("a code"), line[1].clone(), line[2].parse().expect("true or false"))
     });
-    assert!(ours.chain(extended).eq(kafka_values));
+    assert!(ours.eq(kafka_values));
 }
 
 #[test]

@@ -21,16 +21,6 @@ SOURCE = ROOT / "broker/protocol/src"
 VERSION_MAX = 32767
 # The APIs that Kafka does not have. Their files are written by hand and kept.
 EXTENSIONS = ["DescribeMirrors"]
-# Released files whose messages got new fields. A new field would break the struct literals of existing programs, and a new
-# version would change what they send. So these files are kept, and the current declarations go to the directory REVISION.
-REVISED = [
-    "api_versions", "delete_groups", "group_records/streams_group_metadata", "streams_group_describe", "streams_group_heartbeat",
-    "txn_offset_commit",
-]
-REVISION = "kafka_4_4"
-REVISION_TITLE = """The messages that have new fields in Kafka 4.4, with all their versions.
-//!
-//! The types of the same names outside this module keep the fields and versions of Kafka 4.3."""
 
 # Message directory -> its jar and the doc comment of its module.
 DIRECTORIES = {
@@ -244,15 +234,6 @@ def clashes(all_schemas):
     return twice
 
 
-def directory(title, files):
-    """Returns the Rust module file of a directory, with its submodules and re-exports. `files` maps module -> names."""
-    modules = "".join(f"pub mod {module};\n" for module in sorted(files))
-    exports = "".join(f"pub use {module}::{{{', '.join(names)}}};\n" for module, names in sorted(files.items()))
-    if "topic_record" in files:
-        exports += "pub use crate::metadata_record::MetadataRecord;\n"
-    return f"//! {title}\n\n{modules}\n{exports}"
-
-
 def valid(schema):
     return schema["validVersions"] != "none"
 
@@ -279,51 +260,45 @@ def print_all(found, target):
         for module, members in files.items():
             stem = members[0]["name"] if len(members) == 1 else re.sub(r"Key$", "", members[0]["name"])
             write(target / name / f"{module}.rs", file_of(f"{stem}, as Kafka writes it.", [(m, None) for m in members]))
-        tables[name] = {module: [m["name"] for m in members] for module, members in files.items()}
-        write(target / f"{name}.rs", directory(title, tables[name]))
+        tables[name] = (title, {module: [m["name"] for m in members] for module, members in files.items()})
     for module in map(snake, EXTENSIONS):
         shutil.copy(SOURCE / "messages" / f"{module}.rs", target)
-    names = {module: names for module, (_, names) in apis.items()}
-    names |= {f"{group}/{module}": names for group, files in tables.items() for module, names in files.items()}
-    write(target.with_suffix(".rs"), root(apis, tables, keep_released(target, names)))
+    write(target.with_suffix(".rs"), root(apis, tables))
 
 
-def keep_released(target: Path, names: dict[str, list[str]]) -> dict[str, str]:
-    """Moves the revised files to their directory and restores the released ones. Returns the path of each moved type."""
-    for module in REVISED:
-        write(target / REVISION / f"{Path(module).name}.rs", (target / f"{module}.rs").read_text())
-        shutil.copy(SOURCE / "messages" / f"{module}.rs", target / f"{module}.rs")
-    write(target / f"{REVISION}.rs", directory(REVISION_TITLE, {Path(module).name: names[module] for module in REVISED}))
-    return {name: f"{REVISION}::{name}" for module in REVISED for name in names[module]}
+def catalogue_lines(files, depth=2):
+    """Returns one line for each module with the names of its messages."""
+    return "".join(f"{'    ' * depth}{module}: {', '.join(names)};\n" for module, names in files)
 
 
-def root(apis, tables, moved: dict[str, str]):
+def directory(name, title, files):
+    export = " + crate::metadata_record::MetadataRecord" if "topic_record" in files else ""
+    return f"        /// {title}\n        {name}{export} {{\n{catalogue_lines(sorted(files.items()), 3)}        }}\n"
+
+
+def root(apis, tables):
     """Returns the content of src/messages.rs."""
-    modules = sorted([*apis, *tables, *map(snake, EXTENSIONS), "header", REVISION])
-    exports = {module: names for module, (_, names) in apis.items()} | {"header": OF_CLIENTS["header"][1]}
-    exports |= {snake(api): [f"{api}Request", f"{api}Response"] for api in EXTENSIONS}
-    extensions = "".join(f"        {api}Request,\n" for api in EXTENSIONS)
-    requests = "".join(f"        {moved.get(names[0], names[0])},\n" for _, names in sorted(apis.values()))
-    records = "".join(f"        {moved.get(name, f'{group}::{name}')},\n" for group, files in tables.items()
-                      for name in sorted(name for names in files.values() for name in names))
+    modules = sorted([*map(snake, EXTENSIONS), "header"])
+    extensions = catalogue_lines((snake(api), [f"{api}Request", f"{api}Response"]) for api in EXTENSIONS)
+    requests = catalogue_lines((module, names) for module, (_, names) in sorted(apis.items(), key=lambda api: api[1]))
+    records = "".join(directory(name, *table) for name, table in tables.items())
     return f"""\
 //! Every message of Kafka 4.4, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
-//! Only the files of the messages in [`EXTENSIONS`] are written by hand. [`{REVISION}`] has the newest versions of some messages.
+//! Only the files of the messages in [`EXTENSIONS`] are written by hand.
 
 #![allow(missing_docs, reason = "the fields have the names and the meaning that Kafka's schemas give them")]
 
 {"".join(f"pub mod {module};" + chr(10) for module in modules)}
-{"".join(f"pub use {module}::{{{', '.join(names)}}};" + chr(10) for module, names in sorted(exports.items()))}
+pub use header::{{RequestHeader, ResponseHeader}};
+
 crate::catalogue::catalogue! {{
     requests {{
 {requests}    }}
     extensions {{
 {extensions}    }}
-    others {{
-        header::RequestHeader,
-        header::ResponseHeader,
+    records {{
 {records}    }}
 }}
 """

@@ -97,18 +97,3 @@ async fn only_restarts_that_the_user_did_not_request_wait_for_a_window() -> Resu
     fixture.await_condition("KafkaCluster", "demo", ("Stalled", "True", "InvalidMaintenanceWindow")).await;
     Ok(())
 }
-
-#[tokio::test]
-async fn listener_change_during_an_operator_upgrade_waits_for_the_approval() -> Result<()> {
-    let fixture = Fixture::new("upgraded").await?;
-    let listeners = json!([{"name": "plain", "port": 9095}]);
-    let spec =
-        json!({"brokers": 3, "storage": {"size": "1Gi"}, "approval": "Manual", "listeners": listeners});
-    let cluster = fixture.apply("KafkaCluster", "demo", json!({"spec": spec})).await?;
-    crate::released::restore(&fixture, cluster.metadata.uid.as_deref().expect("a UID")).await?;
-    let before = visible(&fixture).await?;
-    let _operator = fixture.operator(None)?;
-    fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "ApprovalPending")).await;
-    assert_eq!(visible(&fixture).await?, before);
-    Ok(())
-}

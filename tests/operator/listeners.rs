@@ -118,7 +118,7 @@ async fn container_that_restarted_during_a_reverted_change_is_not_trusted() -> R
             "KafkaCluster",
             "demo",
             "/status/plan/steps",
-            json!(["restart demo-broker-1: the spec has changed"]),
+            json!(["restart demo-broker-1: the container may have started with other listeners"]),
         )
         .await;
     assert_eq!(targets(&fixture, "demo-broker-0-plain").await?, ["0:9092"]);

@@ -157,21 +157,3 @@ async fn namespace_can_be_deleted_after_the_last_operator_stops() -> Result<()> 
     fixture.await_namespace_gone().await;
     Ok(())
 }
-
-/// Permissions that were granted manually for version 0.1.0 are enough for the features of that version.
-#[tokio::test]
-async fn operator_works_without_the_newer_permissions() -> Result<()> {
-    let broker = TestBroker::start()?;
-    let fixture = Fixture::new("rights").await?;
-    fixture
-        .revoke(&["secrets", "kafkausers", "kafkausers/status", "kafkamirrors", "kafkamirrors/status"])
-        .await?;
-    let operator = fixture.operator(Some(&broker))?;
-    fixture.apply("KafkaCluster", "demo", small()).await?;
-    let topic = json!({"spec": {"clusterRef": {"name": "demo"}, "partitions": 1}});
-    fixture.apply("KafkaTopic", "orders", topic).await?;
-    fixture.await_ready("KafkaTopic", "orders").await;
-    assert!(operator.lines().iter().any(|line| line.contains("cannot watch KafkaUsers or Secrets")));
-    assert!(operator.lines().iter().any(|line| line.contains("cannot watch KafkaMirrors")));
-    Ok(())
-}

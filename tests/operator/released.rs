@@ -74,7 +74,7 @@ mod slow {
     use crate::kubelet::{Kubelet, Network};
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn upgrade_from_086d483_restarts_no_broker_and_keeps_the_network_policies() -> Result<()> {
+    async fn upgrade_from_0_3_0_restarts_no_broker_and_keeps_the_network_policies() -> Result<()> {
         let (fixture, bucket) = (Fixture::new("upgrade").await?, tempfile::TempDir::new()?);
         let current = fixture.operator_command("operator-0", None)?;
         let mut command = Command::new(

@@ -67,7 +67,7 @@ async fn a_restored_user_keeps_its_password_and_is_deleted_completely() -> Resul
     fixture.await_gone("Secret", "alice").await;
     let kafka = kafka(&secured.broker);
     assert!(kafka.describe_passwords(&["alice".to_owned()]).await?.is_empty());
-    assert!(kafka.describe_access_rules().await?.is_empty());
+    assert!(kafka.describe_acls().await?.is_empty());
     assert!(kafka.describe_user_quotas().await?.is_empty());
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use k8s_openapi::ByteString;
-use milena_client::admin::{AccessRule, PasswordChange, Quotas};
+use milena_client::admin::{AclBinding, PasswordChange, Quotas};
 use milena_client::security::scram::{Hash, SaltedPassword};
 use milena_client::{Admin, Options, Security};
 use milena_protocol::ErrorCode;
@@ -94,8 +94,8 @@ pub(crate) fn may_create(prefix: &str) -> Value {
     json!({"resource": {"type": "topic", "name": prefix, "patternType": "prefix"}, "operations": ["Create"]})
 }
 
-fn create_acl(principal: &str, prefix: &str) -> AccessRule {
-    AccessRule { pattern: 4, ..client::allow(principal, 5, (2, prefix)) }
+fn create_acl(principal: &str, prefix: &str) -> AclBinding {
+    AclBinding { pattern: 4, ..client::allow(principal, 5, (2, prefix)) }
 }
 
 /// Creates a topic. Returns the error code if the request is rejected.
@@ -127,7 +127,7 @@ async fn a_user_authenticates_with_the_secret_and_has_the_acls_of_the_spec() -> 
     fixture.apply("KafkaCluster", "demo", small()).await?;
     let kafka = secured.administrator();
     let foreign = [create_acl("User:alice", "c-"), create_acl("User:bob", "b-")];
-    kafka.create_access_rules(&foreign).await?;
+    kafka.create_acls(&foreign).await?;
 
     fixture.await_object("StatefulSet", "demo-broker").await;
     let started_at = Instant::now();
@@ -169,7 +169,7 @@ async fn a_user_authenticates_with_the_secret_and_has_the_acls_of_the_spec() -> 
     eprintln!("deleted in {:?}", started_at.elapsed());
     fixture.await_gone("Secret", "alice").await;
     assert!(create(&secured.client(&second)?, "b-5").await.is_err());
-    assert_eq!(kafka.describe_access_rules().await?, foreign.into(), "unmanaged ACLs are kept");
+    assert_eq!(kafka.describe_acls().await?, foreign.into(), "unmanaged ACLs are kept");
     assert_eq!(kafka.describe_passwords(&["alice".to_owned()]).await?, BTreeMap::new());
     Ok(())
 }
@@ -231,12 +231,12 @@ async fn unmanaged_secrets_and_passwords_are_not_changed() -> Result<()> {
         "no Secret is created for a password that would not work"
     );
     assert!(
-        kafka.describe_access_rules().await?.contains(&create_acl("User:bob", "b-")),
+        kafka.describe_acls().await?.contains(&create_acl("User:bob", "b-")),
         "the ACLs are still applied"
     );
     fixture.remove("KafkaUser", "bob").await?;
     assert!(kafka.describe_passwords(&["bob".to_owned()]).await?.contains_key("bob"));
-    assert!(!kafka.describe_access_rules().await?.contains(&create_acl("User:bob", "b-")));
+    assert!(!kafka.describe_acls().await?.contains(&create_acl("User:bob", "b-")));
     Ok(())
 }
 
@@ -252,7 +252,7 @@ async fn manual_changes_in_the_cluster_are_reverted() -> Result<()> {
     assert_eq!(create(&client, "a-1").await?, None);
 
     set_password(&kafka, "alice", "by hand").await?;
-    kafka.delete_access_rules(&[create_acl("User:alice", "a-")]).await?;
+    kafka.delete_acls(&[create_acl("User:alice", "a-")]).await?;
     let secret = secret(&fixture, "alice").await;
     until("the password and the ACL are restored", || async {
         create(&secured.client(&secret).ok()?, "a-2").await.ok()?.is_none().then_some(())
@@ -274,7 +274,7 @@ async fn changing_the_authentication_type_changes_the_principal() -> Result<()> 
     fixture.apply("KafkaUser", "alice", external).await?;
     let resource = fixture.await_ready("KafkaUser", "alice").await;
     assert_eq!(resource.data["status"]["principal"], "User:CN=alice");
-    assert_eq!(kafka.describe_access_rules().await?, [create_acl("User:CN=alice", "a-")].into());
+    assert_eq!(kafka.describe_acls().await?, [create_acl("User:CN=alice", "a-")].into());
     assert_eq!(kafka.describe_passwords(&["alice".to_owned()]).await?, BTreeMap::new());
     fixture.await_gone("Secret", "alice").await;
     Ok(())

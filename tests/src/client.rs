@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use milena_client::ProducerRecord;
-use milena_client::admin::{AccessRule, NewTopic};
+use milena_client::admin::{AclBinding, NewTopic};
 
 /// Describes a new topic. With `None`, it has the broker's default number of replicas.
 pub fn topic(name: &str, partitions: i32, replicas: Option<i16>, configs: &[(&str, &str)]) -> NewTopic {
@@ -17,7 +17,7 @@ pub fn record(topic: &str, value: impl Into<Bytes>) -> ProducerRecord {
 }
 
 /// Describes an ACL that allows an operation on the resource with exactly this name, from any host.
-pub fn allow(principal: &str, operation: i8, (resource, name): (i8, &str)) -> AccessRule {
+pub fn allow(principal: &str, operation: i8, (resource, name): (i8, &str)) -> AclBinding {
     let (principal, name, host) = (principal.into(), name.into(), "*".into());
-    AccessRule { principal, resource, pattern: 3, name, host, operation, permission: 3 }
+    AclBinding { principal, resource, pattern: 3, name, host, operation, permission: 3 }
 }

@@ -64,7 +64,7 @@ pub fn commit(id: &str, producer: Producer, group: &str, topic: &str, offset: i6
         group_id: group.into(),
         producer_id: producer.0.0,
         producer_epoch: producer.1.0,
-        topics: vec![TxnOffsetCommitRequestTopic { name: topic.into(), partitions }],
+        topics: vec![TxnOffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }],
         ..Default::default()
     }
 }

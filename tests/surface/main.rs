@@ -1,4 +1,4 @@
-//! The public surface, compared with the snapshot in `snapshot/`: what users' scripts, manifests and programs depend on.
+//! The public surface, compared with the snapshot in `snapshot/`: what users' scripts and manifests depend on.
 //!
 //! A released line must stay. After an addition, `make surface` writes the snapshot again. The objects that the operator
 //! generates are compared by a unit test of the operator, with `snapshot/objects.json`.
@@ -54,11 +54,6 @@ fn read(path: &str) -> String {
 fn output(command: &mut Command) -> String {
     let output = command.current_dir(paths::repository()).output().expect("run a command");
     String::from_utf8([output.stdout, output.stderr].concat()).expect("the output is UTF-8")
-}
-
-#[test]
-fn make_targets_are_unchanged() {
-    compare("make-targets", &captures(r"(?m)^([a-z0-9-]+):.*##", &read("Makefile")));
 }
 
 /// `tests/reference` checks that the page matches the broker's table.

@@ -1,10 +1,10 @@
-//! Names that are read from the product's source: variables, metrics, routes, reasons, JSON fields and library items.
+//! Names that are read from the product's source: variables, metrics, routes, reasons and JSON fields.
 
 use std::process::Command;
 
 use quote::ToTokens as _;
 use syn::visit::Visit;
-use syn::{Attribute, Fields, Visibility};
+use syn::{Attribute, Fields};
 
 use crate::{Entries, captures, compare, output, read};
 
@@ -98,73 +98,14 @@ fn text(attributes: &[Attribute], name: &str) -> String {
     matching.map(|attribute| attribute.to_token_stream().to_string()).collect()
 }
 
-fn visit<V: for<'a> Visit<'a>>(mut collector: V, directories: &[&str]) -> V {
-    for source in sources(directories) {
-        collector.visit_file(&syn::parse_file(&source).expect("valid Rust"));
-    }
-    collector
-}
-
 /// JSON of the console, the audit log and the command line. The CRD schemas cover the operator.
 #[test]
 fn json_fields_are_unchanged() {
-    let mut fields = visit(JsonFields::default(), &["broker"]).0;
+    let mut collector = JsonFields::default();
+    for source in sources(&["broker"]) {
+        collector.visit_file(&syn::parse_file(&source).expect("valid Rust"));
+    }
+    let mut fields = collector.0;
     fields.extend(find(r#"[{,]\s*("\w+"):"#, &["broker"]));
     compare("json-fields", &fields);
-}
-
-/// Public types, functions, constants, fields and variants.
-#[derive(Default)]
-struct PublicItems(Entries);
-
-impl PublicItems {
-    fn add(&mut self, visibility: &Visibility, name: impl ToString) {
-        if matches!(visibility, Visibility::Public(_)) {
-            self.0.insert(name.to_string());
-        }
-    }
-}
-
-impl Visit<'_> for PublicItems {
-    fn visit_item(&mut self, item: &syn::Item) {
-        match item {
-            syn::Item::Const(item) => self.add(&item.vis, &item.ident),
-            syn::Item::Fn(item) => self.add(&item.vis, &item.sig.ident),
-            syn::Item::Mod(item) => self.add(&item.vis, &item.ident),
-            syn::Item::Trait(item) => self.add(&item.vis, &item.ident),
-            syn::Item::Type(item) => self.add(&item.vis, &item.ident),
-            syn::Item::Struct(item) => {
-                self.add(&item.vis, &item.ident);
-                for field in &item.fields {
-                    self.add(&field.vis, format!("{}.{}", item.ident, field.ident.to_token_stream()));
-                }
-            }
-            syn::Item::Enum(item) => {
-                for variant in &item.variants {
-                    self.add(&item.vis, format!("{}::{}", item.ident, variant.ident));
-                }
-            }
-            syn::Item::Impl(block) => {
-                let owner = block.self_ty.to_token_stream().to_string().replace(' ', "");
-                for item in &block.items {
-                    match item {
-                        syn::ImplItem::Fn(item) => {
-                            self.add(&item.vis, format!("{owner}::{}", item.sig.ident))
-                        }
-                        syn::ImplItem::Const(item) => self.add(&item.vis, format!("{owner}::{}", item.ident)),
-                        _ => {}
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-}
-
-/// The messages are generated from Kafka's schemas, and `tests/golden` covers them.
-#[test]
-fn library_items_are_unchanged() {
-    compare("milena-client", &visit(PublicItems::default(), &["broker/client/src"]).0);
-    let protocol = ["broker/protocol/src", ":!broker/protocol/src/messages"];
-    compare("milena-protocol", &visit(PublicItems::default(), &protocol).0);
 }

@@ -74,13 +74,6 @@ const IMPURE: [&str; 8] = [
     "Uuid::new_v4",
 ];
 
-/// Released functions of `milena-client`, which keep their `String` errors.
-const RELEASED_SIGNATURES: [&str; 3] = [
-    "pub fn module(text: &str) -> Result<Module, String>",
-    "pub fn sections(text: &str) -> Result<Sections, String>",
-    "pub fn parse(document: &[u8]) -> Result<Self, String>",
-];
-
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace").to_owned()
 }
@@ -191,7 +184,7 @@ fn string_is_not_an_error_type() {
     };
     let mut broken = Vec::new();
     for path in tracked(&["rs"]).into_iter().filter(is_product) {
-        let source = RELEASED_SIGNATURES.iter().fold(read(&path), |source, it| source.replace(it, ""));
+        let source = read(&path);
         let found = pattern.find_iter(without_tests(&source));
         broken.extend(found.map(|it| format!("{}: use an error type in {}", path.display(), it.as_str())));
     }

@@ -1,4 +1,4 @@
-//! The import order of the server's modules, the size of `Partition`, and the modules of the operator that may hold a client.
+//! The import order of the server's modules and the operator's stages, the size of `Partition`, and the modules of the operator that may hold a client.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -40,6 +40,22 @@ const ORDER: [&str; 28] = [
     "command",
 ];
 const REPLICA_ORDER: [&str; 4] = ["throttle", "log_dir", "partition", "registry"];
+const STAGES: &str = "operator/src/cluster";
+const STAGE_ORDER: [&str; 13] = [
+    "objects",
+    "validate",
+    "template",
+    "observe",
+    "approve",
+    "writes",
+    "volumes",
+    "plan",
+    "resources",
+    "certificates",
+    "apply",
+    "status",
+    "reconcile",
+];
 const PARTITION_METHODS_MAX: usize = 150;
 
 /// The code of each file below `directory`, without comments and tests, with the name of its top-level module.
@@ -54,9 +70,14 @@ fn product_code(directory: &str) -> Vec<(String, String, String)> {
     tracked(&["rs"]).iter().filter_map(|path| describe(path)).collect()
 }
 
-/// Replaces each `super::` in a file of the server with the path from `crate::`.
+/// Replaces the source directory of a crate with `crate`.
+fn in_crate(path: &str) -> String {
+    format!("crate{}", path.split_once("/src").expect("a path in a crate").1)
+}
+
+/// Replaces each `super::` in a file with the path from `crate::`.
 fn with_absolute_paths(path: &str, code: &str) -> String {
-    let names: Vec<_> = path.replace(SERVER, "crate").split('/').map(|name| format!("{name}::")).collect();
+    let names: Vec<_> = in_crate(path).split('/').map(|name| format!("{name}::")).collect();
     let replace = |code: String, up| code.replace(&"super::".repeat(up), &names[..names.len() - up].concat());
     (1..names.len()).rev().fold(code.to_owned(), replace)
 }
@@ -73,7 +94,7 @@ fn imports<'a>(code: &'a str, parent: &str) -> BTreeSet<&'a str> {
 
 /// Checks that the children of the module in `directory` import only earlier ones.
 fn check_order(directory: &str, order: &[&str]) {
-    let parent = format!("{}::", directory.replace(SERVER, "crate").replace('/', "::"));
+    let parent = format!("{}::", in_crate(directory).replace('/', "::"));
     let mut files = product_code(directory);
     files.retain(|(module, ..)| module != "lib" && module != "main");
     let modules: BTreeSet<_> = files.iter().map(|(module, ..)| module.as_str()).collect();
@@ -91,6 +112,11 @@ fn check_order(directory: &str, order: &[&str]) {
 fn modules_of_the_server_import_only_earlier_ones() {
     check_order(SERVER, &ORDER);
     check_order(&format!("{SERVER}/replica"), &REPLICA_ORDER);
+}
+
+#[test]
+fn stages_of_the_operator_import_only_earlier_ones() {
+    check_order(STAGES, &STAGE_ORDER);
 }
 
 #[test]
@@ -131,8 +157,11 @@ fn other_modules_only_read_the_log_of_a_partition() {
 #[test]
 fn planning_stages_of_the_operator_hold_no_client() {
     let does_io = Regex::new(r"\b(async|Client|Api|Admin|Operator)\b").expect("a valid pattern");
-    let mut files = product_code("operator/src/cluster");
-    files.retain(|(module, ..)| ["validate", "plan", "resources", "status"].contains(&module.as_str()));
+    let mut files = product_code(STAGES);
+    let with_client = ["observe", "writes", "certificates", "apply", "reconcile"];
+    files.retain(|(module, path, _)| {
+        !with_client.contains(&module.as_str()) && !path.ends_with("volumes/apply.rs")
+    });
     assert!(files.len() > 10, "the stages have moved");
     let strings = Regex::new(r#""[^"]*""#).expect("a valid pattern");
     let broken = files.into_iter().filter(|(_, _, code)| does_io.is_match(&strings.replace_all(code, "")));

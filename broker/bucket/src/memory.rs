@@ -3,7 +3,6 @@
 //! A *late write* returns an error, but takes effect later. A later call applies it, even if the writer's tasks have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,8 @@ pub struct Faults {
 }
 
 /// A bucket in memory. Clones share the objects and the faults.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("MemoryBucket")]
 pub struct MemoryBucket(Arc<Mutex<State>>);
 
 #[derive(Clone)]
@@ -125,12 +125,6 @@ impl MemoryBucket {
             let delay_ms = self.state().random.random_range(0..=delay_ms_max);
             tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         }
-    }
-}
-
-impl fmt::Debug for MemoryBucket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("MemoryBucket")
     }
 }
 

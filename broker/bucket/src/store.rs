@@ -2,7 +2,6 @@
 //!
 //! Calls run on a separate runtime, so that TLS, signatures and a slow file system do not delay the caller's threads.
 
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,6 +41,9 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(600);
 /// Limit for concurrent calls to a `file://` bucket, so that a stalled file system cannot use up threads and memory.
 const DIRECTORY_CALLS_MAX: usize = 16;
 
+// The client's `Debug` output can contain credentials.
+#[derive(derive_more::Debug)]
+#[debug("{client} {prefix}")]
 pub(crate) struct Store {
     client: Arc<dyn ObjectStore>,
     /// The path of the URL. It is empty or ends in `/`.
@@ -64,13 +66,6 @@ impl Drop for Threads {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-impl fmt::Debug for Store {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The client's `Debug` output can contain credentials.
-        write!(f, "{} {}", self.client, self.prefix)
     }
 }
 

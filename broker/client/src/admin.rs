@@ -37,12 +37,13 @@ mod streams_groups;
 mod topics;
 mod user_quotas;
 
-pub use access::AccessRule;
+pub use access::AclBinding;
 pub use cluster::{BrokerDescription, ClusterDescription};
-pub use configs::{ConfigChange, ConfigEntries, ConfigEntry, ConfigKind, ConfigResource, ConfigSource};
+pub use configs::{ConfigChange, ConfigEntries, ConfigEntry, ConfigResource, ConfigSource};
 pub use group_offsets::{CommittedOffset, GroupMember};
 pub use groups::{GroupDescription, GroupEpochs, GroupListing, MemberDescription};
 pub use log_dirs::{LogDirDescription, LogDirs};
+pub use milena_protocol::ids::ResourceType;
 pub use offsets::{FoundOffset, OffsetSpec};
 pub use passwords::PasswordChange;
 pub use quorum::{NewVoter, QuorumDescription, QuorumReplica};

@@ -8,16 +8,17 @@
 //! The connection also closes when its last handle is dropped. It never reconnects by itself: call [`Connection::dial`] again,
 //! which also repeats the DNS lookup.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::{ErrorCode, Request, Segment, frames};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
+use transport::{Call, PendingCalls, Reply};
 
 use crate::net::{self, TcpStream, spawn};
 use crate::{ClientError, Security};
@@ -26,9 +27,7 @@ mod cause;
 mod negotiate;
 mod transport;
 
-pub use negotiate::Versions;
-use transport::{Call, PendingCalls, Reply};
-
+pub use negotiate::{Versions, api_versions_request};
 /// A connection sends requests only during this fraction of its SASL session's lifetime. After that it counts as closed.
 const SESSION_LIFETIME_FRACTION: f64 = 0.85;
 
@@ -72,7 +71,8 @@ impl Default for Options {
 }
 
 /// A handle on an open connection; clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Connection({}, {:?})", inner.address, inner.end)]
 pub struct Connection {
     inner: Arc<Inner>,
 }
@@ -331,15 +331,6 @@ impl Connection {
             report(&error);
         }
         error
-    }
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection")
-            .field("address", &self.inner.address)
-            .field("end", &self.inner.end)
-            .finish()
     }
 }
 

@@ -19,17 +19,14 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex};
 use tokio::time::{Instant, sleep_until};
 
 use crate::admin::{BrokerConnections, OffsetSpec, TopicPartition};
+use crate::batches::{self, FETCH_VERSION_MAX};
 use crate::retry::PAUSE;
 use crate::topics::LeaderCache;
 use crate::{Admin, ClientError, Refused};
 
 mod assignor;
-pub(crate) mod batches;
 pub mod group;
 pub(crate) mod share;
-
-/// The newest Fetch version that identifies topics by name instead of by id.
-pub(crate) const VERSION_MAX: i16 = 12;
 
 /// Where to start if there is no offset, or the offset is out of range (`auto.offset.reset`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -226,7 +223,7 @@ impl Consumer {
                 (self.admin.clone(), self.connections.clone(), self.request(&requested));
             self.fetches.push(Box::pin(async move {
                 let result = match admin.reuse_or_connect(&connections, leader).await {
-                    Ok(connection) => connection.send_up_to(VERSION_MAX, &request).await,
+                    Ok(connection) => connection.send_up_to(FETCH_VERSION_MAX, &request).await,
                     Err(error) => Err(error),
                 };
                 CompletedFetch { leader, requested, result }

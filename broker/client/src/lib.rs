@@ -5,6 +5,7 @@
 //! name again, because pod addresses change.
 
 pub mod admin;
+mod batches;
 pub mod connection;
 pub mod consumer;
 mod dialer;
@@ -17,12 +18,12 @@ pub mod security;
 mod topics;
 
 pub use admin::Admin;
-pub use connection::{Connection, Options, address};
+pub use connection::{Connection, Options, address, api_versions_request};
 pub use consumer::group::{GroupConsumer, GroupOptions, Subscription};
 pub use consumer::share::{AcknowledgeType, Acquired, ShareConsumer};
 pub use consumer::{Consumer, ConsumerOptions, ConsumerRecord, Position, Reset};
 pub use dialer::Dialer;
 pub use error::{ClientError, Refused};
 pub use producer::{Acks, Delivered, Delivery, Partitioner, Producer, ProducerOptions, ProducerRecord};
-pub use retry::patiently;
+pub use retry::{backoff, backoff_delay, patiently};
 pub use security::Security;

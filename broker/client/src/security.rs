@@ -3,7 +3,6 @@
 //! [`TlsSettings`] reads Apache Kafka's `ssl.*` keys, which are the same for clients and listeners. The settings of a [`Tls`] can
 //! be replaced while it is in use. Existing connections keep their old settings.
 
-use std::fmt;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -55,8 +54,7 @@ pub fn is_same_secret(left: &str, right: &str) -> bool {
 
 /// Returns the fingerprint of a DER certificate: its SHA-256 hash in hexadecimal.
 pub fn fingerprint(certificate: &[u8]) -> String {
-    let digest = digest(&SHA256, certificate);
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA256, certificate))
 }
 
 /// The TLS and SASL settings of connections. Clones share them.
@@ -70,9 +68,6 @@ pub struct Security {
 
 impl Security {
     /// Reads a client's `security.protocol`, and the `ssl.*` and `sasl.*` keys that this protocol needs.
-    ///
-    /// # Errors
-    /// Fails if a key is missing or invalid.
     pub fn read(key: Lookup<'_>) -> Result<Self, SecurityError> {
         let protocol = key("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (has_tls, has_sasl) = match protocol.trim().to_uppercase().as_str() {
@@ -94,7 +89,8 @@ impl Security {
 }
 
 /// The TLS configuration of outgoing connections. Clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Tls")]
 pub struct Tls(Arc<RwLock<Arc<ClientConfig>>>);
 
 impl Tls {
@@ -153,12 +149,6 @@ impl Tls {
     {
         let config = self.0.read().clone();
         TlsConnector::from(config).connect(server_name(address), stream).await.map_err(explain_tls_error)
-    }
-}
-
-impl fmt::Debug for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Tls")
     }
 }
 

@@ -1,15 +1,15 @@
 //! The page that lists, adds and deletes ACLs. The console has no roles; ACLs decide all permissions.
 
 use maud::{Markup, html};
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
 use milena_core::acl::text::{KINDS, OPERATIONS, PATTERNS, PERMISSIONS, name_for_code};
 use milena_core::acl::{CLUSTER, Kind, Operation};
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
-use crate::fields::Fields;
+use crate::fields::{Fields, link};
 use crate::form::{Forms, panel};
-use crate::page::{Page, Pagination, link, table};
+use crate::page::{Page, Pagination, table};
 use crate::route::Done;
 use crate::user::ConsoleUser;
 
@@ -65,19 +65,19 @@ pub(crate) async fn add(user: ConsoleUser) -> Result<Done, Failure> {
     user.require_cluster(Operation::Alter)?;
     let acl = parse_acl(&user.fields, Fields::text)?;
     let see = link("rules", &[("search", &acl.principal)]);
-    check_results(user.admin().create_access_rules(&[acl]).await?)?;
+    check_results(user.admin().create_acls(&[acl]).await?)?;
     Ok(Done::new(see))
 }
 
 pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
     user.require_cluster(Operation::Alter)?;
-    check_results(user.admin().delete_access_rules(&[parse_acl(&user.fields, Fields::exact)?]).await?)?;
+    check_results(user.admin().delete_acls(&[parse_acl(&user.fields, Fields::exact)?]).await?)?;
     Ok(Done::new(link("rules", &[])))
 }
 
 /// Builds an ACL from the form fields. `text` reads the text fields, so that the caller decides whether to trim them. User input
 /// is trimmed, but the names in a stored ACL must keep their whitespace.
-fn parse_acl<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AccessRule, Failure> {
+fn parse_acl<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> Result<AclBinding, Failure> {
     fields.reject_unknown(&[
         "principal",
         "permission",
@@ -95,7 +95,7 @@ fn parse_acl<'a>(fields: &'a Fields, text: fn(&'a Fields, &str) -> &'a str) -> R
     fields.required::<String>("operation")?;
     let resource = number("resource", ACL_RESOURCE_TYPES, &KINDS)?;
     let [name, host] = ["name", "host"].map(|field| text(fields, field));
-    Ok(AccessRule {
+    Ok(AclBinding {
         principal: text(fields, "principal").into(),
         resource,
         pattern: number("pattern", ACL_PATTERN_TYPES, &PATTERNS)?,

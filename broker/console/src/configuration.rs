@@ -2,7 +2,7 @@
 //! change a key.
 
 use maud::{Markup, html};
-use milena_client::admin::{ConfigChange, ConfigEntry, ConfigKind, ConfigResource, ConfigSource};
+use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ResourceType};
 use milena_core::acl::Operation;
 use milena_core::config::effect::{self, Effect};
 use milena_core::config::{broker, topic};
@@ -11,8 +11,9 @@ use milena_protocol::{NodeId, STRING_BYTES_MAX};
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
+use crate::fields::link;
 use crate::form::{Forms, panel};
-use crate::page::{Page, Pagination, link, table};
+use crate::page::{Page, Pagination, table};
 use crate::quantity::{self, UNLIMITED};
 use crate::route::Done;
 use crate::user::ConsoleUser;
@@ -69,9 +70,9 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Configuration, Failure> {
     Ok(Configuration { kind, name: resource.name, brokers, part, configuration })
 }
 
-fn setting(kind: ConfigKind, key: String, entry: ConfigEntry) -> Setting {
+fn setting(kind: ResourceType, key: String, entry: ConfigEntry) -> Setting {
     let (known, effect) = match kind {
-        ConfigKind::Topic => topic::key(&key).map(|known| (known, effect::for_topic_key(known))).unzip(),
+        ResourceType::Topic => topic::key(&key).map(|known| (known, effect::for_topic_key(known))).unzip(),
         _ => broker::key(&key).map(|known| (known, effect::for_broker_key(known))).unzip(),
     };
     Setting {
@@ -98,7 +99,7 @@ pub(crate) async fn set(user: ConsoleUser) -> Result<Done, Failure> {
     let (kind, mut resource) = resource(&user, Operation::AlterConfigs)?;
     let key: String = user.fields.required("key")?;
     let see = link("configuration", &[(kind, &resource.name), ("search", &key)]);
-    if resource.kind == ConfigKind::Broker && user.fields.is_on("all") {
+    if resource.kind == ResourceType::Broker && user.fields.is_on("all") {
         resource = ConfigResource::all_brokers();
     }
     if user.fields.text("value").len() > STRING_BYTES_MAX {

@@ -2,7 +2,6 @@
 //! Kafka's internal topics; Avro, Protobuf or JSON after a schema id; JSON; UTF-8; Protobuf fields without a schema; hexadecimal.
 //! Every record can therefore be displayed.
 
-use std::fmt;
 use std::sync::Arc;
 
 use maud::{Markup, Render, html};
@@ -34,7 +33,8 @@ const STRUCTURED_BYTES_MAX: usize = 256 * 1024;
 const LINE_BYTES_MAX: usize = 240;
 
 /// The text that a page displays for a key, value or header.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, derive_more::Display)]
+#[display("{text}{}", if *is_cut { "…" } else { "" })]
 pub(crate) struct DisplayValue {
     pub(crate) text: String,
     /// The format that was used to decode the bytes.
@@ -123,7 +123,7 @@ fn without_schema(field: &Field, format: &str, bytes_max: usize) -> Decoded {
         "protobuf" => fields(),
         _ => None,
     };
-    decoded.unwrap_or_else(|| ("hex", hex(&beginning[..beginning.len().min(bytes_max / 2 + 1)])))
+    decoded.unwrap_or_else(|| ("hex", hex::encode(&beginning[..beginning.len().min(bytes_max / 2 + 1)])))
 }
 
 fn as_text(beginning: &[u8], field: &Field) -> Option<Decoded> {
@@ -156,14 +156,6 @@ fn is_mostly_text(bytes: &[u8]) -> bool {
 fn integer(bytes: &[u8]) -> Option<i64> {
     let (first, rest) = bytes.split_first().filter(|_| [2, 4, 8].contains(&bytes.len()))?;
     Some(rest.iter().fold(first.cast_signed().into(), |number, byte| number << 8 | i64::from(*byte)))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
 }
 
 impl DisplayValue {
@@ -200,12 +192,6 @@ impl DisplayValue {
 
     fn coloured(&self, text: &str) -> Markup {
         html! { @if self.is_json() { (highlight::json(text)) } @else { (text) } }
-    }
-}
-
-impl fmt::Display for DisplayValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.text, if self.is_cut { "…" } else { "" })
     }
 }
 

@@ -1,14 +1,10 @@
-//! The error type of console requests, and the error page.
+//! The error type of console requests.
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
 use milena_client::{ClientError, Refused};
 use milena_protocol::ErrorCode;
 use milena_protocol::records::BatchError;
 use serde::Serialize;
-
-use crate::form::Forms;
-use crate::page::Page;
 
 /// An HTTP status and an error message for the console user.
 #[derive(Debug, Serialize, thiserror::Error)]
@@ -78,15 +74,5 @@ impl From<ClientError> for Failure {
 impl From<BatchError> for Failure {
     fn from(error: BatchError) -> Self {
         Self::new(StatusCode::BAD_GATEWAY, format!("A record batch cannot be read: {error}"))
-    }
-}
-
-impl Page for Failure {
-    fn title(&self) -> String {
-        "Request failed".to_owned()
-    }
-
-    fn body(&self, _: &Forms) -> Markup {
-        html! { p role="alert" class="notice bad" { (self.error) } }
     }
 }

@@ -15,7 +15,6 @@ use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use crate::failure::Failure;
-use crate::page::link;
 use crate::text;
 
 const FIELDS_MAX: usize = 64;
@@ -231,4 +230,13 @@ fn pairs(bytes: &[u8]) -> BTreeMap<String, String> {
 fn require_utf8(encoded: &[u8]) -> Result<(), Failure> {
     let decoded = percent_encoding::percent_decode(encoded).decode_utf8();
     decoded.map(drop).map_err(|_| Failure::bad_request("A field is not valid UTF-8."))
+}
+
+/// Builds a relative link with query parameters. Empty parameters are omitted.
+pub(crate) fn link(page: &str, parameters: &[(&str, &dyn Display)]) -> String {
+    let pairs = parameters
+        .iter()
+        .map(|(name, value)| (name, value.to_string()))
+        .filter(|(_, value)| !value.is_empty());
+    format!("{page}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish())
 }

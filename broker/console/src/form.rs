@@ -5,6 +5,8 @@ use maud::{Markup, html};
 
 use crate::fields::Fields;
 
+pub(crate) const READ_ONLY: &str = "Without authentication, the console is read-only. Start the broker with MILENA_CONSOLE_WRITES=true to allow changes.";
+
 /// The request data needed to render the forms of a page.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Forms {
@@ -49,7 +51,7 @@ impl Forms {
 
     /// In read-only mode, renders a note that explains how to enable changes.
     pub(crate) fn read_only_note(&self) -> Markup {
-        html! { @if self.token.is_none() { p class="notice" { (crate::route::READ_ONLY) } } }
+        html! { @if self.token.is_none() { p class="notice" { (READ_ONLY) } } }
     }
 
     /// Renders the search form above a list.

@@ -9,8 +9,9 @@ use serde::Serialize;
 
 use crate::chart::{Chart, Unit};
 use crate::failure::Failure;
+use crate::fields::link;
 use crate::form::{Forms, confirmation, panel};
-use crate::page::{Page, Pagination, fact, link, number, table, topic_link};
+use crate::page::{Page, Pagination, fact, number, table, topic_link};
 use crate::quantity::grouped;
 use crate::route::Done;
 use crate::user::ConsoleUser;

@@ -7,8 +7,9 @@ use milena_core::acl::Kind;
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::fields::link;
 use crate::form::Forms;
-use crate::page::{Page, Pagination, link, number, state_badge, table};
+use crate::page::{Page, Pagination, number, state_badge, table};
 use crate::quantity::grouped;
 use crate::user::ConsoleUser;
 

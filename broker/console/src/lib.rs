@@ -88,9 +88,6 @@ struct Console {
 }
 
 /// Serves the console on `socket` until the future is dropped. `stats_client` has the permissions of the node.
-///
-/// # Errors
-/// If the socket cannot be used.
 pub async fn serve(
     socket: std::net::TcpListener,
     settings: Settings,

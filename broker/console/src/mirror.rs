@@ -13,9 +13,10 @@ use milena_protocol::messages::describe_mirrors::{DescribedPartition, DescribedT
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::fields::link;
 use crate::form::Forms;
 use crate::mirrors::MirrorSummary;
-use crate::page::{Page, Pagination, fact, link, number, state_badge, table, topic_link};
+use crate::page::{Page, Pagination, fact, number, state_badge, table, topic_link};
 use crate::quantity::grouped;
 use crate::user::ConsoleUser;
 

@@ -9,8 +9,9 @@ use milena_protocol::messages::describe_mirrors::DescribedMirror;
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::fields::link;
 use crate::form::Forms;
-use crate::page::{Page, Pagination, link, number, state_badge, table};
+use crate::page::{Page, Pagination, number, state_badge, table};
 use crate::quantity::grouped;
 use crate::text::{counted, format_time};
 use crate::user::ConsoleUser;

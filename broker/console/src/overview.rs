@@ -6,25 +6,24 @@ use std::time::Duration;
 use maud::{Markup, html};
 use milena_client::address;
 use milena_client::admin::{QuorumDescription, QuorumReplica};
-use milena_core::metadata::{BrokerImage, PartitionImage};
-use milena_protocol::NodeId;
+use milena_core::metadata::BrokerImage;
+use problems::Problem;
 use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::chart::Chart;
 use crate::failure::Failure;
+use crate::fields::link;
 use crate::form::Forms;
-use crate::page::{Page, fact, link, number, state_badge, table};
+use crate::page::{Page, fact, number, state_badge, table};
 use crate::quantity::grouped;
-use crate::stats::Disk;
+use crate::stats::{Disk, is_healthy};
 use crate::text::size;
 use crate::unavailable;
 use crate::user::ConsoleUser;
 
 mod damage;
 mod problems;
-
-use problems::Problem;
 
 /// Timeout for describing the quorum. It is short, because users need this page most when no controller responds.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,17 +67,6 @@ struct Replica {
     role: &'static str,
     /// Number of metadata records that this replica has not fetched yet.
     lag: i64,
-}
-
-/// Returns true if the partition has a leader and all replicas are in sync. Replicas that a reassignment is adding are ignored.
-pub(crate) fn is_healthy(partition: &PartitionImage) -> bool {
-    partition.leader != NodeId::NONE && out_of_sync(partition).next().is_none()
-}
-
-fn out_of_sync(partition: &PartitionImage) -> impl Iterator<Item = NodeId> {
-    let replicas = partition.replicas.iter().copied();
-    replicas
-        .filter(|replica| !partition.isr.contains(replica) && !partition.adding_replicas.contains(replica))
 }
 
 pub(crate) async fn show(user: ConsoleUser) -> Result<Overview, Failure> {

@@ -6,7 +6,7 @@ use maud::{Markup, PreEscaped, html};
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::fields::Fields;
+use crate::fields::{Fields, link};
 use crate::form::Forms;
 use crate::quantity::grouped;
 
@@ -30,6 +30,16 @@ pub(crate) trait Page: Serialize {
     /// Renders the links beside the heading.
     fn actions(&self, _: &Forms) -> Markup {
         html! {}
+    }
+}
+
+impl Page for Failure {
+    fn title(&self) -> String {
+        "Request failed".to_owned()
+    }
+
+    fn body(&self, _: &Forms) -> Markup {
+        html! { p role="alert" class="notice bad" { (self.to_string()) } }
     }
 }
 
@@ -86,15 +96,6 @@ pub(crate) fn state_badge(state: &str) -> Markup {
 /// Renders a numeric table cell, which is empty if the value is unknown.
 pub(crate) fn number(value: Option<impl Display>) -> Markup {
     html! { td class="number" { @if let Some(value) = value { (value) } } }
-}
-
-/// Builds a relative link with query parameters. Empty parameters are omitted.
-pub(crate) fn link(page: &str, parameters: &[(&str, &dyn Display)]) -> String {
-    let pairs = parameters
-        .iter()
-        .map(|(name, value)| (name, value.to_string()))
-        .filter(|(_, value)| !value.is_empty());
-    format!("{page}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish())
 }
 
 pub(crate) fn topic_link(name: &str) -> Markup {

@@ -2,7 +2,9 @@
 
 use std::fmt::Display;
 
-use crate::text::size;
+use jiff::fmt::friendly::{Designator, Spacing, SpanPrinter};
+use jiff::{Span, SpanRound, Unit};
+use milena_core::quantity::format_bytes as size;
 
 pub(crate) const UNLIMITED: &str = "unlimited";
 
@@ -19,19 +21,11 @@ pub(crate) fn grouped(number: impl Display) -> String {
 
 /// Formats a duration without rounding: `1 day 12 hours`.
 pub(crate) fn duration(ms: u64) -> String {
-    let (mut parts, mut rest) = (Vec::new(), ms);
-    for (unit, unit_ms) in [("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), ("second", 1000)] {
-        match rest / unit_ms {
-            0 => {}
-            1 => parts.push(format!("1 {unit}")),
-            count => parts.push(format!("{} {unit}s", grouped(count))),
-        }
-        rest %= unit_ms;
-    }
-    if rest > 0 || ms == 0 {
-        parts.push(format!("{rest} ms"));
-    }
-    parts.join(" ")
+    let printer =
+        SpanPrinter::new().designator(Designator::Verbose).spacing(Spacing::BetweenUnitsAndDesignators);
+    let span = i64::try_from(ms).ok().and_then(|ms| Span::new().try_milliseconds(ms).ok());
+    let span = span.and_then(|it| it.round(SpanRound::new().largest(Unit::Day).days_are_24_hours()).ok());
+    span.map_or_else(|| format!("{} milliseconds", grouped(ms)), |span| printer.span_to_string(&span))
 }
 
 /// Formats the value of a configuration key or quota in the unit that the key names. Returns `None` if the value needs no change.
@@ -63,7 +57,7 @@ mod tests {
     fn settings_are_shown_in_the_unit_of_their_key() {
         for (key, value, expected) in [
             ("retention.ms", "86400000", Some("1 day")),
-            ("segment.ms", "7201005", Some("2 hours 1 second 5 ms")),
+            ("segment.ms", "7201005", Some("2 hours 1 second 5 milliseconds")),
             ("log.retention.hours", "168", Some("7 days")),
             ("log.retention.hours", "9223372036854775806", None),
             ("retention.bytes", "-1", Some(UNLIMITED)),

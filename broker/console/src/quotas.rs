@@ -9,8 +9,9 @@ use milena_core::quota::limits::{CLIENT_ID, IP, USER};
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
+use crate::fields::link;
 use crate::form::{Forms, panel};
-use crate::page::{Page, Pagination, link, table};
+use crate::page::{Page, Pagination, table};
 use crate::quantity::{grouped, setting};
 use crate::route::Done;
 use crate::user::ConsoleUser;

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::failure::Failure;
-use crate::page::link;
+use crate::fields::link;
 use crate::user::ConsoleUser;
 
 mod condition;

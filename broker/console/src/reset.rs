@@ -10,9 +10,10 @@ use milena_protocol::PartitionIndex;
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
+use crate::fields::link;
 use crate::form::{Forms, panel};
 use crate::group;
-use crate::page::{Page, Pagination, link, number, table};
+use crate::page::{Page, Pagination, number, table};
 use crate::quantity::grouped;
 use crate::records::offsets;
 use crate::route::Done;

@@ -17,13 +17,12 @@ use serde::Serialize;
 
 use crate::Console;
 use crate::failure::Failure;
-use crate::fields::has_type;
-use crate::form::Forms;
+use crate::fields::{has_type, link};
+use crate::form::{Forms, READ_ONLY};
 use crate::frame::frame;
-use crate::page::{Page, link};
+use crate::page::Page;
 use crate::user::ConsoleUser;
 
-pub(crate) const READ_ONLY: &str = "Without authentication, the console is read-only. Start the broker with MILENA_CONSOLE_WRITES=true to allow changes.";
 /// Maximum body size of a change request, including an imported file.
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
 

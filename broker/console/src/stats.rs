@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use milena_client::Admin;
+use milena_core::metadata::PartitionImage;
 use milena_protocol::{ByteString, NodeId, TopicId};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
@@ -186,4 +187,15 @@ impl StatsCache {
             self.latest.send_replace(Arc::new(collect::cluster_stats(admin, &view.image(), &previous).await));
         }
     }
+}
+
+/// Returns true if the partition has a leader and all replicas are in sync. Replicas that a reassignment is adding are ignored.
+pub(crate) fn is_healthy(partition: &PartitionImage) -> bool {
+    partition.leader != NodeId::NONE && out_of_sync(partition).next().is_none()
+}
+
+pub(crate) fn out_of_sync(partition: &PartitionImage) -> impl Iterator<Item = NodeId> {
+    let replicas = partition.replicas.iter().copied();
+    replicas
+        .filter(|replica| !partition.isr.contains(replica) && !partition.adding_replicas.contains(replica))
 }

@@ -4,21 +4,11 @@ use std::fmt::Display;
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
+pub(crate) use milena_core::quantity::format_bytes as size;
 use milena_protocol::Timestamp;
 use serde_json::value::RawValue;
 
 use crate::quantity::grouped;
-
-pub(crate) fn size(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
-        if value < 1024.0 {
-            return if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") };
-        }
-        value /= 1024.0;
-    }
-    format!("{value:.1} TiB")
-}
 
 /// Formats a number with two decimal places. Whole numbers, and numbers of 100 or more, get no decimal places.
 pub(crate) fn amount(value: f64) -> String {

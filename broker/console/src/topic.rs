@@ -6,12 +6,14 @@ use maud::{Markup, html};
 use milena_client::admin::OffsetSpec;
 use milena_core::acl::{Kind, Operation};
 use milena_protocol::NodeId;
+use retention::Retention;
 use serde::Serialize;
 
 use crate::chart::{Chart, Unit};
 use crate::failure::Failure;
+use crate::fields::link;
 use crate::form::Forms;
-use crate::page::{Page, Pagination, ROWS_MAX, fact, link, number, table};
+use crate::page::{Page, Pagination, ROWS_MAX, fact, number, table};
 use crate::quantity::grouped;
 use crate::text::{counted, list, size};
 use crate::unavailable::{self, UnavailableReplica};
@@ -19,8 +21,6 @@ use crate::user::ConsoleUser;
 
 pub(crate) mod changes;
 mod retention;
-
-use retention::Retention;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Topic {

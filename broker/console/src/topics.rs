@@ -7,10 +7,11 @@ use milena_core::metadata::TopicImage;
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::fields::link;
 use crate::form::Forms;
-use crate::overview::is_healthy;
-use crate::page::{Page, Pagination, link, number, table, topic_link};
+use crate::page::{Page, Pagination, number, table, topic_link};
 use crate::quantity::grouped;
+use crate::stats::is_healthy;
 use crate::text::{amount, counted, size};
 use crate::user::ConsoleUser;
 

@@ -16,7 +16,7 @@ use crate::quantity::duration;
 use crate::text::{format_time, list};
 use crate::user::ConsoleUser;
 
-const RUNNING: [&str; 3] = [State::Ongoing.name(), State::PrepareCommit.name(), State::PrepareAbort.name()];
+const RUNNING: [State; 3] = [State::Ongoing, State::PrepareCommit, State::PrepareAbort];
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Transactions {
@@ -62,8 +62,10 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Transactions, Failure> {
 
 async fn running(user: &ConsoleUser, coordinator: NodeId) -> Result<Vec<TransactionState>, Failure> {
     let connection = user.admin().broker(coordinator).await?;
-    let request =
-        ListTransactionsRequest { state_filters: RUNNING.map(Into::into).into(), ..Default::default() };
+    let request = ListTransactionsRequest {
+        state_filters: RUNNING.map(State::name).map(Into::into).into(),
+        ..Default::default()
+    };
     let listed = connection.send(&request).await?;
     Refused::check(listed.error_code, None)?;
     let matches_search = user.fields.search();
@@ -72,7 +74,7 @@ async fn running(user: &ConsoleUser, coordinator: NodeId) -> Result<Vec<Transact
     transactional_ids.retain(|id| matches_search(id) && user.can_describe(Kind::TransactionalId, id));
     let mut described =
         connection.send(&DescribeTransactionsRequest { transactional_ids }).await?.transaction_states;
-    described.retain(|it| RUNNING.contains(&&*it.transaction_state));
+    described.retain(|it| RUNNING.map(State::name).contains(&&*it.transaction_state));
     Ok(described)
 }
 

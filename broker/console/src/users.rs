@@ -8,8 +8,9 @@ use milena_core::acl::Operation;
 use serde::Serialize;
 
 use crate::failure::{Failure, check_results};
+use crate::fields::link;
 use crate::form::{Forms, panel};
-use crate::page::{Page, Pagination, link, number, table};
+use crate::page::{Page, Pagination, number, table};
 use crate::quantity::grouped;
 use crate::route::Done;
 use crate::user::ConsoleUser;
@@ -37,7 +38,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Users, Failure> {
         Pagination::paginate(&user.fields, user.image.credentials().filter(|it| matches_search(&it.name)))?;
     let rows = displayed.into_iter().map(|it| Row {
         name: it.name.to_string(),
-        mechanism: Hash::from_code(it.mechanism).map_or("unknown", |hash| Mechanism::Scram(hash).name()),
+        mechanism: Hash::from_repr(it.mechanism).map_or("unknown", |hash| Mechanism::Scram(hash).name()),
         iterations: it.iterations,
     });
     Ok(Users { part, users: rows.collect() })
@@ -61,7 +62,7 @@ pub(crate) async fn delete(user: ConsoleUser) -> Result<Done, Failure> {
         .image
         .credentials()
         .filter(|it| *it.name == *name)
-        .filter_map(|it| Hash::from_code(it.mechanism))
+        .filter_map(|it| Hash::from_repr(it.mechanism))
         .collect();
     if hashes.is_empty() || !user.fields.text("mechanism").is_empty() {
         hashes = vec![chosen_hash(&user)?];

@@ -34,7 +34,7 @@ const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
 
 /// An operation on a resource. The values are Kafka's `AclOperation` codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::VariantArray)]
 #[repr(i8)]
 #[allow(missing_docs, reason = "named as Kafka's operations")]
 pub enum Operation {
@@ -53,22 +53,6 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// All operations.
-    pub const EVERY: [Self; 12] = [
-        Self::Read,
-        Self::Write,
-        Self::Create,
-        Self::Delete,
-        Self::Alter,
-        Self::Describe,
-        Self::ClusterAction,
-        Self::DescribeConfigs,
-        Self::AlterConfigs,
-        Self::IdempotentWrite,
-        Self::CreateTokens,
-        Self::DescribeTokens,
-    ];
-
     /// Returns true if an Allow ACL for the given operation code permits this operation. Read, Write, Delete and Alter imply
     /// Describe, and AlterConfigs implies DescribeConfigs.
     fn is_allowed_by(self, acl_operation: i8) -> bool {

@@ -7,8 +7,6 @@
 //! Source: `KafkaConfig`, `LogConfig`, `GroupConfig`, `ClientMetricsConfigs` of Apache Kafka 4.4.0 (names, types,
 //! defaults, bounds); the documentation is our own.
 
-use std::fmt;
-
 pub mod broker;
 pub mod budget;
 pub mod client_metrics;
@@ -29,14 +27,15 @@ mod table;
 pub mod topic;
 pub mod unsupported;
 
-pub(crate) use parse::duration_ms;
+pub use parse::duration_ms;
 pub use parse::{Value, list};
 pub use properties::Properties;
 pub use protocol::SecurityProtocol;
 
 /// The type of a configuration value, as reported by DescribeConfigs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[repr(i8)]
+#[strum(serialize_all = "UPPERCASE")]
 pub enum Type {
     /// `true` or `false`, case-insensitive.
     Boolean = 1,
@@ -61,17 +60,7 @@ pub enum Type {
 impl Type {
     /// The name Kafka uses in messages: `INT`.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Boolean => "BOOLEAN",
-            Self::String => "STRING",
-            Self::Int => "INT",
-            Self::Short => "SHORT",
-            Self::Long => "LONG",
-            Self::Double => "DOUBLE",
-            Self::List => "LIST",
-            Self::Class => "CLASS",
-            Self::Password => "PASSWORD",
-        }
+        self.into()
     }
 }
 
@@ -198,7 +187,7 @@ impl Key {
 }
 
 /// An invalid configuration. The message names the key, the value and the allowed values.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub struct ConfigError(pub String);
 
 impl ConfigError {
@@ -214,12 +203,6 @@ impl ConfigError {
         }
         let numbered: Vec<_> = (1..).zip(messages).map(|(number, it)| format!("({number}) {it}")).collect();
         Self(format!("{} configuration errors: {}", messages.len(), numbered.join("; ")))
-    }
-}
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

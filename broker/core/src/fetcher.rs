@@ -232,13 +232,6 @@ impl Fetcher {
         self.partitions.values().filter(|followed| followed.state == FetchState::Failed).count()
     }
 
-    /// Returns the largest lag of any partition behind the leader's high watermark, in records.
-    pub fn lag_max(&self) -> i64 {
-        let lag =
-            |followed: &FollowedPartition| Some(followed.leader_high_watermark? - followed.position.log_end);
-        self.partitions.values().filter_map(lag).max().unwrap_or(0).max(0)
-    }
-
     /// Returns the time at which the next backoff expires.
     pub fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
         self.delayed.iter().map(|(until, _)| *until).find(|until| *until > now)

@@ -22,5 +22,6 @@ pub mod quantity;
 pub mod quota;
 pub mod raft;
 pub mod remote;
+pub mod retention;
 pub mod share;
 pub mod transaction;

@@ -25,10 +25,9 @@ pub(crate) use client_quotas::quota_record;
 pub use client_quotas::{ClientQuotas, QuotaEntity, QuotaValues};
 pub use counts::PartitionCounts;
 pub use delta::MetadataDelta;
-pub use image::{
-    BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, TopicImage,
-};
+pub use image::{BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, TopicImage};
 pub use loader::MetadataLoader;
+pub use milena_protocol::ids::ResourceType;
 pub use replay::{Inconsistency, ReplayError};
 pub(crate) use snapshot::partition_record;
 

@@ -32,9 +32,11 @@ pub enum Target {
 }
 
 /// The kind of a finding. Blockers sort first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Code {
     /// The cluster has not completed its migration to KRaft.
+    #[strum(serialize = "zookeeper")]
     ZooKeeper,
     /// The target does not support the `metadata.version`.
     MetadataVersion,
@@ -79,28 +81,7 @@ pub enum Code {
 impl Code {
     /// Returns the name in the tool's output.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::ZooKeeper => "zookeeper",
-            Self::MetadataVersion => "metadata-version",
-            Self::Feature => "feature",
-            Self::ConfigKey => "config-key",
-            Self::ConfigDifference => "config-difference",
-            Self::NotCompared => "not-compared",
-            Self::AclOperation => "acl-operation",
-            Self::AclRange => "acl-range",
-            Self::GroupLimit => "group-limit",
-            Self::OldRecordFormat => "old-record-format",
-            Self::UnderReplicated => "under-replicated",
-            Self::QuorumLag => "quorum-lag",
-            Self::MilenaOnly => "milena-only",
-            Self::IgnoredKey => "ignored-key",
-            Self::MinorDifference => "minor-difference",
-            Self::ChangedDefault => "changed-default",
-            Self::NoSpareReplica => "no-spare-replica",
-            Self::NotChecked => "not-checked",
-            Self::HiddenValue => "hidden-value",
-            Self::PointOfNoReturn => "point-of-no-return",
-        }
+        self.into()
     }
 
     /// Returns true if no node should be replaced while the finding exists.

@@ -1,6 +1,5 @@
 //! The principal of a connection, which identifies it for authorization, quotas and audit.
 
-use std::fmt;
 use std::sync::LazyLock;
 
 use bytestring::ByteString;
@@ -13,7 +12,8 @@ pub const USER: ByteString = ByteString::from_static("User");
 static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYMOUS"));
 
 /// A principal, such as `User:alice`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{kind}:{name}")]
 pub struct Principal {
     /// `User` for every client.
     pub kind: ByteString,
@@ -43,11 +43,5 @@ impl Principal {
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(':').filter(|(kind, _)| !kind.is_empty())?;
         Some(Self { kind: kind.into(), name: name.into(), by_token: false })
-    }
-}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.kind, self.name)
     }
 }

@@ -38,9 +38,7 @@ pub fn is_same(a: &str, b: &str) -> bool {
 
 /// Formats a number of bytes for display, such as `3.4 GiB`.
 pub fn format_bytes(bytes: u64) -> String {
-    let power = (0..BINARY.len() - 1).rev().find(|power| bytes >> (10 * power) > 0).unwrap_or(0);
-    let value = bytes as f64 / 1024f64.powi(i32::try_from(power).expect("there are only a few units"));
-    if power == 0 { format!("{bytes} bytes") } else { format!("{value:.1} {}B", BINARY[power]) }
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
 #[cfg(test)]
@@ -49,10 +47,7 @@ mod tests {
 
     #[test]
     fn sizes_are_formatted_with_units() {
-        assert_eq!(
-            [0, 1023, 1536, 5 << 30].map(format_bytes),
-            ["0 bytes", "1023 bytes", "1.5 KiB", "5.0 GiB"]
-        );
+        assert_eq!([0, 1023, 1536, 5 << 30].map(format_bytes), ["0 B", "1023 B", "1.5 KiB", "5.0 GiB"]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ mod plan;
 mod run;
 mod window;
 
-pub use catalog::{Catalog, History, Limits, Span};
+pub use catalog::{Catalog, History, Span};
 pub use codec::Malformed;
 pub use journal::{
     Claim, ClockOffset, Commit, CompactedCopy, EndedTransaction, Entry, Journal, JournalName, OpenTransaction,
@@ -23,8 +23,7 @@ pub(crate) use keys::PREDECESSORS_KEY;
 pub use keys::{Chunk, TIMELINE_KEY, Timeline, Upload};
 pub use metadata::{
     IMPORTING_KEY, MetadataError, RESTORED_KEY, Restoration, awaits_first_leader, decode_metadata,
-    durable_records, encode_metadata, format_record, has_durable_change, is_importing, pause_mirrors,
-    restored_records,
+    durable_records, encode_metadata, has_durable_change, is_importing, pause_mirrors, restored_records,
 };
 pub(crate) use metadata::{is_state_key, state_record, timeline_records};
 pub use plan::{PartitionCut, Plan, Point};

@@ -4,8 +4,6 @@
 //! The partition leader delivers records and processes acknowledgements (`partition`) within share `sessions`. It stores the
 //! resulting state at a share coordinator (`states`). Members and their assignments are managed in `group`.
 
-use std::fmt;
-
 use bytestring::ByteString;
 use milena_protocol::ids::from_base64;
 use milena_protocol::{PartitionIndex, TopicId};
@@ -27,7 +25,9 @@ pub use settings::{OffsetReset, ShareSettings};
 pub use states::{Operation, ShareStates, Snapshots, StateReply, StateRequest, StateStep};
 
 /// Identifies a share partition: one topic partition as consumed by one share group.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// It is displayed as in FindCoordinator, where the hash of the text selects the share coordinator.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{group}:{}:{}", partition.0, partition.1)]
 pub struct ShareKey {
     /// The group.
     pub group: ByteString,
@@ -46,13 +46,6 @@ impl ShareKey {
         let (rest, index) = text.rsplit_once(':')?;
         let (group, topic) = rest.rsplit_once(':').filter(|(group, _)| !group.trim().is_empty())?;
         Some(Self::new(group, (TopicId(from_base64(topic)?), PartitionIndex(index.parse().ok()?))))
-    }
-}
-
-/// Formats the key as used in FindCoordinator. Its hash selects the share coordinator.
-impl fmt::Display for ShareKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.group, self.partition.0, self.partition.1)
     }
 }
 

@@ -69,15 +69,32 @@ fn default_bytes<M: Message>(version: i16) -> Bytes {
     M::default().to_bytes(version)
 }
 
+/// Declares the module of each of Kafka's APIs and records, exports the messages, and lists them.
 macro_rules! catalogue {
-    (requests { $($request:path,)* } extensions { $($extension:ident,)* } others { $($other:path,)* }) => {
+    (
+        requests { $($api:ident: $request:ident, $response:ident;)* }
+        extensions { $($own_api:ident: $extension:ident, $own_response:ident;)* }
+        records { $(#[$doc:meta] $log:ident $(+ $export:path)? { $($file:ident: $($record:ident),+;)* })* }
+    ) => {
+        $(pub mod $api; pub use $api::{$request, $response};)*
+        $(pub use $own_api::{$extension, $own_response};)*
+        $(
+            #[$doc]
+            pub mod $log {
+                $(pub mod $file; pub use $file::{$($record),+};)*
+                $(pub use $export;)?
+            }
+        )*
+
         /// Every message of Kafka: requests and responses by key, then headers and records.
         pub static CATALOGUE: &[crate::catalogue::Entry] = &[
             $(
                 crate::catalogue::Entry::request::<$request>(),
                 crate::catalogue::Entry::response::<$request>(),
             )*
-            $(crate::catalogue::Entry::of::<$other>(crate::catalogue::Kind::Other),)*
+            crate::catalogue::Entry::of::<RequestHeader>(crate::catalogue::Kind::Other),
+            crate::catalogue::Entry::of::<ResponseHeader>(crate::catalogue::Kind::Other),
+            $($($(crate::catalogue::Entry::of::<$log::$record>(crate::catalogue::Kind::Other),)+)*)*
         ];
 
         /// The requests and responses that Milena has and Kafka does not.

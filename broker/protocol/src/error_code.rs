@@ -5,19 +5,16 @@
 use std::fmt;
 
 macro_rules! error_codes {
-    (
-        $(#[$attribute:meta])* $type:ident:
-        $($(#[$default:meta])? $variant:ident = $code:literal $name:literal $retriable:literal,)*
-    ) => {
-        $(#[$attribute])*
+    ($($(#[$default:meta])? $variant:ident = $code:literal $name:literal $retriable:literal,)*) => {
+        /// A protocol error code, as used in responses.
         #[allow(missing_docs, reason = "the names are the protocol's own")]
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
-        pub enum $type {
+        pub enum ErrorCode {
             $($(#[$default])? $variant = $code,)*
         }
 
-        impl $type {
+        impl ErrorCode {
             /// Every code, ascending.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
@@ -34,11 +31,14 @@ macro_rules! error_codes {
                     $(Self::$variant => $retriable,)*
                 }
             }
+        }
 
-            const fn of(code: i16) -> Option<Self> {
+        /// An unknown number maps to [`ErrorCode::UnknownServerError`].
+        impl From<i16> for ErrorCode {
+            fn from(code: i16) -> Self {
                 match code {
-                    $($code => Some(Self::$variant),)*
-                    _ => None,
+                    $($code => Self::$variant,)*
+                    _ => Self::UnknownServerError,
                 }
             }
         }
@@ -46,9 +46,6 @@ macro_rules! error_codes {
 }
 
 error_codes! {
-    /// A protocol error code, as used in responses. Codes from 134 on are in [`ExtendedErrorCode`].
-    #[derive(Default)]
-    ErrorCode:
     UnknownServerError = -1 "UNKNOWN_SERVER_ERROR" false,
     #[default]
     None = 0 "NONE" false,
@@ -185,27 +182,9 @@ error_codes! {
     StreamsInvalidTopologyEpoch = 131 "STREAMS_INVALID_TOPOLOGY_EPOCH" false,
     StreamsTopologyFenced = 132 "STREAMS_TOPOLOGY_FENCED" false,
     ShareSessionLimitReached = 133 "SHARE_SESSION_LIMIT_REACHED" true,
-}
-
-error_codes! {
-    /// An error code that Kafka added after 4.3. A new variant of [`ErrorCode`] would break exhaustive matches.
-    #[non_exhaustive]
-    ExtendedErrorCode:
     GroupDeletionFailed = 134 "GROUP_DELETION_FAILED" false,
     StreamsTopologyDescriptionUpdateFailed = 135 "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED" false,
     ControllerIdNotRegistered = 136 "CONTROLLER_ID_NOT_REGISTERED" false,
-}
-
-/// Returns the protocol's name for a code of either enum, or `UNKNOWN_SERVER_ERROR` for an unknown number.
-pub fn error_name(code: i16) -> &'static str {
-    ExtendedErrorCode::of(code).map_or(ErrorCode::from(code).name(), ExtendedErrorCode::name)
-}
-
-impl ExtendedErrorCode {
-    /// The number on the wire.
-    pub const fn code(self) -> i16 {
-        self as i16
-    }
 }
 
 impl ErrorCode {
@@ -217,13 +196,6 @@ impl ErrorCode {
     /// Whether this is [`ErrorCode::None`].
     pub const fn is_none(self) -> bool {
         matches!(self, Self::None)
-    }
-}
-
-/// An unknown number, or that of an [`ExtendedErrorCode`], maps to [`ErrorCode::UnknownServerError`].
-impl From<i16> for ErrorCode {
-    fn from(code: i16) -> Self {
-        Self::of(code).unwrap_or(Self::UnknownServerError)
     }
 }
 
@@ -256,13 +228,6 @@ mod tests {
     fn a_number_of_a_newer_protocol_is_an_unknown_server_error() {
         assert_eq!(ErrorCode::from(i16::MAX), ErrorCode::UnknownServerError);
         assert_eq!(ErrorCode::from(-1), ErrorCode::UnknownServerError);
-    }
-
-    #[test]
-    fn codes_after_kafka_4_3_have_names_but_are_not_in_the_exhaustive_enum() {
-        assert_eq!(ErrorCode::ALL.last(), Some(&ErrorCode::ShareSessionLimitReached));
-        let names = ["SHARE_SESSION_LIMIT_REACHED", "GROUP_DELETION_FAILED", "UNKNOWN_SERVER_ERROR"];
-        assert_eq!([133, 134, i16::MAX].map(error_name), names);
     }
 
     #[test]

@@ -1,33 +1,18 @@
 //! Newtypes for numbers that must not be confused. They wrap wire values, but the structs of Kafka's messages do not use them.
 
-use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use derive_more::{Display, From, Into};
 pub use uuid::Uuid;
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display, From, Into)]
         pub struct $name(pub $inner);
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(f)
-            }
-        }
-
-        impl From<$inner> for $name {
-            fn from(value: $inner) -> Self {
-                Self(value)
-            }
-        }
-
-        impl From<$name> for $inner {
-            fn from(value: $name) -> Self {
-                value.0
-            }
-        }
     };
 }
 
@@ -135,8 +120,9 @@ impl Timestamp {
     }
 }
 
-/// The unique id of a topic. A topic that is recreated with the same name gets a new id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+/// The unique id of a topic. A topic that is recreated with the same name gets a new id. It is displayed as in Kafka.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Display, From, Into)]
+#[display("{}", base64(*_0))]
 pub struct TopicId(pub Uuid);
 
 impl TopicId {
@@ -149,49 +135,34 @@ impl TopicId {
     }
 }
 
-impl From<Uuid> for TopicId {
-    fn from(id: Uuid) -> Self {
-        Self(id)
-    }
-}
-
-impl From<TopicId> for Uuid {
-    fn from(id: TopicId) -> Self {
-        id.0
-    }
-}
-
-/// Formats the id as Kafka does: 22 characters of URL-safe base64.
-impl fmt::Display for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&base64(self.0))
-    }
-}
-
-const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, it ignores the unused bits of the last digit.
+const BASE64_URL: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// Formats an id as Kafka does in `meta.properties` and tool output: URL-safe base64 without padding.
 pub fn base64(id: Uuid) -> String {
-    // 22 digits of six bits hold the 128 bits and four zero bits at the end.
-    let digit = |index: u32| {
-        let bits = if index < 21 { id.as_u128() >> (122 - 6 * index) } else { id.as_u128() << 4 };
-        char::from(BASE64_URL[(bits & 0x3f) as usize])
-    };
-    (0..22).map(digit).collect()
+    BASE64_URL.encode(id)
 }
 
 /// Parses the output of [`base64`]. Padding is accepted.
 pub fn from_base64(text: &str) -> Option<Uuid> {
-    let text = text.trim_end_matches('=');
-    if text.len() != 22 {
-        return None;
-    }
-    let mut bits = 0u128;
-    for (index, byte) in text.bytes().enumerate() {
-        let digit = BASE64_URL.iter().position(|&c| c == byte)? as u128;
-        bits = if index < 21 { (bits << 6) | digit } else { (bits << 2) | (digit >> 4) };
-    }
-    Some(Uuid::from_u128(bits))
+    Uuid::from_slice(&BASE64_URL.decode(text.trim_end_matches('=')).ok()?).ok()
+}
+
+/// The type of a configuration resource. The numbers are those of `ConfigResource.Type`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
+#[repr(i8)]
+pub enum ResourceType {
+    /// A topic, by name.
+    Topic = 2,
+    /// One broker, by node id. The empty name means all brokers.
+    Broker = 4,
+    /// The log levels of a broker, by node id.
+    BrokerLogger = 8,
+    /// A subscription of client metrics, by name.
+    ClientMetrics = 16,
+    /// A group, by name.
+    Group = 32,
 }
 
 #[cfg(test)]

@@ -17,11 +17,12 @@ pub mod messages;
 pub mod metadata_record;
 pub mod primitives;
 pub mod records;
+mod segment_info;
 pub mod wire;
 
 pub use bytes::Bytes;
 pub use bytestring::ByteString;
-pub use error_code::{ErrorCode, ExtendedErrorCode};
+pub use error_code::ErrorCode;
 pub use ids::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
 };
@@ -30,4 +31,5 @@ pub use primitives::{
     DECODED_BYTES_PER_BYTE_MAX, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, FileSlice, Records,
     STRING_BYTES_MAX, Segment,
 };
+pub use segment_info::{SegmentInfo, SegmentTime};
 pub use wire::{Message, Record, Request};

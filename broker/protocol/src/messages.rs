@@ -1,403 +1,196 @@
 //! Every message of Kafka 4.4, one file per API, and the records of its logs, one directory per log.
 //!
 //! These declarations are printed from Kafka's schemas by tests/golden/print_messages.py, so a change belongs there.
-//! Only the files of the messages in [`EXTENSIONS`] are written by hand. [`kafka_4_4`] has the newest versions of some messages.
+//! Only the files of the messages in [`EXTENSIONS`] are written by hand.
 
 #![allow(missing_docs, reason = "the fields have the names and the meaning that Kafka's schemas give them")]
 
-pub mod add_offsets_to_txn;
-pub mod add_partitions_to_txn;
-pub mod add_raft_voter;
-pub mod allocate_producer_ids;
-pub mod alter_client_quotas;
-pub mod alter_configs;
-pub mod alter_partition;
-pub mod alter_partition_reassignments;
-pub mod alter_replica_log_dirs;
-pub mod alter_share_group_offsets;
-pub mod alter_user_scram_credentials;
-pub mod api_versions;
-pub mod assign_replicas_to_dirs;
-pub mod begin_quorum_epoch;
-pub mod broker_heartbeat;
-pub mod broker_registration;
-pub mod client_data;
-pub mod consumer_group_describe;
-pub mod consumer_group_heartbeat;
-pub mod control_records;
-pub mod controller_registration;
-pub mod create_acls;
-pub mod create_delegation_token;
-pub mod create_partitions;
-pub mod create_topics;
-pub mod delete_acls;
-pub mod delete_groups;
-pub mod delete_records;
-pub mod delete_share_group_offsets;
-pub mod delete_share_group_state;
-pub mod delete_topics;
-pub mod describe_acls;
-pub mod describe_client_quotas;
-pub mod describe_cluster;
-pub mod describe_configs;
-pub mod describe_delegation_token;
-pub mod describe_groups;
-pub mod describe_log_dirs;
 pub mod describe_mirrors;
-pub mod describe_producers;
-pub mod describe_quorum;
-pub mod describe_share_group_offsets;
-pub mod describe_topic_partitions;
-pub mod describe_transactions;
-pub mod describe_user_scram_credentials;
-pub mod elect_leaders;
-pub mod end_quorum_epoch;
-pub mod end_txn;
-pub mod envelope;
-pub mod expire_delegation_token;
-pub mod fetch;
-pub mod fetch_snapshot;
-pub mod find_coordinator;
-pub mod get_telemetry_subscriptions;
-pub mod group_records;
 pub mod header;
-pub mod heartbeat;
-pub mod incremental_alter_configs;
-pub mod index_entries;
-pub mod init_producer_id;
-pub mod initialize_share_group_state;
-pub mod join_group;
-pub mod kafka_4_4;
-pub mod leave_group;
-pub mod list_config_resources;
-pub mod list_groups;
-pub mod list_offsets;
-pub mod list_partition_reassignments;
-pub mod list_transactions;
-pub mod metadata;
-pub mod metadata_records;
-pub mod offset_commit;
-pub mod offset_delete;
-pub mod offset_fetch;
-pub mod offset_for_leader_epoch;
-pub mod produce;
-pub mod push_telemetry;
-pub mod read_share_group_state;
-pub mod read_share_group_state_summary;
-pub mod remove_raft_voter;
-pub mod renew_delegation_token;
-pub mod sasl_authenticate;
-pub mod sasl_handshake;
-pub mod share_acknowledge;
-pub mod share_fetch;
-pub mod share_group_describe;
-pub mod share_group_heartbeat;
-pub mod share_records;
-pub mod streams_group_describe;
-pub mod streams_group_heartbeat;
-pub mod streams_group_topology_description_update;
-pub mod sync_group;
-pub mod transaction_records;
-pub mod txn_offset_commit;
-pub mod unregister_broker;
-pub mod unregister_controller;
-pub mod update_features;
-pub mod update_raft_voter;
-pub mod vote;
-pub mod write_share_group_state;
-pub mod write_txn_markers;
 
-pub use add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-pub use add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-pub use add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
-pub use allocate_producer_ids::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
-pub use alter_client_quotas::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-pub use alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
-pub use alter_partition::{AlterPartitionRequest, AlterPartitionResponse};
-pub use alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-};
-pub use alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
-pub use alter_share_group_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
-pub use alter_user_scram_credentials::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-pub use api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-pub use assign_replicas_to_dirs::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
-pub use begin_quorum_epoch::{BeginQuorumEpochRequest, BeginQuorumEpochResponse};
-pub use broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-pub use broker_registration::{BrokerRegistrationRequest, BrokerRegistrationResponse};
-pub use consumer_group_describe::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
-pub use consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-pub use controller_registration::{ControllerRegistrationRequest, ControllerRegistrationResponse};
-pub use create_acls::{CreateAclsRequest, CreateAclsResponse};
-pub use create_delegation_token::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
-pub use create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
-pub use create_topics::{CreateTopicsRequest, CreateTopicsResponse};
-pub use delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
-pub use delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
-pub use delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
-pub use delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
-pub use delete_share_group_state::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
-pub use delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
-pub use describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
-pub use describe_client_quotas::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
-pub use describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
-pub use describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
-pub use describe_delegation_token::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
-pub use describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
-pub use describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-pub use describe_mirrors::{DescribeMirrorsRequest, DescribeMirrorsResponse};
-pub use describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
-pub use describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
-pub use describe_share_group_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
-pub use describe_topic_partitions::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-pub use describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse};
-pub use describe_user_scram_credentials::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-};
-pub use elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
-pub use end_quorum_epoch::{EndQuorumEpochRequest, EndQuorumEpochResponse};
-pub use end_txn::{EndTxnRequest, EndTxnResponse};
-pub use envelope::{EnvelopeRequest, EnvelopeResponse};
-pub use expire_delegation_token::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
-pub use fetch::{FetchRequest, FetchResponse};
-pub use fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
-pub use find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
-pub use get_telemetry_subscriptions::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 pub use header::{RequestHeader, ResponseHeader};
-pub use heartbeat::{HeartbeatRequest, HeartbeatResponse};
-pub use incremental_alter_configs::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-pub use init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-pub use initialize_share_group_state::{InitializeShareGroupStateRequest, InitializeShareGroupStateResponse};
-pub use join_group::{JoinGroupRequest, JoinGroupResponse};
-pub use leave_group::{LeaveGroupRequest, LeaveGroupResponse};
-pub use list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-pub use list_groups::{ListGroupsRequest, ListGroupsResponse};
-pub use list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
-pub use list_partition_reassignments::{
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
-};
-pub use list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
-pub use metadata::{MetadataRequest, MetadataResponse};
-pub use offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-pub use offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
-pub use offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
-pub use offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-pub use produce::{ProduceRequest, ProduceResponse};
-pub use push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
-pub use read_share_group_state::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
-pub use read_share_group_state_summary::{
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
-};
-pub use remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
-pub use renew_delegation_token::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
-pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
-pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-pub use share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
-pub use share_fetch::{ShareFetchRequest, ShareFetchResponse};
-pub use share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-pub use share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-pub use streams_group_describe::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
-pub use streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
-pub use streams_group_topology_description_update::{
-    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
-};
-pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
-pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-pub use unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
-pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-pub use update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
-pub use vote::{VoteRequest, VoteResponse};
-pub use write_share_group_state::{WriteShareGroupStateRequest, WriteShareGroupStateResponse};
-pub use write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 crate::catalogue::catalogue! {
     requests {
-        ProduceRequest,
-        FetchRequest,
-        ListOffsetsRequest,
-        MetadataRequest,
-        OffsetCommitRequest,
-        OffsetFetchRequest,
-        FindCoordinatorRequest,
-        JoinGroupRequest,
-        HeartbeatRequest,
-        LeaveGroupRequest,
-        SyncGroupRequest,
-        DescribeGroupsRequest,
-        ListGroupsRequest,
-        SaslHandshakeRequest,
-        kafka_4_4::ApiVersionsRequest,
-        CreateTopicsRequest,
-        DeleteTopicsRequest,
-        DeleteRecordsRequest,
-        InitProducerIdRequest,
-        OffsetForLeaderEpochRequest,
-        AddPartitionsToTxnRequest,
-        AddOffsetsToTxnRequest,
-        EndTxnRequest,
-        WriteTxnMarkersRequest,
-        kafka_4_4::TxnOffsetCommitRequest,
-        DescribeAclsRequest,
-        CreateAclsRequest,
-        DeleteAclsRequest,
-        DescribeConfigsRequest,
-        AlterConfigsRequest,
-        AlterReplicaLogDirsRequest,
-        DescribeLogDirsRequest,
-        SaslAuthenticateRequest,
-        CreatePartitionsRequest,
-        CreateDelegationTokenRequest,
-        RenewDelegationTokenRequest,
-        ExpireDelegationTokenRequest,
-        DescribeDelegationTokenRequest,
-        kafka_4_4::DeleteGroupsRequest,
-        ElectLeadersRequest,
-        IncrementalAlterConfigsRequest,
-        AlterPartitionReassignmentsRequest,
-        ListPartitionReassignmentsRequest,
-        OffsetDeleteRequest,
-        DescribeClientQuotasRequest,
-        AlterClientQuotasRequest,
-        DescribeUserScramCredentialsRequest,
-        AlterUserScramCredentialsRequest,
-        VoteRequest,
-        BeginQuorumEpochRequest,
-        EndQuorumEpochRequest,
-        DescribeQuorumRequest,
-        AlterPartitionRequest,
-        UpdateFeaturesRequest,
-        EnvelopeRequest,
-        FetchSnapshotRequest,
-        DescribeClusterRequest,
-        DescribeProducersRequest,
-        BrokerRegistrationRequest,
-        BrokerHeartbeatRequest,
-        UnregisterBrokerRequest,
-        DescribeTransactionsRequest,
-        ListTransactionsRequest,
-        AllocateProducerIdsRequest,
-        ConsumerGroupHeartbeatRequest,
-        ConsumerGroupDescribeRequest,
-        ControllerRegistrationRequest,
-        GetTelemetrySubscriptionsRequest,
-        PushTelemetryRequest,
-        AssignReplicasToDirsRequest,
-        ListConfigResourcesRequest,
-        DescribeTopicPartitionsRequest,
-        ShareGroupHeartbeatRequest,
-        ShareGroupDescribeRequest,
-        ShareFetchRequest,
-        ShareAcknowledgeRequest,
-        AddRaftVoterRequest,
-        RemoveRaftVoterRequest,
-        UpdateRaftVoterRequest,
-        InitializeShareGroupStateRequest,
-        ReadShareGroupStateRequest,
-        WriteShareGroupStateRequest,
-        DeleteShareGroupStateRequest,
-        ReadShareGroupStateSummaryRequest,
-        kafka_4_4::StreamsGroupHeartbeatRequest,
-        kafka_4_4::StreamsGroupDescribeRequest,
-        DescribeShareGroupOffsetsRequest,
-        AlterShareGroupOffsetsRequest,
-        DeleteShareGroupOffsetsRequest,
-        StreamsGroupTopologyDescriptionUpdateRequest,
-        UnregisterControllerRequest,
+        produce: ProduceRequest, ProduceResponse;
+        fetch: FetchRequest, FetchResponse;
+        list_offsets: ListOffsetsRequest, ListOffsetsResponse;
+        metadata: MetadataRequest, MetadataResponse;
+        offset_commit: OffsetCommitRequest, OffsetCommitResponse;
+        offset_fetch: OffsetFetchRequest, OffsetFetchResponse;
+        find_coordinator: FindCoordinatorRequest, FindCoordinatorResponse;
+        join_group: JoinGroupRequest, JoinGroupResponse;
+        heartbeat: HeartbeatRequest, HeartbeatResponse;
+        leave_group: LeaveGroupRequest, LeaveGroupResponse;
+        sync_group: SyncGroupRequest, SyncGroupResponse;
+        describe_groups: DescribeGroupsRequest, DescribeGroupsResponse;
+        list_groups: ListGroupsRequest, ListGroupsResponse;
+        sasl_handshake: SaslHandshakeRequest, SaslHandshakeResponse;
+        api_versions: ApiVersionsRequest, ApiVersionsResponse;
+        create_topics: CreateTopicsRequest, CreateTopicsResponse;
+        delete_topics: DeleteTopicsRequest, DeleteTopicsResponse;
+        delete_records: DeleteRecordsRequest, DeleteRecordsResponse;
+        init_producer_id: InitProducerIdRequest, InitProducerIdResponse;
+        offset_for_leader_epoch: OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse;
+        add_partitions_to_txn: AddPartitionsToTxnRequest, AddPartitionsToTxnResponse;
+        add_offsets_to_txn: AddOffsetsToTxnRequest, AddOffsetsToTxnResponse;
+        end_txn: EndTxnRequest, EndTxnResponse;
+        write_txn_markers: WriteTxnMarkersRequest, WriteTxnMarkersResponse;
+        txn_offset_commit: TxnOffsetCommitRequest, TxnOffsetCommitResponse;
+        describe_acls: DescribeAclsRequest, DescribeAclsResponse;
+        create_acls: CreateAclsRequest, CreateAclsResponse;
+        delete_acls: DeleteAclsRequest, DeleteAclsResponse;
+        describe_configs: DescribeConfigsRequest, DescribeConfigsResponse;
+        alter_configs: AlterConfigsRequest, AlterConfigsResponse;
+        alter_replica_log_dirs: AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse;
+        describe_log_dirs: DescribeLogDirsRequest, DescribeLogDirsResponse;
+        sasl_authenticate: SaslAuthenticateRequest, SaslAuthenticateResponse;
+        create_partitions: CreatePartitionsRequest, CreatePartitionsResponse;
+        create_delegation_token: CreateDelegationTokenRequest, CreateDelegationTokenResponse;
+        renew_delegation_token: RenewDelegationTokenRequest, RenewDelegationTokenResponse;
+        expire_delegation_token: ExpireDelegationTokenRequest, ExpireDelegationTokenResponse;
+        describe_delegation_token: DescribeDelegationTokenRequest, DescribeDelegationTokenResponse;
+        delete_groups: DeleteGroupsRequest, DeleteGroupsResponse;
+        elect_leaders: ElectLeadersRequest, ElectLeadersResponse;
+        incremental_alter_configs: IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse;
+        alter_partition_reassignments: AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse;
+        list_partition_reassignments: ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse;
+        offset_delete: OffsetDeleteRequest, OffsetDeleteResponse;
+        describe_client_quotas: DescribeClientQuotasRequest, DescribeClientQuotasResponse;
+        alter_client_quotas: AlterClientQuotasRequest, AlterClientQuotasResponse;
+        describe_user_scram_credentials: DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
+        alter_user_scram_credentials: AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
+        vote: VoteRequest, VoteResponse;
+        begin_quorum_epoch: BeginQuorumEpochRequest, BeginQuorumEpochResponse;
+        end_quorum_epoch: EndQuorumEpochRequest, EndQuorumEpochResponse;
+        describe_quorum: DescribeQuorumRequest, DescribeQuorumResponse;
+        alter_partition: AlterPartitionRequest, AlterPartitionResponse;
+        update_features: UpdateFeaturesRequest, UpdateFeaturesResponse;
+        envelope: EnvelopeRequest, EnvelopeResponse;
+        fetch_snapshot: FetchSnapshotRequest, FetchSnapshotResponse;
+        describe_cluster: DescribeClusterRequest, DescribeClusterResponse;
+        describe_producers: DescribeProducersRequest, DescribeProducersResponse;
+        broker_registration: BrokerRegistrationRequest, BrokerRegistrationResponse;
+        broker_heartbeat: BrokerHeartbeatRequest, BrokerHeartbeatResponse;
+        unregister_broker: UnregisterBrokerRequest, UnregisterBrokerResponse;
+        describe_transactions: DescribeTransactionsRequest, DescribeTransactionsResponse;
+        list_transactions: ListTransactionsRequest, ListTransactionsResponse;
+        allocate_producer_ids: AllocateProducerIdsRequest, AllocateProducerIdsResponse;
+        consumer_group_heartbeat: ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse;
+        consumer_group_describe: ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse;
+        controller_registration: ControllerRegistrationRequest, ControllerRegistrationResponse;
+        get_telemetry_subscriptions: GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse;
+        push_telemetry: PushTelemetryRequest, PushTelemetryResponse;
+        assign_replicas_to_dirs: AssignReplicasToDirsRequest, AssignReplicasToDirsResponse;
+        list_config_resources: ListConfigResourcesRequest, ListConfigResourcesResponse;
+        describe_topic_partitions: DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse;
+        share_group_heartbeat: ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse;
+        share_group_describe: ShareGroupDescribeRequest, ShareGroupDescribeResponse;
+        share_fetch: ShareFetchRequest, ShareFetchResponse;
+        share_acknowledge: ShareAcknowledgeRequest, ShareAcknowledgeResponse;
+        add_raft_voter: AddRaftVoterRequest, AddRaftVoterResponse;
+        remove_raft_voter: RemoveRaftVoterRequest, RemoveRaftVoterResponse;
+        update_raft_voter: UpdateRaftVoterRequest, UpdateRaftVoterResponse;
+        initialize_share_group_state: InitializeShareGroupStateRequest, InitializeShareGroupStateResponse;
+        read_share_group_state: ReadShareGroupStateRequest, ReadShareGroupStateResponse;
+        write_share_group_state: WriteShareGroupStateRequest, WriteShareGroupStateResponse;
+        delete_share_group_state: DeleteShareGroupStateRequest, DeleteShareGroupStateResponse;
+        read_share_group_state_summary: ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse;
+        streams_group_heartbeat: StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse;
+        streams_group_describe: StreamsGroupDescribeRequest, StreamsGroupDescribeResponse;
+        describe_share_group_offsets: DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse;
+        alter_share_group_offsets: AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse;
+        delete_share_group_offsets: DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse;
+        streams_group_topology_description_update: StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse;
+        unregister_controller: UnregisterControllerRequest, UnregisterControllerResponse;
     }
     extensions {
-        DescribeMirrorsRequest,
+        describe_mirrors: DescribeMirrorsRequest, DescribeMirrorsResponse;
     }
-    others {
-        header::RequestHeader,
-        header::ResponseHeader,
-        control_records::ControlRecordTypeSchema,
-        control_records::EndTxnMarker,
-        control_records::KRaftVersionRecord,
-        control_records::LeaderChangeMessage,
-        control_records::SnapshotFooterRecord,
-        control_records::SnapshotHeaderRecord,
-        control_records::VotersRecord,
-        client_data::ConsumerProtocolAssignment,
-        client_data::ConsumerProtocolSubscription,
-        client_data::DefaultPrincipalData,
-        index_entries::AbortedTxn,
-        metadata_records::AbortTransactionRecord,
-        metadata_records::AccessControlEntryRecord,
-        metadata_records::BeginTransactionRecord,
-        metadata_records::BrokerRegistrationChangeRecord,
-        metadata_records::ClearElrRecord,
-        metadata_records::ClientQuotaRecord,
-        metadata_records::ConfigRecord,
-        metadata_records::DelegationTokenRecord,
-        metadata_records::EndTransactionRecord,
-        metadata_records::FeatureLevelRecord,
-        metadata_records::FenceBrokerRecord,
-        metadata_records::NoOpRecord,
-        metadata_records::PartitionChangeRecord,
-        metadata_records::PartitionRecord,
-        metadata_records::ProducerIdsRecord,
-        metadata_records::RegisterBrokerRecord,
-        metadata_records::RegisterControllerRecord,
-        metadata_records::RemoveAccessControlEntryRecord,
-        metadata_records::RemoveDelegationTokenRecord,
-        metadata_records::RemoveTopicRecord,
-        metadata_records::RemoveUserScramCredentialRecord,
-        metadata_records::TopicRecord,
-        metadata_records::UnfenceBrokerRecord,
-        metadata_records::UnregisterBrokerRecord,
-        metadata_records::UnregisterControllerRecord,
-        metadata_records::UserScramCredentialRecord,
-        metadata_records::ZkMigrationStateRecord,
-        group_records::ConsumerGroupCurrentMemberAssignmentKey,
-        group_records::ConsumerGroupCurrentMemberAssignmentValue,
-        group_records::ConsumerGroupMemberMetadataKey,
-        group_records::ConsumerGroupMemberMetadataValue,
-        group_records::ConsumerGroupMetadataKey,
-        group_records::ConsumerGroupMetadataValue,
-        group_records::ConsumerGroupPartitionMetadataKey,
-        group_records::ConsumerGroupPartitionMetadataValue,
-        group_records::ConsumerGroupRegularExpressionKey,
-        group_records::ConsumerGroupRegularExpressionValue,
-        group_records::ConsumerGroupTargetAssignmentMemberKey,
-        group_records::ConsumerGroupTargetAssignmentMemberValue,
-        group_records::ConsumerGroupTargetAssignmentMetadataKey,
-        group_records::ConsumerGroupTargetAssignmentMetadataValue,
-        group_records::GroupMetadataKey,
-        group_records::GroupMetadataValue,
-        group_records::LegacyOffsetCommitKey,
-        group_records::LegacyOffsetCommitValue,
-        group_records::OffsetCommitKey,
-        group_records::OffsetCommitValue,
-        group_records::ShareGroupCurrentMemberAssignmentKey,
-        group_records::ShareGroupCurrentMemberAssignmentValue,
-        group_records::ShareGroupMemberMetadataKey,
-        group_records::ShareGroupMemberMetadataValue,
-        group_records::ShareGroupMetadataKey,
-        group_records::ShareGroupMetadataValue,
-        group_records::ShareGroupStatePartitionMetadataKey,
-        group_records::ShareGroupStatePartitionMetadataValue,
-        group_records::ShareGroupTargetAssignmentMemberKey,
-        group_records::ShareGroupTargetAssignmentMemberValue,
-        group_records::ShareGroupTargetAssignmentMetadataKey,
-        group_records::ShareGroupTargetAssignmentMetadataValue,
-        group_records::StreamsGroupCurrentMemberAssignmentKey,
-        group_records::StreamsGroupCurrentMemberAssignmentValue,
-        group_records::StreamsGroupMemberMetadataKey,
-        group_records::StreamsGroupMemberMetadataValue,
-        kafka_4_4::StreamsGroupMetadataKey,
-        kafka_4_4::StreamsGroupMetadataValue,
-        group_records::StreamsGroupTargetAssignmentMemberKey,
-        group_records::StreamsGroupTargetAssignmentMemberValue,
-        group_records::StreamsGroupTargetAssignmentMetadataKey,
-        group_records::StreamsGroupTargetAssignmentMetadataValue,
-        group_records::StreamsGroupTopologyKey,
-        group_records::StreamsGroupTopologyValue,
-        transaction_records::TransactionLogKey,
-        transaction_records::TransactionLogValue,
-        share_records::ShareSnapshotKey,
-        share_records::ShareSnapshotValue,
-        share_records::ShareUpdateKey,
-        share_records::ShareUpdateValue,
+    records {
+        /// The records of control batches and of snapshots' ends.
+        control_records {
+            control_record_type_schema: ControlRecordTypeSchema;
+            end_txn_marker: EndTxnMarker;
+            kraft_version_record: KRaftVersionRecord;
+            leader_change_message: LeaderChangeMessage;
+            snapshot_footer_record: SnapshotFooterRecord;
+            snapshot_header_record: SnapshotHeaderRecord;
+            voters_record: VotersRecord;
+        }
+        /// What clients put into byte fields of messages.
+        client_data {
+            consumer_protocol_assignment: ConsumerProtocolAssignment;
+            consumer_protocol_subscription: ConsumerProtocolSubscription;
+            default_principal_data: DefaultPrincipalData;
+        }
+        /// The entries of the index files of a segment.
+        index_entries {
+            aborted_txn: AbortedTxn;
+        }
+        /// The records of the metadata log (KIP-631).
+        metadata_records + crate::metadata_record::MetadataRecord {
+            abort_transaction_record: AbortTransactionRecord;
+            access_control_entry_record: AccessControlEntryRecord;
+            begin_transaction_record: BeginTransactionRecord;
+            broker_registration_change_record: BrokerRegistrationChangeRecord;
+            clear_elr_record: ClearElrRecord;
+            client_quota_record: ClientQuotaRecord;
+            config_record: ConfigRecord;
+            delegation_token_record: DelegationTokenRecord;
+            end_transaction_record: EndTransactionRecord;
+            feature_level_record: FeatureLevelRecord;
+            fence_broker_record: FenceBrokerRecord;
+            no_op_record: NoOpRecord;
+            partition_change_record: PartitionChangeRecord;
+            partition_record: PartitionRecord;
+            producer_ids_record: ProducerIdsRecord;
+            register_broker_record: RegisterBrokerRecord;
+            register_controller_record: RegisterControllerRecord;
+            remove_access_control_entry_record: RemoveAccessControlEntryRecord;
+            remove_delegation_token_record: RemoveDelegationTokenRecord;
+            remove_topic_record: RemoveTopicRecord;
+            remove_user_scram_credential_record: RemoveUserScramCredentialRecord;
+            topic_record: TopicRecord;
+            unfence_broker_record: UnfenceBrokerRecord;
+            unregister_broker_record: UnregisterBrokerRecord;
+            unregister_controller_record: UnregisterControllerRecord;
+            user_scram_credential_record: UserScramCredentialRecord;
+            zk_migration_state_record: ZkMigrationStateRecord;
+        }
+        /// The records of `__consumer_offsets`, keys and values.
+        group_records {
+            consumer_group_current_member_assignment: ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue;
+            consumer_group_member_metadata: ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue;
+            consumer_group_metadata: ConsumerGroupMetadataKey, ConsumerGroupMetadataValue;
+            consumer_group_partition_metadata: ConsumerGroupPartitionMetadataKey, ConsumerGroupPartitionMetadataValue;
+            consumer_group_regular_expression: ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue;
+            consumer_group_target_assignment_member: ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupTargetAssignmentMemberValue;
+            consumer_group_target_assignment_metadata: ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue;
+            group_metadata: GroupMetadataKey, GroupMetadataValue;
+            legacy_offset_commit: LegacyOffsetCommitKey, LegacyOffsetCommitValue;
+            offset_commit: OffsetCommitKey, OffsetCommitValue;
+            share_group_current_member_assignment: ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue;
+            share_group_member_metadata: ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue;
+            share_group_metadata: ShareGroupMetadataKey, ShareGroupMetadataValue;
+            share_group_state_partition_metadata: ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue;
+            share_group_target_assignment_member: ShareGroupTargetAssignmentMemberKey, ShareGroupTargetAssignmentMemberValue;
+            share_group_target_assignment_metadata: ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue;
+            streams_group_current_member_assignment: StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue;
+            streams_group_member_metadata: StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue;
+            streams_group_metadata: StreamsGroupMetadataKey, StreamsGroupMetadataValue;
+            streams_group_target_assignment_member: StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMemberValue;
+            streams_group_target_assignment_metadata: StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTargetAssignmentMetadataValue;
+            streams_group_topology: StreamsGroupTopologyKey, StreamsGroupTopologyValue;
+        }
+        /// The records of `__transaction_state`, keys and values.
+        transaction_records {
+            transaction_log: TransactionLogKey, TransactionLogValue;
+        }
+        /// The records of `__share_group_state`, keys and values.
+        share_records {
+            share_snapshot: ShareSnapshotKey, ShareSnapshotValue;
+            share_update: ShareUpdateKey, ShareUpdateValue;
+        }
     }
 }

@@ -37,33 +37,21 @@ pub const CORDONING_LEVEL: i16 = 30;
 macro_rules! metadata_records {
     ($($name:ident),* $(,)?) => {
         /// A record of the metadata log.
-        #[derive(Debug, Clone, PartialEq)]
+        #[derive(Debug, Clone, PartialEq, derive_more::From)]
         pub enum MetadataRecord {
             $(
                 #[doc = concat!("See [`", stringify!($name), "`].")]
                 $name($name),
             )*
-            /// A record of another type. A new variant would break exhaustive matches, so types that Kafka added after 4.3 are
-            /// also here: see [`MetadataRecord::as_unregister_controller`].
+            /// A record of another type.
             Unknown(UnknownRecord),
         }
-
-        $(
-            impl From<$name> for MetadataRecord {
-                fn from(record: $name) -> Self {
-                    Self::$name(record)
-                }
-            }
-        )*
 
         impl Inspect for MetadataRecord {
             fn to_value(&self, version: i16) -> Value {
                 match self {
                     $(Self::$name(record) => record.to_value(version),)*
-                    Self::Unknown(unknown) => match self.as_unregister_controller() {
-                        Some(record) => record.to_value(version),
-                        None => unknown.body.to_value(version),
-                    },
+                    Self::Unknown(unknown) => unknown.body.to_value(version),
                 }
             }
         }
@@ -81,7 +69,6 @@ macro_rules! metadata_records {
             pub const fn name(&self) -> &'static str {
                 match self {
                     $(Self::$name(_) => $name::NAME,)*
-                    Self::Unknown(UnknownRecord { key: UnregisterControllerRecord::KEY, .. }) => UnregisterControllerRecord::NAME,
                     Self::Unknown(_) => "record of an unknown type",
                 }
             }
@@ -120,32 +107,11 @@ metadata_records! {
     ClearElrRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, EndTransactionRecord, FeatureLevelRecord,
     FenceBrokerRecord, NoOpRecord, PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
     RegisterControllerRecord, RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord, RemoveTopicRecord,
-    RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord, UnregisterBrokerRecord, UserScramCredentialRecord,
-    ZkMigrationStateRecord,
-}
-
-impl From<UnregisterControllerRecord> for MetadataRecord {
-    fn from(record: UnregisterControllerRecord) -> Self {
-        let version = *UnregisterControllerRecord::VERSIONS.end();
-        Self::Unknown(UnknownRecord {
-            key: UnregisterControllerRecord::KEY,
-            version,
-            body: record.to_bytes(version),
-        })
-    }
+    RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord, UnregisterBrokerRecord, UnregisterControllerRecord,
+    UserScramCredentialRecord, ZkMigrationStateRecord,
 }
 
 impl MetadataRecord {
-    /// Returns the record if it is a valid [`UnregisterControllerRecord`].
-    pub fn as_unregister_controller(&self) -> Option<UnregisterControllerRecord> {
-        let Self::Unknown(UnknownRecord { key: UnregisterControllerRecord::KEY, version, body }) = self
-        else {
-            return None;
-        };
-        let mut decoder = Decoder::new(body.clone());
-        UnregisterControllerRecord::decode(&mut decoder, *version).ok().filter(|_| decoder.finish().is_ok())
-    }
-
     /// Fails if the record cannot be encoded.
     pub fn check(&self) -> Result<(), EncodeError> {
         let mut encoder = Encoder::new();
@@ -212,28 +178,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_valid_record_unregisters_a_controller() {
-        let decode = |bytes: &[u8]| {
-            MetadataRecord::from_bytes(bytes.to_vec().into()).unwrap().as_unregister_controller()
-        };
-        let record = UnregisterControllerRecord { controller_id: 7 };
-        assert_eq!(decode(&MetadataRecord::from(record.clone()).to_bytes()), Some(record));
-        for bytes in [
-            &[1, 29, 0, 0, 0][..],
-            &[1, 29, 1, 0, 0, 0, 7, 0],
-            &[1, 29, 0, 0, 0, 0, 7, 0, 0],
-            &[1, 30, 0, 0, 0, 0, 7, 0],
-        ] {
-            assert_eq!(decode(bytes), None);
-        }
-    }
-
-    #[test]
     fn malformed_records_are_rejected() {
         let reason =
             |bytes: &'static [u8]| MetadataRecord::from_bytes(Bytes::from_static(bytes)).unwrap_err().reason;
         assert_eq!(reason(&[2, 20, 0, 0]), DecodeReason::Type(2));
         assert_eq!(reason(&[1, 0xff, 0xff, 0x7f, 0, 0]), DecodeReason::Type(0x1f_ffff));
+        assert_eq!(reason(&[1, 29, 1, 0, 0, 0, 7, 0]), DecodeReason::Version(1));
         assert_eq!(reason(&[1, 20, 9, 0]), DecodeReason::Version(9));
         assert_eq!(reason(&[1, 20, 0, 0, 0]), DecodeReason::Trailing(1));
     }

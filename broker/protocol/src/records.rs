@@ -64,7 +64,6 @@ const MAGIC: i8 = 2;
 
 /// Why bytes are not a valid record batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BatchError {
     /// The bytes end inside a batch.
     #[error("batch is truncated: it needs {needed} bytes but has only {available}")]
@@ -146,7 +145,7 @@ impl Attributes {
     /// [`BatchError::Codec`] for the ids 5 to 7.
     pub fn compression(self) -> Result<Compression, BatchError> {
         let id = self.0 & Self::COMPRESSION;
-        Compression::from_id(id).ok_or(BatchError::Codec(id))
+        Compression::from_repr(id).ok_or(BatchError::Codec(id))
     }
 
     /// Returns whether the timestamps come from the broker's clock instead of the producer's.

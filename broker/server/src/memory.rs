@@ -7,18 +7,21 @@
 //! A caller that finds no room either rejects its work or waits. Waiting requests that each hold a part of their memory would
 //! deadlock, so one charge at a time may exceed a pool.
 
+use std::array;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 
-pub(crate) use milena_core::config::budget::{Budget, Purpose};
 use milena_sync::Mutex;
+use strum::VariantArray as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use crate::logging::{LineLimit, truncated};
 use crate::metrics::Usage;
 use crate::runtime::task;
 
+pub(crate) use milena_core::config::budget::{Budget, Purpose};
 pub(crate) mod cgroup;
 
 /// A kind of growth. Its value is the number of bytes that an account may hold for each free byte, so running work continues when
@@ -40,7 +43,7 @@ const QUERIES_MAX: usize = 4;
 #[derive(Debug)]
 struct Memory {
     budget: Budget,
-    pools: [Pool; Purpose::ALL.len()],
+    pools: [Pool; Purpose::VARIANTS.len()],
     accounts: Mutex<HashMap<String, Weak<Holder>>>,
     expensive_max: usize,
     expensive: Semaphore,
@@ -76,9 +79,9 @@ struct Holder {
     memory: Arc<Memory>,
     /// `None` for the node.
     name: Option<String>,
-    held: [AtomicUsize; Purpose::ALL.len()],
+    held: [AtomicUsize; Purpose::VARIANTS.len()],
     /// Only one request of each account waits at a pool, so that accounts take turns.
-    turns: [Semaphore; Purpose::ALL.len()],
+    turns: [Semaphore; Purpose::VARIANTS.len()],
     expensive: Semaphore,
     queries: Semaphore,
 }
@@ -110,8 +113,8 @@ impl Default for Account {
 impl Account {
     /// Creates the pools, and returns the node's account.
     pub(crate) fn for_node(budget: Budget) -> Self {
-        let pools = Purpose::ALL.map(|(purpose, _)| Pool {
-            limit: budget.pool(purpose),
+        let pools = array::from_fn(|index| Pool {
+            limit: budget.pool(Purpose::VARIANTS[index]),
             clients: 0.into(),
             node: 0.into(),
             excess: 0.into(),
@@ -129,7 +132,7 @@ impl Account {
 
     fn new(memory: Arc<Memory>, name: Option<String>) -> Self {
         let (expensive, queries) = (Semaphore::new(memory.expensive_max), Semaphore::new(QUERIES_MAX));
-        let turns = Purpose::ALL.map(|_| Semaphore::new(1));
+        let turns = array::from_fn(|_| Semaphore::new(1));
         Self(Arc::new(Holder { memory, name, held: Default::default(), turns, expensive, queries }))
     }
 

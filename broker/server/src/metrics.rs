@@ -31,7 +31,8 @@ pub(crate) use usage::{Usage, UsageGuard};
 pub(crate) use page::{Family, Page, family};
 
 /// Handles to every series; clones share them.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Deref)]
+#[deref(forward)]
 pub(crate) struct Metrics(Arc<Series>);
 
 /// All recorded series, grouped by subject.
@@ -44,14 +45,6 @@ pub(crate) struct Series {
     pub(crate) process: process::Process,
 }
 
-impl std::ops::Deref for Metrics {
-    type Target = Series;
-
-    fn deref(&self) -> &Series {
-        &self.0
-    }
-}
-
 impl Metrics {
     /// Creates the metrics with a series for each API. `apis` yields the API keys and names.
     pub(crate) fn new(apis: impl Iterator<Item = (i16, &'static str)>) -> Self {
@@ -60,7 +53,7 @@ impl Metrics {
             connections: Connections::default(),
             storage: StorageMetrics::default(),
             changes: Changes::default(),
-            sync_time: Arc::new(Histogram::for_times()),
+            sync_time: Arc::default(),
             process: process::Process::started_now(),
         }))
     }

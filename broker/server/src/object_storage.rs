@@ -46,10 +46,10 @@ use crate::metrics::bucket::metered;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::{Partition, TierState};
 use crate::replica::registry::Partitions;
+use crate::runtime::backoff::Backoff;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
-mod backoff;
 pub(crate) mod backup;
 mod catalogs;
 pub(crate) mod chunk;
@@ -63,7 +63,6 @@ pub(crate) mod tiering;
 mod timeline;
 mod witness;
 
-use backoff::Backoff;
 use backup::status;
 use restore::import;
 use tiering::read;

@@ -34,6 +34,7 @@ use crate::replica::partition::Partition;
 use crate::replica::registry::Partitions;
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::update_queue::Key;
+use crate::runtime::backoff::Backoff;
 use crate::runtime::clock::now;
 use crate::runtime::task;
 
@@ -225,7 +226,8 @@ impl Repairs {
             }
         };
         let resignations = async {
-            let mut pause = RESIGN_AFTER;
+            let mut backoff = Backoff::new(RESIGN_AFTER, Duration::MAX);
+            let mut pause = backoff.advance();
             loop {
                 sleep(pause).await;
                 if let Some(partition) =
@@ -236,7 +238,7 @@ impl Repairs {
                     let partitions = self.partitions.clone();
                     task::spawn_blocking(move || partitions.resign_damaged(&partition)).await.ok();
                     // The controller can elect another damaged replica, which returns the leadership.
-                    pause = pause.saturating_mul(2);
+                    pause = backoff.advance();
                 }
             }
         };

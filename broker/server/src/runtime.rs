@@ -2,6 +2,7 @@
 
 #[cfg(feature = "default")]
 pub(crate) mod allocator;
+pub(crate) mod backoff;
 pub(crate) mod clock;
 pub(crate) mod mailbox;
 pub(crate) mod net;

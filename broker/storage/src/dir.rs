@@ -16,7 +16,7 @@
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log that is being deleted |
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::Path;
@@ -52,7 +52,8 @@ pub const DELETED_SUFFIX: &str = "-delete";
 pub(crate) const DIR_NAME_BYTES_MAX: usize = 255;
 
 /// A topic name and partition index, as used in directory names and checkpoint files.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{topic}-{index}")]
 pub struct PartitionKey {
     /// Name of the topic.
     pub topic: String,
@@ -83,12 +84,6 @@ impl PartitionKey {
     }
 }
 
-impl fmt::Display for PartitionKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.index)
-    }
-}
-
 /// An exclusive lock on a log directory, which keeps other brokers out. It is released on drop.
 ///
 /// Apache Kafka takes a POSIX record lock, and earlier versions of Milena use `flock`. On a local Linux file system the two kinds
@@ -98,9 +93,6 @@ pub struct LogDirLock(#[expect(dead_code, reason = "the lock lives as long as th
 
 impl LogDirLock {
     /// Locks the directory. Returns `None` if another process holds the lock.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn acquire(dir: &Path) -> Result<Option<Self>, StorageError> {
         let path = dir.join(LOCK);
         let file =
@@ -165,9 +157,6 @@ impl MetaProperties {
     }
 
     /// Writes `meta.properties` durably.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let path = dir.join(META_PROPERTIES);
         let (cluster, directory) = (&self.cluster_id, base64(self.directory_id));
@@ -188,9 +177,6 @@ pub struct CleanShutdown {
 
 impl CleanShutdown {
     /// Reads the marker file.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         // Apache Kafka does not remove `PARTIAL_SHUTDOWN`. If both files exist, Kafka ran after Milena, so `CLEAN_SHUTDOWN` is
         // the newer file.
@@ -205,9 +191,6 @@ impl CleanShutdown {
     }
 
     /// Removes the marker file durably, so that a later crash is detected as an unclean shutdown.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         for name in [PARTIAL_SHUTDOWN, CLEAN_SHUTDOWN] {
             crate::disk::remove_if_exists(disk, &dir.join(name))?;
@@ -216,17 +199,11 @@ impl CleanShutdown {
     }
 
     /// Writes the marker file durably. All other data must already be durable.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         self.write_as(disk, dir, true)
     }
 
     /// Like [`CleanShutdown::write`], but if `closed_all_logs` is false, the marker gets a file name that Apache Kafka ignores.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn write_as(self, disk: &dyn Disk, dir: &Path, closed_all_logs: bool) -> Result<(), StorageError> {
         let path = dir.join(if closed_all_logs { CLEAN_SHUTDOWN } else { PARTIAL_SHUTDOWN });
         let text = format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch);
@@ -234,9 +211,6 @@ impl CleanShutdown {
     }
 
     /// Whether the last shutdown closed all logs. Call this before [`CleanShutdown::remove`].
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn has_closed_all_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
         Ok(read_optional(disk, &dir.join(CLEAN_SHUTDOWN))?.is_some())
     }
@@ -246,74 +220,47 @@ impl CleanShutdown {
 pub type Offsets = BTreeMap<PartitionKey, Offset>;
 
 /// Reads `recovery-point-offset-checkpoint`. Returns `None` if it is missing or damaged.
-///
-/// # Errors
-/// Disk errors.
 pub fn read_recovery_points(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
     read_offsets_if_exists(disk, &dir.join(RECOVERY_POINTS))
 }
 
 /// Writes `recovery-point-offset-checkpoint` durably.
-///
-/// # Errors
-/// Disk errors.
 pub fn write_recovery_points(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
     write_offsets(disk, &dir.join(RECOVERY_POINTS), offsets)
 }
 
 /// Reads `log-start-offset-checkpoint`. A missing or damaged file gives an empty map.
-///
-/// # Errors
-/// Disk errors.
 pub fn read_start_offsets(disk: &dyn Disk, dir: &Path) -> Result<Offsets, StorageError> {
     read_offsets(disk, &dir.join(START_OFFSETS))
 }
 
 /// Writes `log-start-offset-checkpoint` durably.
-///
-/// # Errors
-/// Disk errors.
 pub fn write_start_offsets(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
     write_offsets(disk, &dir.join(START_OFFSETS), offsets)
 }
 
 /// Reads `replication-offset-checkpoint`, which every directory in use has. Returns `None` if it is missing or damaged.
-///
-/// # Errors
-/// Disk errors.
 pub fn read_high_watermarks(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
     read_offsets_if_exists(disk, &dir.join(HIGH_WATERMARKS))
 }
 
 /// Reads `cleaner-offset-checkpoint`. A missing or damaged file gives `None`, so logs are compacted from their start.
-///
-/// # Errors
-/// Disk errors.
 pub fn read_cleaner_offsets(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
     read_offsets_if_exists(disk, &dir.join(CLEANER_OFFSETS))
 }
 
 /// Writes `cleaner-offset-checkpoint` durably.
-///
-/// # Errors
-/// Disk errors.
 pub fn write_cleaner_offsets(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
     write_offsets(disk, &dir.join(CLEANER_OFFSETS), offsets)
 }
 
 /// Reads `.milena_log_sizes`. A missing or damaged file gives an empty map.
-///
-/// # Errors
-/// Disk errors.
 pub fn read_log_sizes(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<PartitionKey, u64>, StorageError> {
     let lines = read_offsets(disk, &dir.join(LOG_SIZES))?;
     Ok(lines.into_iter().map(|(key, bytes)| (key, bytes.0.cast_unsigned())).collect())
 }
 
 /// Writes `.milena_log_sizes` durably.
-///
-/// # Errors
-/// Disk errors.
 pub fn write_log_sizes(
     disk: &dyn Disk,
     dir: &Path,
@@ -324,9 +271,6 @@ pub fn write_log_sizes(
 }
 
 /// Reads `partition.metadata` in a log's directory. Returns `None` if it is missing or damaged.
-///
-/// # Errors
-/// Disk errors.
 pub fn read_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<Option<TopicId>, StorageError> {
     let Some(contents) = read_optional(disk, &partition_dir.join(PARTITION_METADATA))? else {
         return Ok(None);
@@ -338,9 +282,6 @@ pub fn read_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<Option<Top
 
 /// Writes `partition.metadata`. Use this if the file is missing or damaged. The file is not synced here: [`sync_topic_id`] does
 /// that before the log's first record. A file that a crash left half written counts as missing.
-///
-/// # Errors
-/// Disk errors.
 pub fn write_topic_id(disk: &dyn Disk, partition_dir: &Path, topic_id: TopicId) -> Result<(), StorageError> {
     let text = format!("version: 0\ntopic_id: {topic_id}\n");
     let path = partition_dir.join(PARTITION_METADATA);
@@ -354,9 +295,6 @@ pub fn write_topic_id(disk: &dyn Disk, partition_dir: &Path, topic_id: TopicId) 
 
 /// Syncs `partition.metadata`, if it exists. It must be durable before any record of the log. Otherwise, after a machine crash,
 /// the records of a deleted topic could be assigned to a new topic with the same name.
-///
-/// # Errors
-/// Disk errors.
 pub fn sync_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<(), StorageError> {
     let path = partition_dir.join(PARTITION_METADATA);
     match disk.open(&path, Open::Existing).and_then(|file| file.sync()) {
@@ -373,9 +311,6 @@ pub(crate) fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u
 }
 
 /// Frees space in a log that is not open: removes the offset indexes, time indexes and leader epochs, which recovery rebuilds.
-///
-/// # Errors
-/// Disk errors.
 pub fn remove_derived_files(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
     remove_files(disk, log_dir, |name| {
         [".index", ".timeindex", EPOCHS_FILE].iter().any(|end| name.ends_with(end))
@@ -383,9 +318,6 @@ pub fn remove_derived_files(disk: &dyn Disk, log_dir: &Path) -> Result<(), Stora
 }
 
 /// Frees the space of a deleted log, but keeps `partition.metadata`.
-///
-/// # Errors
-/// Disk errors.
 pub fn remove_all_but_topic_id(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
     remove_files(disk, log_dir, |name| name != PARTITION_METADATA)
 }

@@ -12,7 +12,6 @@ const EMFILE: i32 = 24;
 
 /// A storage error, with the affected path.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StorageError {
     /// A disk operation failed.
     #[error("{action} {}: {source}", path.display())]

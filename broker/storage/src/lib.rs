@@ -2,7 +2,8 @@
 //!
 //! A [`Log`] is a directory of segments: one replica of a partition, or the metadata log of the quorum. [`dir`] reads and writes
 //! the other files of a log directory. All calls are synchronous and go through a [`Disk`]. A broker uses [`FsDisk`]. Tests and
-//! the simulation use [`MemDisk`], which can lose unsynced writes.
+//! the simulation use [`MemDisk`], which can lose unsynced writes. Every call that returns a [`StorageError`] can fail with a disk
+//! error.
 //!
 //! Invariants: a reader never waits for an append, because it uses an immutable list of segments and atomic end positions. A
 //! failed change is either undone or closes the log. Flushed records survive a machine crash, and all appended records survive a
@@ -31,8 +32,8 @@ pub use disk::{Call, Disk, DiskFile, FsDisk, LazyDisk, MemDisk, Open, ReservingD
 pub use error::StorageError;
 pub use log::{
     AppendResult, AssignedBatch, CleanRules, CleanedSegment, CleanerThrottle, Cleaning, EpochStart,
-    LastBatch, Log, LogConfig, LogOpenOptions, ReadLimits, Retention, SegmentGroup, SegmentSummary,
-    SegmentTimes, TimestampedOffset,
+    LastBatch, Log, LogConfig, LogOpenOptions, ReadLimits, SegmentGroup, SegmentSummary, SegmentTimes,
+    TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
 pub use run_marker::{

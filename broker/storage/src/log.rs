@@ -2,7 +2,7 @@
 //!
 //! | call | caller | blocks on |
 //! |---|---|---|
-//! | [`Log::append`], [`Log::truncate_to`], [`Log::delete_old`] ... | the replica's owner, under its lock | each other |
+//! | [`Log::append`], [`Log::truncate_to`], [`Log::delete_below`] ... | the replica's owner, under its lock | each other |
 //! | [`Log::read`], [`Log::offset_for_timestamp`], offsets, epochs | any thread | only the disk |
 //! | [`Log::flush`], [`Log::checkpoint`] | any thread; the metadata log before every acknowledgement | the disk |
 //!
@@ -70,7 +70,6 @@ pub use inspect::Inspection;
 pub use read::{ReadLimits, TimestampedOffset};
 pub use remote::Resume;
 pub use replay::ProducersAt;
-pub use retain::Retention;
 pub use summary::{SegmentSummary, SegmentTimes};
 pub use unreadable::set_aside_unreadable;
 

@@ -159,9 +159,6 @@ impl BrokerRun {
 
     /// Durably clears the `stopped` field of the marker, to record that the broker runs again. Call this before the directory is
     /// changed.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn resume(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let contents = file::read(disk, dir)?.unwrap_or_default();
         let Some(marker) = MarkerFields::parse(&contents).filter(|it| it.is_stopped) else { return Ok(()) };
@@ -219,18 +216,12 @@ impl BrokerRun {
     }
 
     /// Invalidates the marker, because some writes may be missing. The next start treats this as a power loss.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn revoke(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         file::revoke(disk, dir)
     }
 }
 
 /// Returns whether the machine has rebooted during the last run. A damaged or revoked marker counts as a reboot.
-///
-/// # Errors
-/// Disk errors.
 pub fn machine_has_rebooted(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let Some(contents) = file::read(disk, dir)? else { return Ok(false) };
     let has_rebooted = |marker: MarkerFields<'_>| {
@@ -242,17 +233,11 @@ pub fn machine_has_rebooted(disk: &dyn Disk, dir: &Path) -> Result<bool, Storage
 }
 
 /// Returns whether the directory has a marker, even an invalid one. A directory of Apache Kafka has none.
-///
-/// # Errors
-/// Disk errors.
 pub fn has_run_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     Ok(file::read(disk, dir)?.is_some())
 }
 
 /// Returns whether some logs may still need recovery from a power loss that happened before the broker's last run.
-///
-/// # Errors
-/// Disk errors.
 pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let contents = file::read(disk, dir)?;
     Ok(contents
@@ -262,9 +247,6 @@ pub fn has_earlier_power_loss(disk: &dyn Disk, dir: &Path) -> Result<bool, Stora
 /// Returns whether the directory may be a volume snapshot that was taken while the broker was running. The signs are that there
 /// was no clean shutdown, and that the volume was remounted without a reboot. Call this before the clean shutdown marker is
 /// removed.
-///
-/// # Errors
-/// Disk errors.
 pub fn may_be_snapshot(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let contents = file::read(disk, dir)?.unwrap_or_default();
     let is_remounted = |marker: MarkerFields<'_>| {

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
 use bytestring::ByteString;
+use heck::ToShoutySnakeCase as _;
 use milena_client::{ClientError, Refused};
+use milena_core::acl::text::{KINDS, OPERATIONS, PATTERNS, PERMISSIONS, name_for_code};
 use milena_protocol::messages::create_acls::AclCreation;
 use milena_protocol::messages::delete_acls::DeleteAclsFilter;
 use milena_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -46,29 +48,6 @@ const SPECS: &[Spec] = &[
 const ANY: i8 = 1;
 pub(crate) const LITERAL: i8 = 3;
 pub(crate) const PREFIXED: i8 = 4;
-/// Names, indexed by Kafka's numeric codes.
-pub(crate) const PATTERNS: [&str; 5] = ["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"];
-pub(crate) const KINDS: [&str; 8] =
-    ["UNKNOWN", "ANY", "TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
-pub(crate) const PERMISSIONS: [&str; 4] = ["UNKNOWN", "ANY", "DENY", "ALLOW"];
-pub(crate) const OPERATIONS: [&str; 16] = [
-    "UNKNOWN",
-    "ANY",
-    "ALL",
-    "READ",
-    "WRITE",
-    "CREATE",
-    "DELETE",
-    "ALTER",
-    "DESCRIBE",
-    "CLUSTER_ACTION",
-    "DESCRIBE_CONFIGS",
-    "ALTER_CONFIGS",
-    "IDEMPOTENT_WRITE",
-    "CREATE_TOKENS",
-    "DESCRIBE_TOKENS",
-    "TWO_PHASE_COMMIT",
-];
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const GROUP: i8 = 3;
 pub(crate) const CLUSTER: i8 = 4;
@@ -94,10 +73,7 @@ struct Resource {
 
 impl Resource {
     fn format_as(&self, class: &str) -> String {
-        let name = |names: &[&'static str], number: i8| {
-            usize::try_from(number).ok().and_then(|at| names.get(at).copied()).unwrap_or("UNKNOWN")
-        };
-        let (kind, pattern) = (name(&KINDS, self.kind), name(&PATTERNS, self.pattern));
+        let (kind, pattern) = (java_name(&KINDS, self.kind), java_name(&PATTERNS, self.pattern));
         format!("{class}(resourceType={kind}, name={}, patternType={pattern})", self.name)
     }
 }
@@ -113,13 +89,16 @@ struct Entry {
 
 impl std::fmt::Display for Entry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let name = |names: &[&'static str], number: i8| {
-            usize::try_from(number).ok().and_then(|at| names.get(at).copied()).unwrap_or("UNKNOWN")
-        };
         let Self { principal, host, operation, permission } = self;
-        let (operation, permission) = (name(&OPERATIONS, *operation), name(&PERMISSIONS, *permission));
+        let (operation, permission) =
+            (java_name(&OPERATIONS, *operation), java_name(&PERMISSIONS, *permission));
         write!(f, "(principal={principal}, host={host}, operation={operation}, permissionType={permission})")
     }
+}
+
+/// Returns the name of the Java constant for a code, such as `TRANSACTIONAL_ID`.
+fn java_name(names: &[&'static str], code: i8) -> String {
+    name_for_code(names, code).to_shouty_snake_case()
 }
 
 type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
@@ -174,7 +153,7 @@ fn check(options: &Options) -> Result<(), Failure> {
 
 fn pattern(options: &Options) -> Result<i8, Failure> {
     let Some(name) = options.value("resource-pattern-type") else { return Ok(LITERAL) };
-    let known = PATTERNS.iter().skip(1).position(|known| known.eq_ignore_ascii_case(name));
+    let known = PATTERNS.iter().position(|known| known.eq_ignore_ascii_case(name));
     let number = known.and_then(|at| i8::try_from(at + 1).ok());
     number.ok_or_else(|| Failure::Usage(format!("Unknown resource-pattern-type: {name}")))
 }
@@ -229,9 +208,8 @@ fn entries(options: &Options, operations: &[i8]) -> Result<BTreeSet<Entry>, Fail
 fn operations(options: &Options) -> Result<Vec<i8>, Failure> {
     let number = |name: &str| {
         let normalized = name.trim().replace('_', "");
-        let known =
-            OPERATIONS.iter().position(|known| known.replace('_', "").eq_ignore_ascii_case(&normalized));
-        let number = known.filter(|at| *at > 1).and_then(|at| i8::try_from(at).ok());
+        let known = OPERATIONS.iter().position(|known| known.eq_ignore_ascii_case(&normalized));
+        let number = known.filter(|at| *at > 0).and_then(|at| i8::try_from(at + 1).ok());
         number.ok_or_else(|| Failure::Usage(format!("{name} is not an operation")))
     };
     let named: Vec<i8> = options.values("operation").map(number).collect::<Result<_, _>>()?;
@@ -306,7 +284,7 @@ async fn existing(cluster: &Cluster, resource: Option<&Resource>) -> Result<Acls
 async fn add(options: &Options, cluster: &Cluster, out: &mut Out) -> Result<(), Failure> {
     let pattern = pattern(options)?;
     if pattern < LITERAL {
-        let name = PATTERNS[usize::from(pattern.cast_unsigned())];
+        let name = java_name(&PATTERNS, pattern);
         let message = format!("A '--resource-pattern-type' value of '{name}' is not valid when adding acls.");
         return Err(Failure::Usage(message));
     }

@@ -11,7 +11,7 @@ use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
 use milena_protocol::messages::{CATALOGUE, DescribeMirrorsRequest};
 
 use crate::Out;
-use crate::connect::{self, Cluster};
+use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{self, Options};
 
@@ -44,7 +44,7 @@ pub(crate) async fn print(cluster: &Cluster, out: &mut Out) -> Result<(), Failur
 
 async fn versions(cluster: &Cluster, node: &DescribeClusterBroker) -> Result<Vec<String>, Failure> {
     let connection = cluster.connect(node).await?;
-    let mut apis = connection.send(&connect::api_versions()).await?.api_keys;
+    let mut apis = connection.send(&milena_client::api_versions_request()).await?.api_keys;
     // Brokers do not advertise their extensions to Kafka's tool, and the output must be the same.
     apis.retain(|api| api.api_key < DescribeMirrorsRequest::KEY);
     let mut lines: Vec<(i16, String)> = apis.iter().map(|api| (api.api_key, line(api))).collect();

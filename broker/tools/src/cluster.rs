@@ -5,7 +5,7 @@ use std::io::Write as _;
 use milena_client::{ClientError, Refused};
 use milena_protocol::messages::UnregisterControllerRequest;
 use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
-use milena_protocol::{ErrorCode, ExtendedErrorCode, NodeId};
+use milena_protocol::{ErrorCode, NodeId};
 
 use crate::connect::Cluster;
 use crate::failure::Failure;
@@ -74,13 +74,7 @@ pub(crate) async fn run(arguments: Vec<String>, out: &mut Out) -> Result<(), Fai
 pub(crate) async fn unregister_controller(cluster: &Cluster, controller_id: i32) -> Result<(), ClientError> {
     let request = UnregisterControllerRequest { controller_id };
     let done = cluster.retry(async || {
-        let mut response = cluster.active_controller().await?.send(&request).await?;
-        // `Refused` cannot hold this code, so `java::message` has no default text for it.
-        if response.error_code == ExtendedErrorCode::ControllerIdNotRegistered.code() {
-            response
-                .error_message
-                .get_or_insert_with(|| "The given controller ID was not registered.".into());
-        }
+        let response = cluster.active_controller().await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref()).map_err(ClientError::from)
     });
     done.await

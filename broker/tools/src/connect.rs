@@ -10,7 +10,7 @@ use milena_client::admin::BrokerDescription;
 use milena_client::{Admin, ClientError, Connection, Refused, Security, patiently};
 use milena_core::config::file;
 use milena_protocol::messages::describe_cluster::DescribeClusterBroker;
-use milena_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, DescribeClusterResponse};
+use milena_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use milena_protocol::{ErrorCode, NodeId};
 
 use crate::failure::Failure;
@@ -84,14 +84,6 @@ pub(crate) fn duration(properties: &Properties, name: &str, default_ms: u64) -> 
     let invalid =
         |_| Failure::Failed(format!("Invalid value {value} for configuration {name}: not a number"));
     value.trim().parse().map(Duration::from_millis).map_err(invalid)
-}
-
-/// Returns an ApiVersions request that identifies this program.
-pub(crate) fn api_versions() -> ApiVersionsRequest {
-    ApiVersionsRequest {
-        client_software_name: "milena".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    }
 }
 
 /// An admin client and the time limit for retrying its calls.

@@ -8,7 +8,7 @@ use milena_protocol::NodeId;
 use milena_protocol::messages::UpdateFeaturesRequest;
 use milena_protocol::messages::update_features::FeatureUpdateKey;
 
-use crate::connect::{self, Cluster};
+use crate::connect::Cluster;
 use crate::failure::Failure;
 use crate::options::{self, Options, Spec, Takes};
 use crate::releases::{self, METADATA_VERSION};
@@ -53,7 +53,7 @@ async fn describe(options: &Options, cluster: &Cluster, out: &mut Out) -> Result
     let node: Option<i32> = options.number("node-id")?;
     let response = cluster.retry(async || {
         let connection = cluster.node(node.map(NodeId)).await?;
-        connection.send(&connect::api_versions()).await
+        connection.send(&milena_client::api_versions_request()).await
     });
     let response = response.await?;
     Refused::check(response.error_code, None)?;

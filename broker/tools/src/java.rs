@@ -10,7 +10,7 @@ use milena_protocol::{ErrorCode, Timestamp};
 use crate::failure::Failure;
 
 /// The default message of each exception, used if the broker sent none. Source: `Errors` of Apache Kafka.
-const MESSAGES: [(ErrorCode, &str); 37] = [
+const MESSAGES: [(ErrorCode, &str); 38] = [
     (
         ErrorCode::UnknownServerError,
         "The server experienced an unexpected error when processing the request.",
@@ -57,6 +57,7 @@ const MESSAGES: [(ErrorCode, &str); 37] = [
     ),
     (ErrorCode::DelegationTokenAuthorizationFailed, "Delegation Token authorization failed."),
     (ErrorCode::DelegationTokenExpired, "Delegation Token is expired."),
+    (ErrorCode::ControllerIdNotRegistered, "The given controller ID was not registered."),
     (ErrorCode::InvalidPrincipalType, "Supplied principalType is not supported."),
     (ErrorCode::NonEmptyGroup, "The group is not empty."),
     (ErrorCode::GroupIdNotFound, "The group id does not exist."),

@@ -12,11 +12,12 @@ use serde_json::json;
 
 use super::{Cache, Watched};
 use crate::conditions::Health;
+use crate::error::ReconcileError;
 use crate::finalizer::Finalized;
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::{Operator, run_all};
 use crate::queue::Requeue;
-use crate::report::{self, ReportError, Reporting};
+use crate::report::{self, Reporting};
 use crate::shutdown::remove_finalizer;
 
 /// Requeue delay while the deletion of an unreadable resource waits for the deletion of its cluster.
@@ -103,7 +104,7 @@ pub(crate) async fn wait_for_cluster<K: Reporting>(
     operator: &Operator,
     resources: Vec<std::sync::Arc<K>>,
     problem: String,
-) -> Result<Requeue, ReportError> {
+) -> Result<Requeue, ReconcileError> {
     let health = Health::progressing("ClusterUnreadable", problem);
     run_all(resources.iter().map(|resource| report::wait(operator, &**resource, &health)).collect()).await?;
     Ok(if resources.is_empty() { Requeue::Never } else { Requeue::Backoff })

@@ -4,7 +4,6 @@
 //! conditional on the resource version that was read. A Secret that the cluster does not own is never modified.
 
 mod metadata;
-pub(crate) mod names;
 pub(crate) mod plan;
 pub(crate) mod provided;
 pub(crate) mod reconcile;
@@ -17,21 +16,20 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
+use metadata::Owner;
+use plan::{CA_CERTIFICATE, CERTIFICATE, CertificatePlan, DesiredCerts, Files, Secrets};
 use serde_json::{Value, json};
 
-use super::apply::ApplyError;
+use super::objects::{Kind, hash_of};
 use super::observe::ObservedCluster;
-use super::resources::{Kind, hash_of};
+use super::template::security::VOLUME;
+use super::writes::ApplyError;
 use crate::names::{ClusterKey, MANAGER};
 use crate::operator::Operator;
 use crate::report::error_message;
-use metadata::Owner;
-use plan::{CA_CERTIFICATE, CERTIFICATE, CertificatePlan, DesiredCerts, Files, Secrets};
 
 /// Pod annotation with a hash of the certificates that the pod should have.
 const CERTIFICATES_HASH_ANNOTATION: &str = "kafka.milena.dev/certificates";
-/// Name of the pod volume that holds the certificate of the pod's role.
-pub(crate) const VOLUME: &str = "certificates";
 
 /// Creates or updates the certificate Secrets of a cluster.
 async fn ensure_secrets(

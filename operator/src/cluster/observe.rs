@@ -6,6 +6,7 @@ pub(crate) mod nodes;
 pub(crate) mod object_storage;
 pub(crate) mod pages;
 pub(crate) mod pod_events;
+pub(crate) mod records;
 pub(crate) mod service_probe;
 mod uncached;
 
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{NodeAddress, PersistentVolumeClaim, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{NodeAddress, PersistentVolumeClaim, Pod};
 use kube::{Resource, ResourceExt};
 use milena_protocol::TopicId;
 use serde::Serialize;
@@ -21,23 +22,21 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::observe::kafka::ClusterView;
-use super::plan::nodes::CurrentNodes;
-use super::plan::roll::is_ready;
-use super::plan::target::applied_spec;
-use super::resources::replacement::REPLACEMENT_LABEL;
-use super::resources::{CONTAINER, Kind, PvcTemplate, STOPPED_ANNOTATION, config};
+use self::kafka::ClusterView;
+use self::nodes::CurrentNodes;
+use self::records::{LEAVING_ANNOTATION, applied_spec};
+use super::objects::pod::{is_ready, variable};
+use super::objects::{Kind, Node, REPLACEMENT_LABEL, STOPPED_ANNOTATION};
+use super::template::config;
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
-use super::validate::{VOLUMES_MAX, ValidatedCluster};
+use super::validate::{Spec, VOLUMES_MAX};
 use crate::cache::{Cache, Caches};
 use crate::crd::{ClusterStatus, KafkaCluster, KafkaClusterSpec, Listener, ObjectStorage};
 use crate::names::{CLUSTER_ID_ANNOTATION, CLUSTER_LABEL, ClusterKey, INITIAL_CONTROLLERS_ANNOTATION, Role};
+use crate::operator::Operator;
 
 /// Maximum number of pods per role that are looked up.
 const PODS_MAX: i32 = 1000;
-
-/// Role and node id.
-pub(crate) type Node = (Role, i32);
 
 /// A snapshot of a cluster's Kubernetes objects.
 #[derive(Debug, Default)]
@@ -62,8 +61,26 @@ pub(crate) struct ObservedCluster {
     pub(crate) reports: BTreeMap<Node, nodes::NodeReport>,
 }
 
+/// Reads the objects of a cluster, and the reports of its nodes.
+pub(crate) async fn read(
+    operator: &Operator,
+    cluster: &KafkaCluster,
+) -> Result<ObservedCluster, kube::Error> {
+    let key = cluster.key();
+    let mut observed = cached(&operator.caches, &key, &cluster.spec);
+    if observed.stateful_sets.is_empty() {
+        observed.read_pvcs(&operator.client, &key).await?;
+    }
+    observed.read_orphaned_pods(&operator.client, &key).await?;
+    observed.read_reports().await;
+    if cluster.spec.object_storage.is_some() || observed.applied_storage.is_some() {
+        observed.read_backups().await;
+    }
+    Ok(observed)
+}
+
 /// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.
-pub(crate) fn observe(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> ObservedCluster {
+fn cached(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> ObservedCluster {
     let mut observed = ObservedCluster::default();
     let is_ours = |pvc: &PersistentVolumeClaim| {
         pvc.namespace().as_ref() == Some(&key.namespace) && node_of(key, pvc).is_some()
@@ -102,18 +119,6 @@ fn has_label(key: &ClusterKey, object: &impl Resource, label: &str) -> bool {
     object.meta().namespace.as_ref() == Some(&key.namespace) && object.labels().get(label) == Some(&key.name)
 }
 
-/// Returns an environment variable of the broker container.
-pub(crate) fn variable(pod: &PodSpec, name: &str) -> Option<String> {
-    let container = pod.containers.iter().find(|container| container.name == CONTAINER)?;
-    container.env.iter().flatten().find(|variable| variable.name == name)?.value.clone()
-}
-
-/// Returns the storage size that a PVC requests.
-pub(super) fn requested_size(pvc: &PersistentVolumeClaim) -> Option<&str> {
-    let resources = pvc.spec.as_ref()?.resources.as_ref()?;
-    resources.requests.as_ref()?.get("storage").map(|quantity| quantity.0.as_str())
-}
-
 /// Returns the node and volume index of a PVC, or `None` if it does not belong to the cluster `key`.
 fn node_of(key: &ClusterKey, pvc: &PersistentVolumeClaim) -> Option<(Node, i32)> {
     let name = pvc.metadata.name.as_deref()?;
@@ -126,8 +131,7 @@ fn node_of(key: &ClusterKey, pvc: &PersistentVolumeClaim) -> Option<(Node, i32)>
 impl ObservedCluster {
     /// Returns the lowest id among the brokers that are ready and not terminating.
     pub(crate) fn first_ready_broker(&self) -> Option<i32> {
-        let serves =
-            |pod: &Pod| super::plan::roll::is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
+        let serves = |pod: &Pod| is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
         self.pods.iter().find(|((role, _), pod)| *role == Role::Broker && serves(pod)).map(|((_, id), _)| *id)
     }
 
@@ -173,8 +177,22 @@ impl ObservedCluster {
             volumes: self.volumes(Role::Broker),
             controllers: self.replicas(Role::Controller),
             combined: config_map.is_some_and(config::is_combined),
-            leaving_from: status.and_then(|status| status.leaving.as_ref()).map(|leaving| leaving.from),
+            // Objects of version 0.3.0 lack the record.
+            leaving_from: self
+                .record(key, LEAVING_ANNOTATION)
+                .unwrap_or_else(|| Some(status?.leaving.as_ref()?.from)),
         }
+    }
+
+    /// Returns the newest revision of each StatefulSet, or `None` until their controller has observed the newest specs.
+    pub(crate) fn newest_revisions(&self) -> Option<BTreeMap<Role, &String>> {
+        let mut revisions = BTreeMap::new();
+        for (role, set) in &self.stateful_sets {
+            let status =
+                set.status.as_ref().filter(|it| it.observed_generation >= set.metadata.generation)?;
+            revisions.insert(*role, status.update_revision.as_ref()?);
+        }
+        Some(revisions)
     }
 
     /// Returns the PVCs of a node.
@@ -192,26 +210,6 @@ impl ObservedCluster {
         let stays = |pvc: &PersistentVolumeClaim| pvc.metadata.deletion_timestamp.is_none();
         let ids = self.pvcs.iter().filter(|(((node_role, _), _), pvc)| *node_role == role && stays(pvc));
         ids.map(|(((_, id), _), _)| id + 1 - role.first_id()).max().unwrap_or(0)
-    }
-
-    /// Returns true if the PodDisruptionBudgets allow evicting all of `pods` together. After the operator raises a budget,
-    /// Kubernetes needs a moment to update the budget's status. An eviction that is sent before that update is blocked, and is
-    /// retried only much later. A cluster with a single pod skips the check, because its budget is never raised.
-    pub(crate) fn allows_eviction(&self, key: &ClusterKey, pods: &[String]) -> bool {
-        let is_single = self.pods.len() == 1;
-        let of_role = |role: Role| {
-            let stopped = self
-                .pods
-                .iter()
-                .filter(|((node_role, _), pod)| *node_role == role && pods.contains(&pod.name_any()));
-            stopped.filter(|(_, pod)| is_ready(pod)).count()
-        };
-        Role::ALL.into_iter().all(|role| {
-            let budget = self.objects.get(&(Kind::PodDisruptionBudget, key.pods(role)));
-            let allowed = budget.and_then(|budget| budget["status"]["disruptionsAllowed"].as_u64());
-            let needed = of_role(role) as u64;
-            needed == 0 || is_single || allowed.is_some_and(|allowed| allowed >= needed)
-        })
     }
 
     /// Returns the Kafka cluster id. The id that the ready nodes report is preferred, because new PVCs can have retained volumes.
@@ -238,7 +236,7 @@ impl ObservedCluster {
 
     /// Returns the initial voters with which empty volumes are formatted. While a new metadata quorum is forming, this list must
     /// not change, so that all volumes get the same voters. Returns an empty list once several nodes have formed the quorum.
-    pub(crate) fn first_voters(&self, cluster: &ValidatedCluster, view: Option<&ClusterView>) -> Vec<i32> {
+    pub(crate) fn first_voters(&self, cluster: &Spec, view: Option<&ClusterView>) -> Vec<i32> {
         // A cluster on retained volumes formed its quorum earlier, even if a voter is missing now.
         let first_id =
             self.claim_templates(Role::Broker).find_map(|it| it.annotations().get(CLUSTER_ID_ANNOTATION));
@@ -258,7 +256,7 @@ impl ObservedCluster {
     }
 
     /// Returns the number of controllers that the metadata quorum started with, as recorded on the PVCs.
-    fn initial_controllers(&self, cluster: &ValidatedCluster) -> i32 {
+    pub(crate) fn initial_controllers(&self, cluster: &Spec) -> i32 {
         let desired = i32::try_from(cluster.voters().len()).unwrap_or(1);
         self.read_annotation(cluster.voting_role(), initial_controllers).unwrap_or(desired)
     }
@@ -267,28 +265,6 @@ impl ObservedCluster {
     pub(super) fn claim_templates(&self, role: Role) -> impl Iterator<Item = &PersistentVolumeClaim> {
         let spec = self.stateful_sets.get(&role).and_then(|set| set.spec.as_ref());
         spec.and_then(|spec| spec.volume_claim_templates.as_ref()).into_iter().flatten()
-    }
-
-    /// Returns the PVC template of each role: the existing one, or else the one from the spec.
-    pub(crate) fn templates(&self, cluster: &ValidatedCluster) -> BTreeMap<Role, PvcTemplate> {
-        let template = |role| match self.claim_templates(role).next() {
-            Some(pvc) => PvcTemplate {
-                cluster_id: pvc.annotations().get(CLUSTER_ID_ANNOTATION).cloned(),
-                size: requested_size(pvc).unwrap_or_default().to_owned(),
-                class: pvc.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
-                initial_controllers: initial_controllers(pvc.annotations()).unwrap_or(1),
-            },
-            None => PvcTemplate {
-                cluster_id: None,
-                size: cluster.storage_of(role).size.clone(),
-                class: cluster.storage_of(role).storage_class_name.clone(),
-                initial_controllers: match role == cluster.voting_role() {
-                    true => self.initial_controllers(cluster),
-                    false => 1,
-                },
-            },
-        };
-        cluster.roles().map(|role| (role, template(role))).collect()
     }
 
     /// Returns the layout that was chosen when the cluster was created, or chooses one for a new cluster.
@@ -317,7 +293,7 @@ impl ObservedCluster {
 }
 
 /// Returns the initial number of controllers from the annotations of a PVC.
-fn initial_controllers(annotations: &BTreeMap<String, String>) -> Option<i32> {
+pub(crate) fn initial_controllers(annotations: &BTreeMap<String, String>) -> Option<i32> {
     let number = annotations.get(INITIAL_CONTROLLERS_ANNOTATION);
     Some(number.and_then(|number| number.parse().ok()).unwrap_or(1))
 }
@@ -339,38 +315,6 @@ mod tests {
         assert_eq!(kafka_uuid("00000000-0000-0000-0000-000000000000"), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(kafka_uuid("ffffffff-ffff-ffff-ffff-ffffffffffff"), "_____________________w");
         assert_eq!(kafka_uuid("12345678-9abc-def0-1234-56789abcdef0"), "EjRWeJq83vASNFZ4mrze8A");
-    }
-
-    #[test]
-    fn eviction_waits_until_the_budget_allows_all_pods() {
-        let key = ClusterKey::new("ns", "demo");
-        let ready = serde_json::json!({"conditions": [{"type": "Ready", "status": "True"}]});
-        let pod = |id: i32| {
-            let name = key.pod(Role::Broker, id);
-            let pod: Pod =
-                serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "status": ready}))
-                    .unwrap();
-            ((Role::Broker, id), Arc::new(pod))
-        };
-        let pods = [0, 1].map(|id| key.broker(id));
-        let with_budget = |allowed: i32| {
-            let budget = serde_json::json!({"status": {"disruptionsAllowed": allowed}});
-            ObservedCluster {
-                objects: [((Kind::PodDisruptionBudget, key.brokers()), budget)].into(),
-                pods: [pod(0), pod(1)].into(),
-                ..ObservedCluster::default()
-            }
-        };
-        assert!(!with_budget(1).allows_eviction(&key, &pods));
-        assert!(with_budget(2).allows_eviction(&key, &pods));
-        assert!(with_budget(1).allows_eviction(&key, &pods[..1]));
-        assert!(!with_budget(0).allows_eviction(&key, &pods[..1]));
-        let mut single = with_budget(0);
-        single.pods.remove(&(Role::Broker, 1));
-        assert!(
-            single.allows_eviction(&key, &pods[..1]),
-            "a single broker's eviction is left to the API server"
-        );
     }
 
     #[test]

@@ -1,42 +1,35 @@
-//! Computes the status of a cluster from its observed state. This module does no I/O.
+//! Computes the status of a cluster from its observed state, the plan and the result of applying it.
 
 pub(crate) mod object_storage;
 pub(crate) mod scale_down;
-pub(crate) mod volumes;
+pub(crate) mod steps;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use milena_client::ClientError;
+use milena_core::metadata::features::METADATA_VERSION;
+use milena_core::metadata::releases;
 use milena_protocol::NodeId;
 
-use super::apply::ApplyError;
-use super::certificates::reconcile::CertificatesOutcome;
+use super::apply::Applied;
+use super::approve::ApprovedSpec;
+use super::objects::Kind;
+use super::objects::pod::pod_failure;
 use super::observe::kafka::ClusterView;
 use super::observe::{ObservedCluster, kafka_uuid};
-use super::plan::bucket::{self, ROLL_STOPPED};
-use super::plan::pvcs::PvcPlan;
-use super::plan::roll::{Roll, is_ready};
+use super::plan::bucket;
+use super::plan::restart::pods::{Pods, describe};
+use super::plan::restart::{ROLL_STOPPED, Roll};
 use super::plan::scale_up::{Balance, ScalingPlan};
-use super::plan::volume_migration::VolumeMigration;
-use super::resources::Kind;
-use super::validate::ValidatedCluster;
+use super::volumes::migration::{self, VolumeMigration};
+use super::volumes::{PvcPlan, size};
 use crate::conditions::{self, Health};
+use crate::crd::{ClusterStatus, KafkaCluster};
 use crate::names::{Role, ZONE_LABEL};
 use crate::replicas::MOVING_MAX;
-
-/// Container waiting reasons that usually do not resolve by themselves.
-pub(super) const FAILURE_REASONS: [&str; 6] = [
-    "CrashLoopBackOff",
-    "CreateContainerConfigError",
-    "CreateContainerError",
-    "ErrImagePull",
-    "ImagePullBackOff",
-    "InvalidImageName",
-];
 
 /// Maximum number of failures that a message lists.
 const FAILURES_MAX: usize = 3;
@@ -59,36 +52,66 @@ pub(crate) fn count(observed: &ObservedCluster) -> BrokerCount {
     }
 }
 
-/// The results of a reconcile that the status depends on, besides the observed objects.
+/// The plan of a reconcile, and its result.
 #[derive(Debug, Clone)]
 pub(super) struct StatusInputs<'a> {
+    /// The state of the rolling restart: the reason for its delay, or else the planned one.
     pub(crate) roll: &'a Roll,
+    pub(crate) pods: &'a Pods,
     pub(crate) is_stopped: bool,
     /// `None` if the Kafka cluster was not queried.
     pub(crate) view: Option<&'a Result<ClusterView, ClientError>>,
     pub(crate) scaling: Option<&'a ScalingPlan>,
-    /// The error of a failed scaling step.
-    pub(crate) failure: Option<String>,
     /// The reason why Kubernetes does not create a pod.
     pub(crate) pod_creation_error: Option<String>,
-    /// The migration of volumes to another storage class.
-    pub(super) migration: VolumeMigration,
     /// The message about a plan that is waiting for approval.
     pub(crate) pending_approval: Option<&'a str>,
     /// Describes the external Services that clients cannot reach yet.
     pub(crate) pending_addresses: &'a [String],
-    /// The writes that the API server rejected.
-    pub(crate) failed_writes: &'a [ApplyError],
     pub(crate) pvcs: &'a PvcPlan,
-    /// Number of pods that restart in the next maintenance window.
-    pub(crate) deferred_restarts: usize,
-    pub(super) certificates: &'a CertificatesOutcome,
-    /// The reason why a volume cannot be expanded to the size in the spec.
-    pub(crate) expansion_error: Option<String>,
+    pub(crate) applied: &'a Applied,
+}
+
+/// Returns the previous status with the facts that need no valid spec.
+pub(super) fn observed_status(
+    cluster: &KafkaCluster,
+    observed: &ObservedCluster,
+    health: &Health,
+    balance: Option<&ScalingPlan>,
+    now: Timestamp,
+) -> ClusterStatus {
+    let (before, generation) = (cluster.status.clone().unwrap_or_default(), cluster.metadata.generation);
+    let selector =
+        cluster.key().selector(Role::Broker).into_iter().map(|(label, value)| format!("{label}={value}"));
+    let mut conditions = health.conditions(&before.conditions, generation, now);
+    match balance {
+        Some(scaling) => conditions.push(balanced(scaling, &before.conditions, generation, now)),
+        None => conditions.extend(conditions::find(&before.conditions, BALANCED).cloned()),
+    }
+    let (object_storage, backup_conditions) =
+        object_storage::assess(cluster, observed.applied_storage.as_ref(), &observed.backups, now);
+    conditions.extend(backup_conditions);
+    let features = observed.features().cloned().unwrap_or(before.features);
+    let release =
+        features.get(METADATA_VERSION).and_then(|level| releases::name(i16::try_from(*level).ok()?));
+    ClusterStatus {
+        versions: Vec::from_iter(BTreeSet::from_iter(observed.reports.values().map(|it| it.version.clone()))),
+        metadata_version: release.map(str::to_owned),
+        features,
+        object_storage,
+        observed_generation: generation,
+        conditions,
+        label_selector: Some(Vec::from_iter(selector).join(",")),
+        plan: None,
+        undersized_volumes: size::undersized(&cluster.spec, observed),
+        brokers: count(observed).existing,
+        ready_brokers: count(observed).ready,
+        ..before
+    }
 }
 
 pub(super) fn assess(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     observed: &ObservedCluster,
     inputs: &StatusInputs<'_>,
 ) -> Health {
@@ -104,24 +127,24 @@ pub(super) fn assess(
     if let Some(pending) = inputs.pending_addresses.first() {
         return Health::progressing("AddressesPending", pending);
     }
-    let blocked = match &inputs.migration {
+    let blocked = match &inputs.pvcs.migration {
         VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) => {
-            return volumes::replacing(message, inputs.pvcs, observed);
+            return migration::replacing(message, inputs.pvcs, observed);
         }
         VolumeMigration::Blocked(reason) => Some(("VolumesNotReplaced", reason.clone())),
         VolumeMigration::Done => None,
     };
-    if inputs.deferred_restarts > 0 {
-        message += &format!("; {} pods restart in the next maintenance window", inputs.deferred_restarts);
+    if inputs.pods.deferred > 0 {
+        message += &format!("; {} pods restart in the next maintenance window", inputs.pods.deferred);
     }
-    let too_small = inputs.expansion_error.clone().or_else(|| volumes::too_small(cluster, observed));
+    let too_small = inputs.applied.expansion_error.clone().or_else(|| size::too_small(cluster, observed));
     let warnings = [
         object_storage::first_error(&observed.backups).map(|(_, it)| ("BucketFailed", it)),
         bucket::ignored_restore(cluster, observed).map(|_| ("RestoreIgnored", RESTORE_IGNORED.to_owned())),
-        volumes::deleted(cluster, observed).map(|it| ("VolumeDeleted", it)),
+        migration::deleted(cluster, observed).map(|it| ("VolumeDeleted", it)),
         blocked,
         too_small.map(|it| ("VolumesTooSmall", it)),
-        inputs.certificates.warning.clone(),
+        inputs.applied.certificates.warning.clone(),
         rejected_route(observed).map(|it| ("RouteNotAccepted", it)),
         racks,
     ];
@@ -132,7 +155,7 @@ pub(super) fn assess(
 }
 
 /// Lists the nodes of each cluster id, if there are several ids.
-fn mixed_volumes(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Option<String> {
+fn mixed_volumes(cluster: &ApprovedSpec, observed: &ObservedCluster) -> Option<String> {
     let mut nodes = BTreeMap::<_, Vec<_>>::new();
     observed.reports.iter().for_each(|((_, id), it)| nodes.entry(&it.cluster_id).or_default().push(id));
     let groups = nodes.iter().map(|(id, nodes)| {
@@ -157,12 +180,8 @@ fn rejected_route(observed: &ObservedCluster) -> Option<String> {
     rejections.min()
 }
 
-fn assess_brokers(
-    cluster: &ValidatedCluster,
-    observed: &ObservedCluster,
-    inputs: &StatusInputs<'_>,
-) -> Health {
-    let failures = || inputs.failed_writes.iter().chain(&inputs.certificates.failure);
+fn assess_brokers(cluster: &ApprovedSpec, observed: &ObservedCluster, inputs: &StatusInputs<'_>) -> Health {
+    let failures = || inputs.applied.failures.iter().chain(&inputs.applied.certificates.failure);
     if let Some(first) = failures().next() {
         let messages: Vec<_> = failures().take(FAILURES_MAX).map(ToString::to_string).collect();
         return Health::failing(first.reason(), messages.join("; "));
@@ -170,7 +189,7 @@ fn assess_brokers(
     if let Some(message) = &inputs.pvcs.lost_blocker {
         return Health::failing("LostVolumeKept", message);
     }
-    if let Some(missing) = &inputs.certificates.missing {
+    if let Some(missing) = &inputs.applied.certificates.missing {
         return Health::progressing("CertificatesPending", missing.clone());
     }
     if inputs.is_stopped {
@@ -198,9 +217,11 @@ fn assess_brokers(
     let brokers = format!("{} of {} brokers ready", count.ready, cluster.brokers);
     match inputs.roll {
         Roll::Stop { pods } => {
-            let restart = if pods.len() == 1 { "restarts" } else { "restart" };
-            let message = format!("{} {restart} for the changed spec", pods.join(", "));
-            Health::progressing("Rolling", message)
+            let stopped = inputs.pods.all.iter().filter(|pod| pods.contains(&pod.name));
+            Health::progressing(
+                "Rolling",
+                describe(stopped.filter_map(|pod| Some((pod, pod.reason?)))).join("; "),
+            )
         }
         Roll::Waiting { reason: ROLL_STOPPED, message } => Health::failing(ROLL_STOPPED, message),
         Roll::Waiting { reason, message } => Health::progressing(reason, message.clone()),
@@ -233,7 +254,7 @@ fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Hea
 }
 
 /// Returns the work that is still pending inside Kafka once all pods are ready, if any.
-fn assess_kafka(cluster: &ValidatedCluster, view: &ClusterView, inputs: &StatusInputs<'_>) -> Option<Health> {
+fn assess_kafka(cluster: &ApprovedSpec, view: &ClusterView, inputs: &StatusInputs<'_>) -> Option<Health> {
     let absent = view.absent(cluster.ids(Role::Broker));
     if !absent.is_empty() {
         let ids: Vec<_> = absent.iter().map(i32::to_string).collect();
@@ -242,7 +263,7 @@ fn assess_kafka(cluster: &ValidatedCluster, view: &ClusterView, inputs: &StatusI
             format!("waiting for brokers {}", ids.join(", ")),
         ));
     }
-    if let Some(failure) = &inputs.failure {
+    if let Some(failure) = &inputs.applied.step_error {
         return Some(Health::failing("GrowthFailed", failure.clone()));
     }
     if let Some(message) = inputs.scaling.and_then(|scaling| scaling.blocker.clone()) {
@@ -257,7 +278,7 @@ fn assess_kafka(cluster: &ValidatedCluster, view: &ClusterView, inputs: &StatusI
 /// An additional condition for clusters with several brokers. It is true if the replicas are spread evenly.
 pub(crate) const BALANCED: &str = "Balanced";
 
-pub(crate) fn balanced(
+fn balanced(
     scaling: &ScalingPlan,
     before: &[Condition],
     generation: Option<i64>,
@@ -292,30 +313,6 @@ fn at_least(count: usize) -> String {
     if count < MOVING_MAX { count.to_string() } else { format!("at least {count}") }
 }
 
-/// Returns the Kubernetes reason and message that explain why a pod cannot become ready.
-fn pod_failure(pod: &Pod) -> Option<(String, String)> {
-    if is_ready(pod) {
-        return None;
-    }
-    let status = pod.status.as_ref()?;
-    for container in status.container_statuses.iter().flatten() {
-        let Some(waiting) = container.state.as_ref().and_then(|state| state.waiting.as_ref()) else {
-            continue;
-        };
-        let reason = waiting.reason.clone().unwrap_or_default();
-        if FAILURE_REASONS.contains(&reason.as_str()) {
-            let message = waiting.message.clone().unwrap_or_default();
-            return Some((reason, format!("{}: {message}", pod.name_any())));
-        }
-    }
-    let scheduled = status.conditions.iter().flatten().find(|condition| condition.type_ == "PodScheduled")?;
-    if scheduled.status == "False" {
-        let message = scheduled.message.clone().unwrap_or_default();
-        return Some(("Unschedulable".to_owned(), format!("{}: {message}", pod.name_any())));
-    }
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -323,12 +320,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cluster::approve::ApprovedSpec;
     use crate::cluster::observe::kafka::BrokerView;
     use crate::cluster::plan::scale_up::RollOrder;
     use crate::cluster::validate::layout::Layout;
     use crate::crd::KafkaCluster;
 
-    fn cluster() -> ValidatedCluster {
+    fn cluster() -> ApprovedSpec {
         let spec = json!({"brokers": 1, "storage": {"size": "1Gi"}});
         super::super::validate::validate(
             &KafkaCluster::new("c", serde_json::from_value(spec).unwrap()),
@@ -337,6 +335,7 @@ mod tests {
             Layout::FIRST,
         )
         .unwrap()
+        .into()
     }
 
     fn observed(ready: i32, pod: serde_json::Value) -> ObservedCluster {
@@ -350,19 +349,15 @@ mod tests {
 
     fn settled() -> StatusInputs<'static> {
         StatusInputs {
-            certificates: Box::leak(Box::default()),
             roll: &Roll::Settled,
             is_stopped: false,
             view: None,
             scaling: None,
-            failure: None,
             pod_creation_error: None,
-            migration: VolumeMigration::Done,
-            expansion_error: None,
             pending_addresses: &[],
-            failed_writes: &[],
             pvcs: Box::leak(Box::default()),
-            deferred_restarts: 0,
+            pods: Box::leak(Box::default()),
+            applied: Box::leak(Box::default()),
             pending_approval: None,
         }
     }
@@ -404,7 +399,8 @@ mod tests {
         let view = Ok(ClusterView { brokers, leader: Some(NodeId(0)), ..ClusterView::default() });
         let observed = observed(1, json!({"metadata": {"name": "c-broker-0", "labels": {ZONE_LABEL: "a"}}}));
         let assessed = |migration| {
-            assess(&cluster(), &observed, &StatusInputs { view: Some(&view), migration, ..settled() })
+            let pvcs = &PvcPlan { migration, ..PvcPlan::default() };
+            assess(&cluster(), &observed, &StatusInputs { view: Some(&view), pvcs, ..settled() })
         };
         assert!(matches!(
             assessed(VolumeMigration::Done),

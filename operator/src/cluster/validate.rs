@@ -1,27 +1,27 @@
-//! Validates a spec and converts it to a `ValidatedCluster`. It rejects errors that the CRD's validation rules do not catch. This
-//! module does no I/O.
+//! Turns the user's spec into a [`DesiredSpec`]. It rejects errors that the CRD's validation rules do not catch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::fmt::{self, Debug};
 use std::ops::Range;
 
+use derive_more::Deref;
 use jiff_cron::{Schedule, TimeUnitSpec as _};
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use milena_core::metadata::releases;
 use milena_core::quantity;
 use thiserror::Error;
 
-use super::plan::tls_migration::Encryption;
-use super::validate::layout::Layout;
+use self::encryption::Encryption;
+use self::layout::Layout;
 use crate::crd::{
     AuditLog, ClusterCa, Console, Controllers, KafkaCluster, KafkaClusterSpec, Listener, NetworkAccess,
     ObjectStorage, PodTemplate, Storage, TopicNames,
 };
 use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
 
-pub(crate) mod changes;
 mod config;
 mod console;
+pub(crate) mod encryption;
 pub(crate) mod layout;
 mod listeners;
 mod object_storage;
@@ -49,9 +49,19 @@ pub(crate) struct ControllerNodes {
     pub(crate) dedicated: i32,
 }
 
-/// A validated spec with everything that `build` needs. Later stages never read the raw spec.
+/// The spec in the KafkaCluster, whether or not it is approved.
+#[derive(Debug, Clone, PartialEq, Deref)]
+pub(crate) struct DesiredSpec(Spec);
+
+impl DesiredSpec {
+    pub(crate) fn with_mirror_files(self, has_mirror_files: bool) -> Self {
+        Self(Spec { has_mirror_files, ..self.0 })
+    }
+}
+
+/// The validated fields of a desired, an approved or a running spec. A function takes this type only if it serves several of them.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct ValidatedCluster {
+pub(crate) struct Spec {
     pub(crate) key: ClusterKey,
     pub(crate) uid: String,
     pub(crate) layout: Layout,
@@ -99,7 +109,7 @@ pub(crate) struct ValidatedCluster {
     pub(crate) has_mirror_files: bool,
 }
 
-impl ValidatedCluster {
+impl Spec {
     /// Returns the roles that have pods in the spec.
     pub(crate) fn roles(&self) -> impl Iterator<Item = Role> + use<'_> {
         Role::ALL.into_iter().filter(|role| *role == Role::Broker || self.controllers.is_some())
@@ -275,7 +285,7 @@ pub(crate) fn validate(
     uid: &str,
     default_image: &str,
     layout: Layout,
-) -> Result<ValidatedCluster, ValidationError> {
+) -> Result<DesiredSpec, ValidationError> {
     let spec = &cluster.spec;
     check_nodes(spec)?;
     let key = cluster.key();
@@ -286,7 +296,7 @@ pub(crate) fn validate(
     listeners.iter().try_for_each(|it| listeners::check_advertised(spec.brokers, it))?;
     let console = console::console(spec.console.as_ref(), &listeners, layout)?;
     let metadata_version = spec.metadata_version.as_deref().map(releases::supported_level).transpose();
-    Ok(ValidatedCluster {
+    Ok(DesiredSpec(Spec {
         is_stopped: spec.stopped == Some(true),
         has_mirror_files: false,
         metadata_version: metadata_version
@@ -331,7 +341,7 @@ pub(crate) fn validate(
         resources: spec.resources.clone(),
         template: template(&spec.pod_template)?,
         delete_claims: spec.delete_claims,
-    })
+    }))
 }
 
 fn check_nodes(spec: &KafkaClusterSpec) -> Result<(), ValidationError> {
@@ -356,10 +366,7 @@ fn check_nodes(spec: &KafkaClusterSpec) -> Result<(), ValidationError> {
 /// Checks that the cluster can adopt the PVCs of an earlier cluster with the same name. Every PVC needs a node that adopts it,
 /// because the inherited metadata still refers to the data on all PVCs. `left(role)` is the number of earlier nodes of that role
 /// whose PVCs still exist.
-pub(crate) fn check_adoption(
-    cluster: &ValidatedCluster,
-    left: impl Fn(Role) -> i32,
-) -> Result<(), ValidationError> {
+pub(crate) fn check_adoption(cluster: &Spec, left: impl Fn(Role) -> i32) -> Result<(), ValidationError> {
     // If the earlier cluster left only broker PVCs, its metadata is on those volumes. New dedicated controllers would start
     // without that metadata, but with the same cluster id.
     let is_without_quorum = left(cluster.voting_role()) == 0 && left(Role::Broker) > 0;

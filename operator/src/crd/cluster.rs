@@ -12,6 +12,7 @@ use kube::core::Rule;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::console::Console;
 use super::listener::Listener;
@@ -20,6 +21,7 @@ use super::schema::{ConfigValue, bare, objects};
 use super::security::{Authorization, CertificateStatus, ClusterCa};
 
 /// A Kafka cluster of Milena brokers.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "kafka.milena.dev",
@@ -50,17 +52,14 @@ pub(crate) struct KafkaClusterSpec {
     #[schemars(range(min = 1, max = 1000))]
     pub(crate) brokers: i32,
     /// Whether all nodes are stopped. Their PVCs and Services stay. Not allowed with ephemeral storage.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stopped: Option<bool>,
     /// Dedicated controller pods. If unset, the first broker forms the metadata quorum, or the first three if there are at least
     /// three. Can be changed while the cluster runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) controllers: Option<Controllers>,
     /// Whether to move replicas to brokers that have few, such as new brokers. This copies records over the network.
     #[serde(default)]
     pub(crate) rebalance: bool,
     /// Limit on each broker's reassignment traffic in bytes per second, such as 50Mi. Unlimited if unset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("moveRate must be a positive quantity such as 50Mi"))]
@@ -68,15 +67,12 @@ pub(crate) struct KafkaClusterSpec {
     /// Storage of each broker. It can be expanded.
     pub(crate) storage: Storage,
     /// A bucket for tiered storage and a continuous backup. A cluster whose volumes are all empty restores that backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) object_storage: Option<ObjectStorage>,
     /// Broker image. Defaults to the operator's broker image.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub(crate) image: Option<String>,
     /// The Kafka release whose feature levels the cluster has, such as "4.3" or "4.4-IV2". Levels can be raised, but not lowered.
     /// If unset, a new cluster gets the newest levels, and an existing one keeps its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16))]
     pub(crate) metadata_version: Option<String>,
     /// Secrets for pulling the image.
@@ -96,21 +92,17 @@ pub(crate) struct KafkaClusterSpec {
     #[schemars(length(max = 8), inner(length(max = 63), pattern("^[a-z]([-a-z0-9]*[a-z0-9])?$")))]
     pub(crate) bootstrap_aliases: Vec<String>,
     /// Enables ACLs. If unset, all operations are allowed. Requires TLS between the nodes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorization: Option<Authorization>,
     /// Enables the audit log, which each node writes to its standard output.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) audit_log: Option<AuditLog>,
     /// Whether the nodes use TLS with each other. Defaults to true, except in clusters created by version 0.1.0 that have no
     /// authorization. Changing it restarts the brokers three times.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node_tls: Option<bool>,
     /// The CA that signs the certificates of nodes and users.
     #[serde(default, skip_serializing_if = "ClusterCa::is_default")]
     pub(crate) cluster_ca: ClusterCa,
     /// The web console, at the Service NAME-console. Enabled by default, unless version 0.1.0 created the cluster or every
     /// listener requires client certificates or OAuth.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) console: Option<Console>,
     /// Settings of the pods' NetworkPolicy.
     #[serde(default, skip_serializing_if = "NetworkAccess::is_default")]
@@ -120,7 +112,6 @@ pub(crate) struct KafkaClusterSpec {
     #[schemars(extend("maxProperties" = 256))]
     pub(crate) config: BTreeMap<String, ConfigValue>,
     /// Pattern that all new topic names must match, however the topic is created. Internal topics are exempt.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic_names: Option<TopicNames>,
     /// CPU and memory of each broker. The default requests are 100m and 512Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -288,6 +279,7 @@ fn yes() -> bool {
 }
 
 /// Additions to the broker pods.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PodTemplate {
@@ -313,11 +305,9 @@ pub(crate) struct PodTemplate {
     #[schemars(schema_with = "bare::<Vec<TopologySpreadConstraint>>")]
     pub(crate) topology_spread_constraints: Vec<TopologySpreadConstraint>,
     /// Name of the pods' PriorityClass.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) priority_class_name: Option<String>,
     /// Time allowed for a broker's clean shutdown. Defaults to 60 seconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 5, max = 86400))]
     pub(crate) termination_grace_period_seconds: Option<i64>,
     /// Additional environment variables of the brokers.
@@ -345,11 +335,11 @@ impl PodTemplate {
 }
 
 /// The observed state of the cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterStatus {
     /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing and Degraded; also Stalled while the spec is rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -359,13 +349,11 @@ pub(crate) struct ClusterStatus {
     )]
     pub(crate) conditions: Vec<Condition>,
     /// The Kafka cluster id, which is stored on the volumes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_id: Option<String>,
     /// The versions of Milena that the nodes run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) versions: Vec<String>,
     /// The name of the cluster's metadata.version, such as 4.4-IV2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) metadata_version: Option<String>,
     /// The finalized feature levels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -378,13 +366,10 @@ pub(crate) struct ClusterStatus {
     #[schemars(schema_with = "bare::<Vec<CertificateStatus>>")]
     pub(crate) certificates: Vec<CertificateStatus>,
     /// The timeline in the bucket, and the times that can be restored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) object_storage: Option<ObjectStorageStatus>,
     /// Label selector of the broker pods, for autoscalers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) label_selector: Option<String>,
     /// The operator's pending changes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plan: Option<Plan>,
     /// The next 100 topics to be deleted. Their KafkaTopics are gone; a new one cancels the deletion.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -394,7 +379,6 @@ pub(crate) struct ClusterStatus {
     #[schemars(schema_with = "bare::<Option<Leaving>>")]
     pub(crate) leaving: Option<Leaving>,
     /// Number of volumes that are missing, unbound or smaller than the size in the spec. Absent if there are none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) undersized_volumes: Option<i32>,
     /// Number of existing brokers.
     #[serde(default)]

@@ -3,20 +3,20 @@
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::schema::bare;
 use super::user::SecretKeyRef;
 
 /// The web console of the cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Console {
     /// Whether the brokers serve the console. Defaults to true.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) enabled: Option<bool>,
     /// The listener that authenticates console users. Defaults to the first with scram-sha-512, else the first without
     /// authentication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) listener: Option<String>,
     /// Whether users may write records and change the cluster when authentication is off.
     #[serde(default)]
@@ -31,14 +31,11 @@ pub(crate) struct Console {
     #[schemars(schema_with = "bare::<Vec<NetworkPolicyPeer>>")]
     pub(crate) network_policy_peers: Vec<NetworkPolicyPeer>,
     /// URL of a schema registry, for records in Avro and Protobuf.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2000), pattern(r"^https?://[^\s$]+$"))]
     pub(crate) schema_registry: Option<String>,
     /// A Secret key that holds the registry URL, for URLs with a password. Overrides schemaRegistry.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) schema_registry_from: Option<SecretKeyRef>,
     /// An HTTPRoute from a Gateway to the console.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) route: Option<ConsoleRoute>,
 }
 
@@ -55,15 +52,14 @@ pub(crate) struct ConsoleRoute {
 }
 
 /// A parent reference of a route, as in the Gateway API.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GatewayRef {
     #[schemars(length(min = 1, max = 253))]
     pub(crate) name: String,
     /// Defaults to the cluster's namespace.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) namespace: Option<String>,
     /// Name of the Gateway's listener. Defaults to all matching listeners.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) section_name: Option<String>,
 }

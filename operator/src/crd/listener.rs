@@ -6,12 +6,14 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::console::HOST;
 use super::schema::bare;
 use super::security::{Authentication, ListenerCertificate, TrustedCertificate};
 
 /// An address that clients connect to.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -44,13 +46,11 @@ pub(crate) struct Listener {
     #[serde(default, rename = "type")]
     pub(crate) kind: ListenerType,
     /// The Gateway of a TLSRoute.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gateway: Option<Gateway>,
     /// Whether clients connect with TLS.
     #[serde(default)]
     pub(crate) tls: bool,
     /// How clients authenticate. No authentication if unset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authentication: Option<Authentication>,
     /// An externally provided certificate: a cert-manager issuerRef, or a secretName with tls.crt, tls.key and ca.crt. If unset,
     /// the cluster CA signs one.
@@ -65,7 +65,6 @@ pub(crate) struct Listener {
     #[serde(default, skip_serializing_if = "ExternalService::is_empty")]
     pub(crate) service: ExternalService,
     /// Replaces the addresses that the brokers advertise, for clients that connect through your own proxy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertised: Option<Advertised>,
     /// The sources that may connect, in the format of a NetworkPolicy. Defaults to all, but for a ClusterIP listener without
     /// authentication to the cluster's namespace, allowedNamespaces and allowedUserNamespaces.
@@ -97,14 +96,13 @@ impl Listener {
 }
 
 /// The advertised addresses of a listener. A host or port that is not set keeps its default.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 pub(crate) struct Advertised {
     /// The host of each broker. {id} is replaced by the broker id.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) host: Option<String>,
     /// The port of each broker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub(crate) port: Option<i32>,
     /// Addresses of single brokers. They take precedence.
@@ -115,17 +113,16 @@ pub(crate) struct Advertised {
 }
 
 /// The advertised address of one broker.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct AdvertisedBroker {
     /// The broker id.
     #[schemars(range(min = 0, max = 999))]
     pub(crate) broker: i32,
     /// A host name or an IP address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) host: Option<String>,
     /// The port.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub(crate) port: Option<i32>,
 }
@@ -142,16 +139,15 @@ impl Advertised {
 }
 
 /// A Gateway with a TLS listener in Passthrough mode.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Gateway {
     #[schemars(length(min = 1, max = 253))]
     pub(crate) name: String,
     /// Defaults to the cluster's namespace.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) namespace: Option<String>,
     /// Name of the Gateway's listener. Defaults to all matching listeners.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) section_name: Option<String>,
     /// Port at which clients reach the Gateway.
     #[serde(default = "https")]
@@ -164,12 +160,12 @@ fn https() -> i32 {
 }
 
 /// The Services through which external clients reach a listener, one per broker.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ExternalService {
     /// Advertised host of each broker. {id} is replaced by the broker id, as in broker-{id}.kafka.example.org. Defaults to the
     /// address of the load balancer or node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200))]
     #[x_kube(validation = Rule::new("self.matches('^[-.a-z0-9]*([{]id[}][-.a-z0-9]*)?$')")
         .message("service.host is a host name of lower-case letters, digits, '-' and '.', which may contain {id} once"))]
@@ -178,17 +174,14 @@ pub(crate) struct ExternalService {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
     /// The load balancer implementation. Defaults to the Kubernetes default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) load_balancer_class: Option<String>,
     /// Networks that may connect to the load balancers, such as 203.0.113.0/24. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     pub(crate) source_ranges: Vec<String>,
     /// Whether connections may pass through other nodes (Cluster), or keep the client's address (Local).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) external_traffic_policy: Option<TrafficPolicy>,
     /// Adds one Service for all brokers, which clients use as their bootstrap server.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) bootstrap: Option<BootstrapService>,
     /// Settings for the Services of single brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -197,20 +190,18 @@ pub(crate) struct ExternalService {
     pub(crate) brokers: Vec<BrokerService>,
     /// The address of its Kubernetes node that a broker advertises on a NodePort listener. Defaults to the node's primary IP
     /// address, which is private in most clouds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) preferred_node_port_address_type: Option<NodeAddressType>,
 }
 
 /// The external Service for all brokers.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BootstrapService {
     /// The host name that clients use. Required for a TLSRoute. Defaults to the address of the load balancer or nodes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), pattern(HOST))]
     pub(crate) host: Option<String>,
     /// A fixed node port. Kubernetes chooses one if unset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub(crate) node_port: Option<i32>,
     /// The IP address to request from the load balancer.

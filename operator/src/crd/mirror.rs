@@ -4,11 +4,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::schema::bare;
 use super::topic::{ClusterRef, INTEGER_MAX};
 
 /// Copies topics from another Kafka cluster and keeps their offsets.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "kafka.milena.dev",
@@ -56,10 +58,8 @@ pub(crate) struct KafkaMirrorSpec {
     pub(crate) acls: bool,
     /// Whether the copies keep the records that the source deletes. Retention keys are then copied only to new topics.
     /// Removing the field changes nothing. A change to false deletes those records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) own_retention: Option<bool>,
     /// Bytes per second that each broker may fetch from the source, such as 50Mi. Unlimited if unset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("rate must be a positive quantity such as 50Mi"))]
@@ -69,11 +69,11 @@ pub(crate) struct KafkaMirrorSpec {
     #[serde(default)]
     pub(crate) state: MirrorTarget,
     /// Whether a promotion, failover or deletion continues although the clusters differ, as with a skipped topic or a lag.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accept_differences: Option<bool>,
 }
 
 /// The address and the credentials of a source cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MirrorSource {
@@ -82,11 +82,9 @@ pub(crate) struct MirrorSource {
     pub(crate) bootstrap_servers: String,
     /// A Secret with the credentials: sasl.jaas.config, username and password, user.crt and user.key, or client.properties. Its
     /// ca.crt verifies the source. With a Secret, the brokers use TLS unless its key security.protocol says otherwise.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) secret_name: Option<String>,
     /// A Secret whose ca.crt verifies the source, in place of the one in secretName. Strimzi names it CLUSTER-cluster-ca-cert.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) ca_secret_name: Option<String>,
 }
@@ -126,11 +124,11 @@ impl MirrorState {
 }
 
 /// The observed state of the mirror.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MirrorStatus {
     /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = INTEGER_MAX))]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing, Degraded.
@@ -150,20 +148,16 @@ pub(crate) struct MirrorStatus {
     #[serde(default)]
     pub(crate) promoted_topics: i32,
     /// Offsets that are not copied yet, summed over all partitions. Absent if unknown, or if no topic follows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = INTEGER_MAX))]
     pub(crate) lag: Option<i64>,
     /// The first warnings about skipped topics, groups and keys. They are kept after a promotion or failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
     /// The first partitions whose source has more records than the promoted copy. They are kept after the source is shut down.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) records_not_copied: Option<String>,
     /// Identifies the spec and the versions of the Secrets that were last applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) settings_version: Option<String>,
     /// When the progress in this status last changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_update_time: Option<Time>,
 }
 

@@ -1,14 +1,13 @@
 //! Schema helpers for cases that the derive macro cannot generate.
 
-use std::fmt;
-
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// A Kafka config value. Users write `7`, `0.5`, `true` or `"compact"`, and each is converted to a string for Kafka.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, derive_more::Display)]
 #[serde(untagged)]
+#[display("{}", self.text().unwrap_or_default())]
 pub(crate) enum ConfigValue {
     Text(String),
     Flag(bool),
@@ -26,12 +25,6 @@ impl ConfigValue {
             Self::Number(number) => Some(number.to_string()),
             Self::Other(_) => None,
         }
-    }
-}
-
-impl fmt::Display for ConfigValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text().unwrap_or_default())
     }
 }
 

@@ -7,8 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// How the clients of a listener authenticate.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -22,11 +24,9 @@ pub(crate) struct Authentication {
     #[serde(rename = "type")]
     pub(crate) kind: AuthenticationType,
     /// The issuer that access tokens must name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2000), pattern(r"^[!-#%-~]+$"))]
     pub(crate) valid_issuer_uri: Option<String>,
     /// URL of the identity provider's signing keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2000), pattern(r"^https?://[!-#%-~]+$"))]
     pub(crate) jwks_endpoint_uri: Option<String>,
     /// Access tokens must name one of these audiences. If the list is empty, they must name no audience.
@@ -34,7 +34,6 @@ pub(crate) struct Authentication {
     #[schemars(length(max = 20), inner(length(max = 500), pattern(r"^[^\s,$]+$")))]
     pub(crate) valid_audiences: Vec<String>,
     /// The claim that holds the user name. Defaults to sub.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 500), pattern(r"^[!-#%-~]+$"))]
     pub(crate) user_name_claim: Option<String>,
     /// The CA certificates that verify jwksEndpointUri, in one PEM file. Defaults to the public CAs.
@@ -66,6 +65,7 @@ pub(crate) enum AuthenticationType {
 }
 
 /// An externally provided certificate.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.secretName) != has(self.issuerRef)")
@@ -74,21 +74,16 @@ pub(crate) enum AuthenticationType {
     .message("commonName, subject and privateKey need an issuerRef"))]
 pub(crate) struct ListenerCertificate {
     /// Secret with tls.crt, tls.key and, for the clients, ca.crt.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub(crate) secret_name: Option<String>,
     /// A cert-manager issuer. The operator requests a certificate with all names of the listener from it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) issuer_ref: Option<IssuerRef>,
     /// The common name to request from the issuer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub(crate) common_name: Option<String>,
     /// Other subject attributes to request from the issuer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) subject: Option<Subject>,
     /// The key that cert-manager generates. Defaults to ECDSA.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) private_key: Option<PrivateKey>,
 }
 
@@ -169,6 +164,7 @@ pub(crate) enum AuthorizationType {
 }
 
 /// The CA that signs the certificates of nodes and users.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterCa {
@@ -181,7 +177,6 @@ pub(crate) struct ClusterCa {
     #[schemars(range(min = 1, max = 3650))]
     pub(crate) renewal_days: u32,
     /// Number of days for which brokers still trust a replaced CA. Defaults to renewalDays.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 3650))]
     pub(crate) overlap_days: Option<u32>,
     /// Increase this number to replace the CA now.
@@ -189,14 +184,11 @@ pub(crate) struct ClusterCa {
     #[schemars(range(max = 4_294_967_295_u32))]
     pub(crate) generation: u32,
     /// Secret with your own CA: tls.crt and tls.key, or ca.crt and ca.key. By default, the operator generates a CA.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub(crate) secret_name: Option<String>,
     /// Metadata for the Secrets of the CA and the nodes, including those with private keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret_template: Option<CaSecretTemplate>,
     /// Metadata only for the Secret NAME-ca-cert, which has no private key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ca_cert_template: Option<CaSecretTemplate>,
 }
 

@@ -6,6 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::cluster::Plan;
 use super::schema::{ConfigValue, bare};
@@ -15,6 +16,7 @@ use crate::names::ClusterKey;
 pub(crate) const INTEGER_MAX: i64 = (1 << 53) - 1;
 
 /// A topic of a Kafka cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "kafka.milena.dev",
@@ -56,7 +58,6 @@ pub(crate) struct KafkaTopicSpec {
     /// The cluster that the topic belongs to. Immutable.
     pub(crate) cluster_ref: ClusterRef,
     /// Name of the topic in Kafka. Defaults to the resource's name. Immutable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]
     pub(crate) topic_name: Option<String>,
     /// Number of partitions. It can be raised but not lowered.
@@ -64,7 +65,6 @@ pub(crate) struct KafkaTopicSpec {
     pub(crate) partitions: i32,
     /// Number of replicas per partition. If unset, a new topic gets 3, capped at the number of brokers, and an existing topic is
     /// not changed. Changing it reassigns replicas.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub(crate) replication_factor: Option<i32>,
     /// Kafka topic configuration. Keys that are not listed keep their current value.
@@ -111,11 +111,11 @@ pub(crate) enum DeletionPolicy {
 }
 
 /// The observed state of the topic.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TopicStatus {
     /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = INTEGER_MAX))]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing, Degraded.
@@ -126,18 +126,14 @@ pub(crate) struct TopicStatus {
     )]
     pub(crate) conditions: Vec<Condition>,
     /// Name of the topic in Kafka.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic_name: Option<String>,
     /// The Kafka id of the topic that last matched this resource. With deletionPolicy Delete, that topic is deleted with the
     /// resource.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic_id: Option<String>,
     /// Partitions that the topic has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub(crate) partitions: Option<i32>,
     /// Replicas that each partition has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub(crate) replication_factor: Option<i32>,
     /// Partitions whose replicas are moving.
@@ -148,7 +144,6 @@ pub(crate) struct TopicStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) config_keys: Vec<String>,
     /// Changes that delete records or replicas. The spec waits until the annotation kafka.milena.dev/approved-plan has this id.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plan: Option<Plan>,
 }
 

@@ -6,11 +6,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::schema::bare;
 use super::topic::{ClusterRef, INTEGER_MAX};
 
 /// A user of a Kafka cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "kafka.milena.dev",
@@ -41,20 +43,15 @@ pub(crate) struct KafkaUserSpec {
     pub(crate) cluster_ref: ClusterRef,
     /// How the user authenticates. If unset, the operator creates no credentials, and the user needs a mechanism that is
     /// configured on the brokers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authentication: Option<UserAuthentication>,
     /// Name of the Secret with the credentials. Defaults to the resource's name. Immutable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub(crate) secret_name: Option<String>,
     /// The user's ACLs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorization: Option<Authorization>,
     /// The user's quotas on each broker. Only the listed quotas are set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) quotas: Option<Quotas>,
     /// Additions to the objects that the operator generates for the user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) template: Option<UserTemplate>,
 }
 
@@ -88,6 +85,7 @@ pub(crate) struct UserSecretMetadata {
 }
 
 /// How a user authenticates.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -104,14 +102,11 @@ pub(crate) struct UserAuthentication {
     #[serde(rename = "type")]
     pub(crate) kind: UserAuthenticationType,
     /// The source of the password. If unset, the operator generates a random one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password: Option<Password>,
     /// Validity of a certificate, in days. Defaults to 365.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36_500))]
     pub(crate) validity_days: Option<u32>,
     /// Number of days before its expiry at which a certificate is renewed. Defaults to 30.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36_500))]
     pub(crate) renewal_days: Option<u32>,
 }
@@ -271,33 +266,30 @@ pub(crate) enum AclOperation {
 }
 
 /// The quotas of a user on each broker.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Quotas {
     /// Bytes per second that the user may produce.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub(crate) producer_byte_rate: Option<i64>,
     /// Bytes per second that the user may fetch.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub(crate) consumer_byte_rate: Option<i64>,
     /// Percentage of a broker thread's time that the user's requests may use. 100 is one full thread.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self > 0.0").message("quotas.requestPercentage must be more than 0"))]
     pub(crate) request_percentage: Option<f64>,
     /// Partitions per second that the user may create or delete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self > 0.0").message("quotas.controllerMutationRate must be more than 0"))]
     pub(crate) controller_mutation_rate: Option<f64>,
 }
 
 /// The observed state of the user.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct UserStatus {
     /// The generation of the spec that this status describes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = INTEGER_MAX))]
     pub(crate) observed_generation: Option<i64>,
     /// Ready, Progressing, Degraded.
@@ -308,17 +300,14 @@ pub(crate) struct UserStatus {
     )]
     pub(crate) conditions: Vec<Condition>,
     /// The user's principal, as used in ACLs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) principal: Option<String>,
     /// The Secret that holds the client's credentials.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<String>,
     /// When the certificate in the Secret expires. It is renewed before that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Option<Time>>")]
     pub(crate) certificate_expires: Option<Time>,
     /// The versions of the Secret and of its source that were last applied to the cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret_version: Option<String>,
     /// The credential, ACLs and quotas that this resource has written for the principal. Only these are deleted with the
     /// resource.

@@ -16,7 +16,7 @@ use super::validate::{Rejection, ValidatedMirror};
 use super::{files, secret};
 use crate::conditions::Health;
 use crate::crd::KafkaMirror;
-use crate::error::ResourceError;
+use crate::error::ReconcileError;
 use crate::finalizer;
 use crate::names::ClusterKey;
 use crate::operator::Operator;
@@ -28,11 +28,11 @@ const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) enum ApplyError {
     /// The action was not executed, for a reason that belongs in the status.
     Blocked(Health),
-    Aborted(ResourceError),
+    Aborted(ReconcileError),
 }
 
 impl ApplyError {
-    pub(super) fn into_health(self) -> Result<Health, ResourceError> {
+    pub(super) fn into_health(self) -> Result<Health, ReconcileError> {
         match self {
             Self::Blocked(health) => Ok(health),
             Self::Aborted(error) => Err(error),

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::apply::ApplyError;
 use super::validate::{Settings, ValidatedMirror};
-use crate::cluster::resources::metadata;
+use crate::cluster::objects::metadata;
 use crate::conditions::Health;
 use crate::crd::{KafkaMirror, MirrorState};
 use crate::names::{ClusterKey, MANAGER, MIRRORS_VOLUME, Role};

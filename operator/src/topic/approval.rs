@@ -11,7 +11,7 @@ use milena_client::admin::ConfigChange;
 use super::plan::{Action, ObservedTopic};
 use super::validate::Rejection;
 use crate::cleanup::{Cleanup, is_limit};
-use crate::cluster::resources::hash_of;
+use crate::cluster::objects::hash_of;
 use crate::crd::{APPROVED_PLAN, KafkaTopic, Plan};
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";

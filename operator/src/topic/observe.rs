@@ -13,7 +13,8 @@ use milena_protocol::{ErrorCode, NodeId};
 use super::approval::{CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
 use super::plan::ObservedTopic;
 use crate::cleanup::{Cleanup, is_limit};
-use crate::cluster::observe::kafka::{BrokerView, MIN_IN_SYNC_KEY, PartitionView, min_in_sync};
+use crate::cluster::observe::kafka::{BrokerView, PartitionView, min_in_sync};
+use crate::cluster::template::config::MIN_IN_SYNC_KEY;
 
 /// The topics by name: `None` if the topic does not exist, or an error if Kafka cannot describe it.
 pub(super) type Topics = BTreeMap<String, Result<Option<ObservedTopic>, Refused>>;

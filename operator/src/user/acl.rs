@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
 
 use crate::crd::{Acl, AclOperation, AclPatternType, AclResource, AclResourceType, AclType};
 
@@ -50,12 +50,12 @@ pub(super) fn group(entries: &BTreeSet<AclEntry>) -> Vec<Acl> {
 
 impl AclEntry {
     /// Returns the Kafka ACL of this entry for `principal`.
-    pub(super) fn for_principal(&self, principal: &str) -> AccessRule {
+    pub(super) fn for_principal(&self, principal: &str) -> AclBinding {
         let (name, pattern) = match self.resource.kind {
             AclResourceType::Cluster => (CLUSTER, AclPatternType::Literal),
             _ => (self.resource.name.as_deref().unwrap_or_default(), self.resource.pattern_type),
         };
-        AccessRule {
+        AclBinding {
             principal: principal.into(),
             resource: self.resource.kind as i8,
             pattern: pattern as i8,

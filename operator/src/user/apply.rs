@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::{AccessRule, PasswordChange};
+use milena_client::admin::{AclBinding, PasswordChange};
 use milena_client::{Admin, ClientError, Refused};
 use milena_core::acl::host_matches;
 use milena_core::metadata::features::{CIDR_ACL_LEVEL, METADATA_VERSION};
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::ApiVersionsRequest;
 
 use super::plan::{ObservedUser, Plan};
 use super::validate::principal;
@@ -19,8 +18,8 @@ pub(super) struct Batch {
     passwords: BTreeMap<String, PasswordChange>,
     /// The users that have no password in Kafka yet.
     without_password: BTreeSet<String>,
-    create: Vec<AccessRule>,
-    delete: Vec<AccessRule>,
+    create: Vec<AclBinding>,
+    delete: Vec<AclBinding>,
     quotas: BTreeMap<String, BTreeMap<String, Option<f64>>>,
 }
 
@@ -56,13 +55,13 @@ impl Batch {
         }
         let denials: Vec<_> = self.create.extract_if(.., |acl| is_denial(acl)).collect();
         if !denials.is_empty() {
-            let results = admin.create_access_rules(&denials).await?;
+            let results = admin.create_acls(&denials).await?;
             let rejected = denials.iter().zip(&results).filter(|(_, result)| result.is_err());
             self.withhold_access(rejected.map(|(acl, _)| acl));
             collect(&mut rejections, "created ACL", by_principal(&denials, results));
         }
         if !self.create.is_empty() {
-            let results = admin.create_access_rules(&self.create).await?;
+            let results = admin.create_acls(&self.create).await?;
             collect(&mut rejections, "created ACL", by_principal(&self.create, results));
         }
         if !self.passwords.is_empty() {
@@ -70,7 +69,7 @@ impl Batch {
             collect(&mut rejections, "changed password", results.into_iter().map(with_principal));
         }
         if !self.delete.is_empty() {
-            let results = admin.delete_access_rules(&self.delete).await?;
+            let results = admin.delete_acls(&self.delete).await?;
             collect(&mut rejections, "deleted ACL", by_principal(&self.delete, results));
         }
         if !self.quotas.is_empty() {
@@ -95,7 +94,7 @@ impl Batch {
 
     /// Keeps the allow ACLs that the `rejected` ranges replace, so that the clients in these ranges keep their access. The deny
     /// ACLs of the same principals stay too, because they may restrict the kept ACLs.
-    fn keep_replaced(&mut self, rejected: &[AccessRule]) {
+    fn keep_replaced(&mut self, rejected: &[AclBinding]) {
         let kept = self.delete.extract_if(.., |old| rejected.iter().any(|range| replaces(range, old)));
         let principals: BTreeSet<_> = kept.map(|acl| acl.principal).collect();
         self.delete.retain(|acl| !(is_denial(acl) && principals.contains(&acl.principal)));
@@ -103,7 +102,7 @@ impl Batch {
 
     /// Drops the changes that give more access to the principals of the `rejected` deny ACLs. An existing password can still
     /// change, because it may have leaked.
-    fn withhold_access<'a>(&mut self, rejected: impl Iterator<Item = &'a AccessRule>) {
+    fn withhold_access<'a>(&mut self, rejected: impl Iterator<Item = &'a AclBinding>) {
         let principals: BTreeSet<&str> = rejected.map(|acl| &*acl.principal).collect();
         self.create.retain(|acl| is_denial(acl) || !principals.contains(&*acl.principal));
         self.delete.retain(|acl| !(is_denial(acl) && principals.contains(&*acl.principal)));
@@ -115,33 +114,29 @@ impl Batch {
 
 /// Requests the current level, which may have risen since the connection was opened.
 async fn metadata_version(admin: &Admin) -> Result<i16, ClientError> {
-    let request = ApiVersionsRequest {
-        client_software_name: "milena".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    };
-    let response = admin.connection().await?.send(&request).await?;
+    let response = admin.connection().await?.send(&milena_client::api_versions_request()).await?;
     Refused::check(response.error_code, None)?;
     let feature = response.finalized_features.iter().find(|it| *it.name == *METADATA_VERSION);
     Ok(feature.map_or(0, |it| it.max_version_level))
 }
 
 /// Returns true if the ACLs differ only in their hosts, and a client can match both.
-fn replaces(range: &AccessRule, old: &AccessRule) -> bool {
+fn replaces(range: &AclBinding, old: &AclBinding) -> bool {
     let hosts_overlap =
         &*old.host == "*" || old.host.parse().is_ok_and(|address| host_matches(&range.host, address));
-    hosts_overlap && *range == AccessRule { host: range.host.clone(), ..old.clone() }
+    hosts_overlap && *range == AclBinding { host: range.host.clone(), ..old.clone() }
 }
 
-fn has_range(acl: &AccessRule) -> bool {
+fn has_range(acl: &AclBinding) -> bool {
     acl.host.contains('/')
 }
 
-fn is_denial(acl: &AccessRule) -> bool {
+fn is_denial(acl: &AclBinding) -> bool {
     acl.permission == AclType::Deny as i8
 }
 
 fn by_principal(
-    entries: &[AccessRule],
+    entries: &[AclBinding],
     results: Vec<Result<(), Refused>>,
 ) -> impl Iterator<Item = (String, Result<(), Refused>)> {
     entries.iter().map(|entry| entry.principal.to_string()).zip(results)
@@ -172,8 +167,8 @@ mod tests {
 
     use super::*;
 
-    fn allow(principal: &str) -> AccessRule {
-        AccessRule {
+    fn allow(principal: &str) -> AclBinding {
+        AclBinding {
             principal: principal.into(),
             resource: 2,
             pattern: 3,
@@ -184,19 +179,19 @@ mod tests {
         }
     }
 
-    fn deny(principal: &str) -> AccessRule {
-        AccessRule { permission: AclType::Deny as i8, ..allow(principal) }
+    fn deny(principal: &str) -> AclBinding {
+        AclBinding { permission: AclType::Deny as i8, ..allow(principal) }
     }
 
-    fn range(acl: AccessRule) -> AccessRule {
-        AccessRule { host: "10.0.0.0/8".into(), ..acl }
+    fn range(acl: AclBinding) -> AclBinding {
+        AclBinding { host: "10.0.0.0/8".into(), ..acl }
     }
 
     #[test]
     fn rejected_range_keeps_only_the_access_that_it_replaces() {
-        let from = |host: &str| AccessRule { host: host.into(), ..allow("User:a") };
+        let from = |host: &str| AclBinding { host: host.into(), ..allow("User:a") };
         let kept = [from("*"), from("10.0.0.1"), deny("User:a")];
-        let deleted = [from("11.0.0.1"), AccessRule { operation: 4, ..from("*") }, allow("User:b")];
+        let deleted = [from("11.0.0.1"), AclBinding { operation: 4, ..from("*") }, allow("User:b")];
         let delete = [kept, deleted.clone()].concat();
         let mut batch = Batch { create: vec![range(allow("User:a"))], delete, ..Batch::default() };
         batch.reject_unsupported_ranges(CIDR_ACL_LEVEL - 1, &mut Rejections::new());
@@ -217,7 +212,7 @@ mod tests {
 
     #[test]
     fn user_with_a_rejected_deny_acl_gains_no_access() {
-        let address = AccessRule { host: "10.0.0.1".into(), ..deny("User:a") };
+        let address = AclBinding { host: "10.0.0.1".into(), ..deny("User:a") };
         let mut batch = Batch {
             create: vec![
                 allow("User:a"),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::{AccessRule, Quotas};
+use milena_client::admin::{AclBinding, Quotas};
 use milena_client::security::scram::Hash;
 use milena_client::{Admin, ClientError};
 use milena_protocol::ErrorCode;
@@ -16,7 +16,7 @@ use super::validate::principal;
 pub(super) struct Observed {
     passwords: BTreeMap<String, BTreeMap<Hash, u32>>,
     /// The ACLs by principal. `None` if authorization is off.
-    acls: Option<BTreeMap<String, BTreeSet<AccessRule>>>,
+    acls: Option<BTreeMap<String, BTreeSet<AclBinding>>>,
     /// `None` if the brokers do not support quotas.
     quotas: Option<BTreeMap<String, Quotas>>,
 }
@@ -37,7 +37,7 @@ pub(super) async fn observe(admin: &Admin, managed_users: &[ManagedUser]) -> Res
     let with_password = managed_users.iter().filter(|managed_user| managed_user.has_password());
     let with_password: Vec<_> = with_password.map(|managed_user| managed_user.name.clone()).collect();
     let entries = match managed_users.iter().any(ManagedUser::has_acls) {
-        true => none_if_unsupported(admin.describe_access_rules().await)?.map(by_principal),
+        true => none_if_unsupported(admin.describe_acls().await)?.map(by_principal),
         false => Some(BTreeMap::new()),
     };
     let quotas = match managed_users.iter().any(ManagedUser::has_quotas) {
@@ -56,7 +56,7 @@ fn none_if_unsupported<T>(response: Result<T, ClientError>) -> Result<Option<T>,
     }
 }
 
-fn by_principal(entries: BTreeSet<AccessRule>) -> BTreeMap<String, BTreeSet<AccessRule>> {
+fn by_principal(entries: BTreeSet<AclBinding>) -> BTreeMap<String, BTreeSet<AclBinding>> {
     let mut by_principal: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for entry in entries {
         by_principal.entry(entry.principal.to_string()).or_default().insert(entry);

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::{AccessRule, Quotas};
+use milena_client::admin::{AclBinding, Quotas};
 
 use super::acl::{self, AclEntry};
 use super::rejection::Rejection;
@@ -74,7 +74,7 @@ pub(crate) struct ObservedUser {
     /// The iteration count of the SCRAM credential, if the user has one.
     pub(super) password: Option<u32>,
     /// `None` if authorization is off.
-    pub(super) acls: Option<BTreeSet<AccessRule>>,
+    pub(super) acls: Option<BTreeSet<AclBinding>>,
     /// `None` if the brokers do not support quotas.
     pub(super) quotas: Option<Quotas>,
 }
@@ -102,8 +102,8 @@ pub(crate) enum PasswordStep {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Plan {
     pub(super) password: PasswordStep,
-    pub(super) create: Vec<AccessRule>,
-    pub(super) delete: Vec<AccessRule>,
+    pub(super) create: Vec<AclBinding>,
+    pub(super) delete: Vec<AclBinding>,
     /// A value of `None` deletes the quota.
     pub(super) quotas: BTreeMap<String, Option<f64>>,
     /// Everything that may be in Kafka for this resource if the plan is only partly executed.

@@ -1,6 +1,6 @@
 //! The table: requests of every API, each with the permissions that it needs.
 
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{ProducerEpoch, ProducerId};
 
@@ -112,7 +112,7 @@ fn group_calls() -> Vec<Call> {
         &group(DESCRIBE),
         DescribeGroupsRequest { groups: vec!["readers".into()], ..Default::default() },
     ));
-    calls.push(call(&group(DELETE), kafka_4_4::DeleteGroupsRequest { groups_names: vec!["readers".into()] }));
+    calls.push(call(&group(DELETE), DeleteGroupsRequest { groups_names: vec!["readers".into()] }));
     calls.push(call(
         &group(READ),
         StreamsGroupTopologyDescriptionUpdateRequest { group_id: "readers".into(), ..Default::default() },
@@ -183,7 +183,7 @@ fn cluster_calls() -> Vec<Call> {
     let deletions =
         vec![alter_user_scram_credentials::ScramCredentialDeletion { name: "absent".into(), mechanism: 1 }];
     vec![
-        call(&cluster(DESCRIBE), AccessRule::describe_all_request()),
+        call(&cluster(DESCRIBE), AclBinding::describe_all_request()),
         call(&cluster(DESCRIBE), DescribeUserScramCredentialsRequest::default()),
         call(&cluster(DESCRIBE), quorum),
         call(&cluster(DESCRIBE), DescribeLogDirsRequest { topics: Some(Vec::new()) }),
@@ -242,12 +242,12 @@ fn record_calls(there: Uuid) -> Vec<Call> {
 }
 
 fn transactional_commit_by_id(topic_id: Uuid) -> Call {
-    let topics = vec![kafka_4_4::txn_offset_commit::TxnOffsetCommitRequestTopic {
+    let topics = vec![txn_offset_commit::TxnOffsetCommitRequestTopic {
         topic_id,
         partitions: vec![Default::default()],
         ..Default::default()
     }];
-    let commit = kafka_4_4::TxnOffsetCommitRequest {
+    let commit = TxnOffsetCommitRequest {
         transactional_id: "writer".into(),
         group_id: "readers".into(),
         topics,

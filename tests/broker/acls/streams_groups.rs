@@ -11,8 +11,11 @@ use crate::modern_groups::streams::{changelog, join, missing_topics};
 pub(super) fn member_calls() -> Vec<Call> {
     let needs = |topic: &'static str| vec![(GROUP, READ, "app"), (TOPIC, DESCRIBE, topic)];
     let mut calls = on_topics(needs, |topic| join(topic, Vec::new()));
-    let describe =
-        StreamsGroupDescribeRequest { group_ids: vec!["app".into()], include_authorized_operations: true };
+    let describe = StreamsGroupDescribeRequest {
+        group_ids: vec!["app".into()],
+        include_authorized_operations: true,
+        ..Default::default()
+    };
     calls.push(call(&[(GROUP, DESCRIBE, "app"), (TOPIC, DESCRIBE, "there")], describe));
     // An invalid name is rejected before its permission is checked.
     calls.push(call(&[(GROUP, READ, "app")], join("a b", Vec::new())));

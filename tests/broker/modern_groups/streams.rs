@@ -54,8 +54,11 @@ pub(crate) fn missing_topics(response: &StreamsGroupHeartbeatResponse) -> Option
 }
 
 fn describe(fixture: &Fixture, group: &str) -> DescribedGroup {
-    let request =
-        StreamsGroupDescribeRequest { group_ids: vec![group.into()], include_authorized_operations: true };
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![group.into()],
+        include_authorized_operations: true,
+        ..Default::default()
+    };
     fixture.call(&request).groups.remove(0)
 }
 

@@ -1,7 +1,7 @@
 //! Tests the topic ids and error codes of TxnOffsetCommit 6 (KIP-1319).
 
 use milena_protocol::Uuid;
-use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+use milena_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use milena_protocol::messages::{MetadataRequest, OffsetFetchRequest};

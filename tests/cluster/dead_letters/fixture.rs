@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::ops::Range;
 
-use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource};
+use milena_client::admin::{ConfigChange, ConfigResource, ResourceType};
 use milena_protocol::messages::{
     ReadShareGroupStateRequest, ShareAcknowledgeRequest, ShareFetchRequest, WriteShareGroupStateRequest,
     alter_share_group_offsets, delete_groups, read_share_group_state, share_acknowledge, share_fetch,
@@ -53,7 +53,7 @@ pub(super) fn create_topic(
 pub(super) fn configure_group(cluster: &TestCluster, group: &str, configs: &[(&str, &str)]) {
     let mut all = BTreeMap::from([(TOPIC_NAME.to_owned(), ConfigChange::Set(format!("dlq.{group}")))]);
     all.extend(configs.iter().map(|&(key, value)| (key.to_owned(), ConfigChange::Set(value.to_owned()))));
-    let changes = [(ConfigResource { kind: ConfigKind::Group, name: group.to_owned() }, all)];
+    let changes = [(ConfigResource { kind: ResourceType::Group, name: group.to_owned() }, all)];
     retry("configure a group", async || {
         only(cluster.admin().incremental_alter_configs(&changes, false).await?)
     });

@@ -96,6 +96,6 @@ async fn create_user(admin: &Admin, name: &str) -> anyhow::Result<()> {
     let quotas = BTreeMap::from([(name.to_owned(), BTreeMap::from([(QUOTA_KEY.to_owned(), Some(QUOTA))]))]);
     admin.alter_user_quotas(&quotas).await?.into_values().collect::<Result<(), _>>()?;
     let may_read_topic = client::allow(&format!("User:{name}"), 3, (2, name));
-    admin.create_access_rules(&[may_read_topic]).await?.into_iter().collect::<Result<(), _>>()?;
+    admin.create_acls(&[may_read_topic]).await?.into_iter().collect::<Result<(), _>>()?;
     Ok(())
 }

@@ -44,14 +44,13 @@ fn only_matching_topics_and_their_acls_are_copied() {
     let pair = Pair::prepare(Flavor::Milena, 1, &settings).launch();
     create_topic(&pair.source, "orders-archive", &[]);
     let may_read = [TOPIC, "orders-archive"].map(|topic| client::allow("User:alice", 3, (2, topic)));
-    let results =
-        retry("create ACLs", async || Ok(pair.source.admin().create_access_rules(&may_read).await?));
+    let results = retry("create ACLs", async || Ok(pair.source.admin().create_acls(&may_read).await?));
     assert!(results.iter().all(Result::is_ok), "{results:?}");
 
     pair.create(&["--topics", TOPIC, "--acls"]);
     pair.await_copy(PARTITION);
     let copied = retry("find copied ACLs", async || {
-        let acls = pair.target.admin().describe_access_rules().await?;
+        let acls = pair.target.admin().describe_acls().await?;
         ensure!(!acls.is_empty(), "the target has no ACLs");
         Ok(acls)
     });

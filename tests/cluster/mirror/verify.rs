@@ -67,7 +67,7 @@ fn change_record(pair: &mut Pair, offset: i64) {
 fn each_planted_difference_is_listed() {
     let mut pair = Pair::prepare(Flavor::Milena, 1, AUTHORIZER).launch();
     let [revoked, granted] = ["User:alice", "User:bob"].map(|user| [client::allow(user, 3, (2, TOPIC))]);
-    retry("create an ACL", async || Ok(pair.source.admin().create_access_rules(&revoked).await?));
+    retry("create an ACL", async || Ok(pair.source.admin().create_acls(&revoked).await?));
     ["deleted", "grown", "split", "trimmed"].iter().for_each(|name| create_topic(&pair.source, name, &[]));
     (0..3).for_each(|it| _ = append(&pair.source, PARTITION, it..it + 1));
     append(&pair.source, ("trimmed", 0), 0..3);
@@ -90,8 +90,8 @@ fn each_planted_difference_is_listed() {
     trim(&pair.source, "trimmed", 2);
     append(&pair.source, ("trimmed", 0), 3..4);
     commit(&pair.target, 3);
-    retry("delete an ACL", async || Ok(pair.source.admin().delete_access_rules(&revoked).await?));
-    retry("create an ACL", async || Ok(pair.source.admin().create_access_rules(&granted).await?));
+    retry("delete an ACL", async || Ok(pair.source.admin().delete_acls(&revoked).await?));
+    retry("create an ACL", async || Ok(pair.source.admin().create_acls(&granted).await?));
     await_differences(
         &pair,
         &[

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::ensure;
-use milena_client::admin::{BatchRead, ConfigChange, ConfigKind, ConfigResource, OffsetSpec};
+use milena_client::admin::{BatchRead, ConfigChange, ConfigResource, OffsetSpec, ResourceType};
 use milena_client::{AcknowledgeType, ShareConsumer};
 use milena_protocol::{NodeId, Offset, PartitionIndex, Uuid};
 use milena_tests::{ObjectStorage, TestCluster, eventually, transactional};
@@ -93,7 +93,7 @@ fn check_lookups(tiered: &Tiered, local_start: i64) {
 /// Returns the offsets that a new share group gets until it has the offset `last`.
 fn read_as_share_group(cluster: &TestCluster, last: i64) -> BTreeSet<i64> {
     let reset = ("share.auto.offset.reset".to_owned(), ConfigChange::Set("earliest".to_owned()));
-    let group = ConfigResource { kind: ConfigKind::Group, name: SHARE_GROUP.to_owned() };
+    let group = ConfigResource { kind: ResourceType::Group, name: SHARE_GROUP.to_owned() };
     let changes = [(group, [reset].into())];
     let deadline = Instant::now() + TIMEOUT;
     retry("read as a share group", async || {

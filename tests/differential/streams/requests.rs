@@ -1,6 +1,6 @@
 //! The StreamsGroupHeartbeat requests of one application, and tables of valid and invalid changes to them.
 
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     CopartitionGroup, KeyValue, RequestEndpoint, RequestTaskIds, StreamsGroupHeartbeatRequest as Heartbeat,
     Subtopology, TaskOffset, TopicInfo, Topology,
 };

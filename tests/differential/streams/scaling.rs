@@ -1,10 +1,10 @@
 //! Streams groups with several members. The brokers may choose different owners, so each broker has its own members, which
 //! report the tasks that it assigned. The stable groups must have the same epochs, tasks and balance.
 
-use milena_protocol::messages::kafka_4_4::streams_group_describe::{
+use milena_protocol::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, TaskIds,
 };
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     RequestTaskIds, ResponseTaskIds, StreamsGroupHeartbeatRequest as Heartbeat,
 };
 use milena_tests::Random;

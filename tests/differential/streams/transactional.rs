@@ -2,7 +2,7 @@
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::EndTxnRequest;
-use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+use milena_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use milena_tests::{Flavor, Random, transactional};

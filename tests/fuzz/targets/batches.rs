@@ -67,7 +67,7 @@ fn check_validation(batch: &RecordBatch, flags: u8) {
     let offsets = records.iter().map(|record| record.offset.0);
     assert!(offsets.eq(0..i64::from(valid.batch().header().count)), "offsets are consecutive");
     assert!(flags & COMPACTED == 0 || records.iter().all(|record| record.key.is_some()));
-    let Some(codec) = Compression::from_id(i16::from(flags >> CODEC_SHIFT)) else { return };
+    let Some(codec) = Compression::from_repr(i16::from(flags >> CODEC_SHIFT)) else { return };
     let other_codec = rules(flags, Some(codec));
     let valid = validate_produced(batch.bytes().clone(), &other_codec, Timestamp(1_000));
     let valid = valid.expect("a valid batch can be recompressed with another codec");

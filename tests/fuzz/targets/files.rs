@@ -10,7 +10,7 @@ use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp};
 use milena_storage::dir::{read_recovery_points, read_start_offsets, read_topic_id};
 use milena_storage::{
     AssignedBatch, CleanShutdown, Disk, Log, LogConfig, LogOpenOptions, MemDisk, MetaProperties, ReadLimits,
-    Retention, StorageError,
+    StorageError,
 };
 
 use super::bounded;
@@ -119,7 +119,8 @@ fn exercise_log(log: &Log, opening: LogOpenOptions) -> Result<(), StorageError> 
     append(log, end)?;
     let read = log.read(end, limits)?;
     log.flush()?;
-    log.delete_old(NOW, Retention { age_ms_max: Some(1), bytes_max: Some(100) }, end)?;
+    log.inspect_segments(Some(NOW), Some(100))?;
+    log.delete_below(end)?;
     log.truncate_to(end)?;
     // These checks only hold after a full recovery. Otherwise the log trusts its files without reading them.
     if !opening.clean && opening.recovery_point.is_none() {

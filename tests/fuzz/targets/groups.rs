@@ -14,11 +14,11 @@ use milena_core::group::{
 use milena_core::machine::{CallId, Machine};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::messages::streams_group_heartbeat::{
     CopartitionGroup, RequestEndpoint, RequestTaskIds, StreamsGroupHeartbeatRequest, Subtopology, TaskOffset,
     TopicInfo, Topology,
 };
-use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 use milena_protocol::{ByteString, LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 
 use super::bounded;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use milena_client::admin::{ConfigChange, ConfigKind, ConfigResource, NewTopic};
+use milena_client::admin::{ConfigChange, ResourceType, ConfigResource, NewTopic};
 use milena_client::{AcknowledgeType, Acquired, Admin, ShareConsumer};
 use milena_protocol::{PartitionIndex, Uuid};
 use milena_sim_runtime::Random;
@@ -62,7 +62,7 @@ pub(crate) async fn configure(admin: &Admin, seed: u64) -> Option<NewTopic> {
         .chain([("share.auto.offset.reset", "earliest")])
         .map(|(key, value)| (key.to_owned(), ConfigChange::Set(value.to_owned())))
         .collect();
-    let changes = [(ConfigResource { kind: ConfigKind::Group, name: GROUP.to_owned() }, configs)];
+    let changes = [(ConfigResource { kind: ResourceType::Group, name: GROUP.to_owned() }, configs)];
     while !admin
         .incremental_alter_configs(&changes, false)
         .await

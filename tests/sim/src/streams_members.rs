@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use milena_client::{Admin, ClientError};
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     RequestEndpoint, RequestTaskIds, ResponseTaskIds, StreamsGroupHeartbeatRequest as Heartbeat,
     StreamsGroupHeartbeatResponse as Response, Subtopology, TaskOffset, TopicInfo, Topology,
 };

@@ -36,7 +36,7 @@ to.producer.max.in.flight.requests.per.connection=5
 
 pub(super) fn start(source: &Server, target: &Server) -> anyhow::Result<Process> {
     let libs = paths::cache().join("ecosystem/libs");
-    ensure!(libs.exists(), "{} is missing: make bench-mirror", libs.display());
+    ensure!(libs.exists(), "{} is missing: make bench ROWS=mirror", libs.display());
     let (from, to, tasks) = (&source.address, &target.address, std::thread::available_parallelism()?);
     let text = format!(
         "{SETTINGS}from.bootstrap.servers={from}\nto.bootstrap.servers={to}\nfrom->to.topics={TOPIC}\ntasks.max={tasks}\n"

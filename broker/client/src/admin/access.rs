@@ -15,7 +15,7 @@ const ANY: i8 = 1;
 
 /// An ACL: allows or denies a principal an operation on matching resources. The numeric codes are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AccessRule {
+pub struct AclBinding {
     /// `User:NAME`.
     pub principal: ByteString,
     /// `ResourceType`: 2 is a topic.
@@ -32,7 +32,7 @@ pub struct AccessRule {
     pub permission: i8,
 }
 
-impl AccessRule {
+impl AclBinding {
     /// Returns the request that describes all ACLs.
     pub fn describe_all_request() -> DescribeAclsRequest {
         DescribeAclsRequest {
@@ -49,14 +49,14 @@ impl AccessRule {
 
 impl Admin {
     /// Returns all ACLs.
-    pub async fn describe_access_rules(&self) -> Result<BTreeSet<AccessRule>, ClientError> {
-        let request = AccessRule::describe_all_request();
+    pub async fn describe_acls(&self) -> Result<BTreeSet<AclBinding>, ClientError> {
+        let request = AclBinding::describe_all_request();
         let response = self.connection().await?.send(&request).await?;
         Refused::check(response.error_code, response.error_message.as_ref())?;
         let acls = response.resources.into_iter().flat_map(|resource| {
             let (kind, pattern, name) =
                 (resource.resource_type, resource.pattern_type, resource.resource_name);
-            resource.acls.into_iter().map(move |entry| AccessRule {
+            resource.acls.into_iter().map(move |entry| AclBinding {
                 principal: entry.principal,
                 resource: kind,
                 pattern,
@@ -70,10 +70,7 @@ impl Admin {
     }
 
     /// Creates ACLs. An ACL that already exists is not an error. The results are in input order.
-    pub async fn create_access_rules(
-        &self,
-        acls: &[AccessRule],
-    ) -> Result<Vec<Result<(), Refused>>, ClientError> {
+    pub async fn create_acls(&self, acls: &[AclBinding]) -> Result<Vec<Result<(), Refused>>, ClientError> {
         let mut results = Vec::with_capacity(acls.len());
         for acls in acls.chunks(CHANGES_PER_REQUEST_MAX) {
             let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
@@ -86,10 +83,7 @@ impl Admin {
     }
 
     /// Deletes exactly these ACLs. An ACL that does not exist is not an error. The results are in input order.
-    pub async fn delete_access_rules(
-        &self,
-        acls: &[AccessRule],
-    ) -> Result<Vec<Result<(), Refused>>, ClientError> {
+    pub async fn delete_acls(&self, acls: &[AclBinding]) -> Result<Vec<Result<(), Refused>>, ClientError> {
         let mut results = Vec::with_capacity(acls.len());
         for acls in acls.chunks(CHANGES_PER_REQUEST_MAX) {
             let request = DeleteAclsRequest { filters: acls.iter().map(exact_filter).collect() };
@@ -105,7 +99,7 @@ impl Admin {
     }
 }
 
-fn creation(acl: &AccessRule) -> AclCreation {
+fn creation(acl: &AclBinding) -> AclCreation {
     AclCreation {
         resource_type: acl.resource,
         resource_name: acl.name.clone(),
@@ -118,7 +112,7 @@ fn creation(acl: &AccessRule) -> AclCreation {
 }
 
 /// Returns a filter that matches only this ACL.
-fn exact_filter(acl: &AccessRule) -> DeleteAclsFilter {
+fn exact_filter(acl: &AclBinding) -> DeleteAclsFilter {
     DeleteAclsFilter {
         resource_type_filter: acl.resource,
         resource_name_filter: Some(acl.name.clone()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use milena_protocol::NodeId;
+use milena_protocol::ids::ResourceType;
 use milena_protocol::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult,
 };
@@ -12,35 +13,11 @@ use milena_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsR
 use super::{Admin, PerItem, text};
 use crate::{ClientError, Connection, Refused};
 
-/// The type of a configuration resource. The numbers are those of `ConfigResource.Type`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(i8)]
-pub enum ConfigKind {
-    /// A topic, by name.
-    Topic = 2,
-    /// One broker, by node id. The empty name means all brokers.
-    Broker = 4,
-    /// The log levels of a broker, by node id.
-    BrokerLogger = 8,
-    /// A subscription of client metrics, by name.
-    ClientMetrics = 16,
-    /// A group, by name.
-    Group = 32,
-}
-
-impl ConfigKind {
-    fn from_wire(kind: i8) -> Option<Self> {
-        [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group]
-            .into_iter()
-            .find(|known| *known as i8 == kind)
-    }
-}
-
 /// A resource that has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     /// The resource type.
-    pub kind: ConfigKind,
+    pub kind: ResourceType,
     /// The resource name.
     pub name: String,
 }
@@ -48,24 +25,24 @@ pub struct ConfigResource {
 impl ConfigResource {
     /// Returns the resource for the topic `name`.
     pub fn topic(name: impl Into<String>) -> Self {
-        Self { kind: ConfigKind::Topic, name: name.into() }
+        Self { kind: ResourceType::Topic, name: name.into() }
     }
 
     /// Returns the resource for the broker `node`.
     pub fn broker(node: NodeId) -> Self {
-        Self { kind: ConfigKind::Broker, name: node.to_string() }
+        Self { kind: ResourceType::Broker, name: node.to_string() }
     }
 
     /// Returns the resource for the cluster-wide broker defaults.
     pub fn all_brokers() -> Self {
-        Self { kind: ConfigKind::Broker, name: String::new() }
+        Self { kind: ResourceType::Broker, name: String::new() }
     }
 
     /// Returns the broker that must handle requests for this resource, or `None` if any broker can.
     fn only_broker(&self) -> Option<NodeId> {
         match self.kind {
-            ConfigKind::Broker | ConfigKind::BrokerLogger => self.name.parse().ok().map(NodeId),
-            ConfigKind::Topic | ConfigKind::ClientMetrics | ConfigKind::Group => None,
+            ResourceType::Broker | ResourceType::BrokerLogger => self.name.parse().ok().map(NodeId),
+            ResourceType::Topic | ResourceType::ClientMetrics | ResourceType::Group => None,
         }
     }
 }
@@ -177,7 +154,7 @@ impl Admin {
             let request = IncrementalAlterConfigsRequest { resources, validate_only };
             let response = self.connection_for(broker).await?.send(&request).await?;
             altered.extend(response.responses.into_iter().filter_map(|item| {
-                let kind = ConfigKind::from_wire(item.resource_type)?;
+                let kind = ResourceType::from_repr(item.resource_type)?;
                 let result = Refused::check(item.error_code, item.error_message.as_ref());
                 Some((ConfigResource { kind, name: item.resource_name.to_string() }, result))
             }));
@@ -223,7 +200,7 @@ fn alterable((resource, changes): &(ConfigResource, BTreeMap<String, ConfigChang
 }
 
 fn entries(result: DescribeConfigsResult) -> Option<(ConfigResource, Result<ConfigEntries, Refused>)> {
-    let kind = ConfigKind::from_wire(result.resource_type)?;
+    let kind = ResourceType::from_repr(result.resource_type)?;
     let resource = ConfigResource { kind, name: result.resource_name.to_string() };
     let entries = Refused::check(result.error_code, result.error_message.as_ref())
         .map(|()| result.configs.into_iter().map(entry).collect());

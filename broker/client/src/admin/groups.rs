@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::NodeId;
+use milena_protocol::messages::DeleteGroupsRequest;
 use milena_protocol::messages::client_data::ConsumerProtocolAssignment;
 use milena_protocol::messages::consumer_group_describe::Assignment;
 use milena_protocol::messages::describe_groups::DescribedGroupMember;
-use milena_protocol::messages::kafka_4_4::DeleteGroupsRequest;
 use milena_protocol::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
 };
-use milena_protocol::{ErrorCode, ExtendedErrorCode, Message as _, PartitionIndex};
+use milena_protocol::{ErrorCode, Message as _, PartitionIndex};
 
 use super::{Admin, BrokerDescription, TopicPartition, text};
 use crate::{ClientError, Connection, Refused};
@@ -188,13 +188,7 @@ impl Admin {
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest { groups_names: vec![text(group)] };
         let response = self.coordinator_of(group).await?.send(&request).await?;
-        let mut result = response.results.into_iter().next().unwrap_or_default();
-        // `Refused` cannot hold this code, so the message includes its name.
-        let failed = ExtendedErrorCode::GroupDeletionFailed;
-        if result.error_code == failed.code() {
-            let reason = result.error_message.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
-            result.error_message = Some(format!("{}{reason}", failed.name()).into());
-        }
+        let result = response.results.into_iter().next().unwrap_or_default();
         Ok(Refused::check(result.error_code, result.error_message.as_ref())?)
     }
 }

@@ -21,7 +21,6 @@ pub struct LogDirDescription {
 
 /// All log directories of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogDirs {
     /// The directories without an error.
     pub online: Vec<LogDirDescription>,

@@ -41,7 +41,7 @@ impl Admin {
                     result => result?,
                 }
                 let by_mechanism = user.credential_infos.iter().filter_map(|info| {
-                    Some((Hash::from_code(info.mechanism)?, u32::try_from(info.iterations).ok()?))
+                    Some((Hash::from_repr(info.mechanism)?, u32::try_from(info.iterations).ok()?))
                 });
                 passwords.insert(user.user.to_string(), by_mechanism.collect());
             }

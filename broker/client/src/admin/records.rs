@@ -8,7 +8,7 @@ use milena_protocol::{ErrorCode, NodeId, Offset};
 use tokio::time::Instant;
 
 use super::{Admin, OffsetSpec, TopicPartition, text};
-use crate::consumer::{VERSION_MAX, batches};
+use crate::batches::{self, FETCH_VERSION_MAX};
 use crate::{ClientError, Refused};
 
 const THROTTLED_READS_MAX: usize = 5;
@@ -83,7 +83,7 @@ impl Admin {
             ..FetchRequest::default()
         };
         for _ in 0..THROTTLED_READS_MAX {
-            let response = self.broker(leader).await?.send_up_to(VERSION_MAX, &request).await?;
+            let response = self.broker(leader).await?.send_up_to(FETCH_VERSION_MAX, &request).await?;
             Refused::check(response.error_code, None)?;
             if let Some(data) = response.responses.into_iter().flat_map(|topic| topic.partitions).next() {
                 Refused::check(data.error_code, None)?;

@@ -2,10 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use milena_protocol::PartitionIndex;
-use milena_protocol::messages::kafka_4_4::streams_group_describe::{
+use milena_protocol::messages::streams_group_describe::{
     Assignment, Member, StreamsGroupDescribeRequest, Subtopology, TaskIds, TopicInfo,
 };
 
@@ -17,7 +16,6 @@ use crate::{ClientError, Refused, address};
 
 /// The state, topology and members of a streams group.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct StreamsGroupDescription {
     /// Its state, such as `Stable` or `NotReady`.
     pub state: String,
@@ -37,7 +35,6 @@ pub struct StreamsGroupDescription {
 
 /// The topics that the tasks of one subtopology read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SubtopologyDescription {
     /// The source topics, without repartition topics.
     pub source_topics: BTreeSet<String>,
@@ -49,7 +46,6 @@ pub struct SubtopologyDescription {
 
 /// A member of a streams group, which is one stream thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamsMemberDescription {
     /// The member id.
     pub id: String,
@@ -75,7 +71,6 @@ pub struct StreamsMemberDescription {
 
 /// The tasks of a member. Each list is sorted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamsTasks {
     /// Tasks that process records.
     pub active: Vec<TaskId>,
@@ -86,8 +81,8 @@ pub struct StreamsTasks {
 }
 
 /// The id of a task. It is displayed as in the logs of Kafka Streams: `0_3` is partition 3 of subtopology 0.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{subtopology}_{partition}")]
 pub struct TaskId {
     /// The id of the subtopology.
     pub subtopology: String,
@@ -97,12 +92,6 @@ pub struct TaskId {
 
 /// The input topics of each subtopology with their partition counts, largest count first.
 type Inputs<'a> = BTreeMap<&'a str, Vec<(&'a String, usize)>>;
-
-impl fmt::Display for TaskId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}_{}", self.subtopology, self.partition)
-    }
-}
 
 impl SubtopologyDescription {
     fn input_topics(&self) -> impl Iterator<Item = &String> {

@@ -10,6 +10,9 @@ use milena_protocol::{DecodeError, Decoder, ErrorCode, Message, Request, frames}
 use super::Connection;
 use crate::{ClientError, Refused};
 
+/// The version of the first request. Brokers before Kafka 4.4 would reject version 5, whose fields this client does not use.
+const FIRST_VERSION: i16 = 4;
+
 /// The API versions and features that a broker reported when the connection was opened.
 #[derive(Debug, Clone, Default)]
 pub struct Versions {
@@ -48,10 +51,18 @@ impl From<ApiVersionsResponse> for Versions {
     }
 }
 
-/// Sends ApiVersions at the newest version. An older broker responds in version 0 with the versions that it supports, and the
-/// request is then repeated.
+/// Returns an ApiVersions request with the name and version of this program. Brokers reject a request without them.
+pub fn api_versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: ByteString::from_static("milena"),
+        client_software_version: ByteString::from_static(env!("CARGO_PKG_VERSION")),
+        ..ApiVersionsRequest::default()
+    }
+}
+
+/// Sends ApiVersions. An older broker responds in version 0 with the versions that it supports, and the request is then repeated.
 pub(super) async fn negotiate(connection: &Connection) -> Result<Versions, ClientError> {
-    let response = request_versions(connection, *ApiVersionsRequest::VERSIONS.end()).await?;
+    let response = request_versions(connection, FIRST_VERSION).await?;
     let response = if ErrorCode::from(response.error_code) == ErrorCode::UnsupportedVersion {
         let highest = Versions::from(response).highest(ApiVersionsRequest::KEY, ApiVersionsRequest::VERSIONS);
         request_versions(connection, highest.unwrap_or(0)).await?
@@ -63,11 +74,7 @@ pub(super) async fn negotiate(connection: &Connection) -> Result<Versions, Clien
 }
 
 async fn request_versions(connection: &Connection, version: i16) -> Result<ApiVersionsResponse, ClientError> {
-    let request = ApiVersionsRequest {
-        client_software_name: ByteString::from_static("milena"),
-        client_software_version: ByteString::from_static(env!("CARGO_PKG_VERSION")),
-    };
-    let frame = connection.exchange(version, &request).await?;
+    let frame = connection.exchange(version, &api_versions_request()).await?;
     let response_version = if error_code(&frame)? == ErrorCode::UnsupportedVersion { 0 } else { version };
     Ok(frames::decode_response::<ApiVersionsRequest>(frame, response_version)?)
 }

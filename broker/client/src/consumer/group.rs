@@ -5,7 +5,6 @@
 //! record but cannot lose it. The member keeps its group generation and its positions while the coordinator restarts or moves.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,20 +61,12 @@ impl GroupOptions {
 }
 
 /// The topics that a member reads.
+#[derive(derive_more::Debug)]
 pub enum Subscription {
     /// A fixed list of topics.
     Topics(Vec<String>),
     /// All topics whose name this function accepts.
-    Matching(Box<dyn Fn(&str) -> bool + Send + Sync>),
-}
-
-impl fmt::Debug for Subscription {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Topics(topics) => f.debug_tuple("Topics").field(topics).finish(),
-            Self::Matching(_) => f.write_str("Matching"),
-        }
-    }
+    Matching(#[debug(skip)] Box<dyn Fn(&str) -> bool + Send + Sync>),
 }
 
 /// The member's state in the current group generation.

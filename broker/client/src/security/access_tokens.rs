@@ -3,7 +3,6 @@
 //!
 //! Source: `OAuthBearerLoginCallbackHandler` and `ClientCredentialsJwtRetriever` of Apache Kafka.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -26,7 +25,8 @@ const UNSUPPORTED_KEYS: [&str; 2] =
     ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.claim.iss"];
 
 /// A source of access tokens. Clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("AccessTokens")]
 pub(super) struct AccessTokens(Arc<Inner>);
 
 struct Inner {
@@ -40,12 +40,6 @@ enum TokenSource {
     Static(String),
     File(Place),
     Provider { endpoint: Endpoint, client: (String, String), form: String },
-}
-
-impl fmt::Debug for AccessTokens {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AccessTokens")
-    }
 }
 
 impl AccessTokens {

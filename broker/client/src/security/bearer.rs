@@ -14,19 +14,13 @@ const AUTH: &str = "auth";
 pub const ACKNOWLEDGED: &str = "\u{1}";
 
 /// The content of the client's first message.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Presented({acts_as:?})")] // Omits the token.
 pub struct Presented {
     /// The access token.
     pub token: String,
     /// The authorization id. If it is empty, the client acts as the user named in the token.
     pub acts_as: String,
-}
-
-/// Omits the token.
-impl std::fmt::Debug for Presented {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Presented").field("acts_as", &self.acts_as).finish_non_exhaustive()
-    }
 }
 
 impl Presented {

@@ -1,7 +1,5 @@
 //! Reads the subject, alternative names and expiry of a certificate. The subject is formatted as in Java.
 
-use std::fmt::Write as _;
-
 use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
@@ -106,11 +104,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         _ => {
             let value = attribute.attr_value();
             // Like Java, print the whole DER encoding of the value, including its tag and length.
-            let mut text = format!("{}=#", word.unwrap_or(&number));
-            for byte in encoded(value.tag().0, value.data) {
-                write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-            }
-            text
+            format!("{}=#{}", word.unwrap_or(&number), hex::encode(encoded(value.tag().0, value.data)))
         }
     }
 }

@@ -1,24 +1,23 @@
-//! Reads documents from files or over HTTP: keys and tokens of identity providers, and schemas from registries.
+//! Reads documents from files or over HTTP: keys and tokens of identity providers, schemas from registries, and pages of brokers.
 //!
 //! Each request uses a new connection. Redirects are not followed, so only the configured URL is read.
 
+use std::error::Error;
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method, Request, Response, Uri};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::timeout;
+use http::Uri;
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
+use percent_encoding::percent_decode_str;
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, Response};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::{ClientConfig, RootCertStore};
 
-use super::{Lookup, SecurityError, Tls, TlsSettings, file};
-use crate::net::{TcpStream, spawn};
+use super::{Lookup, SecurityError, TlsSettings, file, tls_error};
 
 /// Maximum size of a document. Real documents are a few kilobytes.
 const BYTES_MAX: usize = 1 << 20;
@@ -35,11 +34,15 @@ pub enum Place {
 }
 
 /// A server URL and its TLS configuration.
-#[derive(Debug, Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{url}")]
 pub struct Endpoint {
-    url: Uri,
+    /// Without `credentials`.
+    url: String,
+    /// The `user:password` in the URL.
+    credentials: Option<String>,
     address: String,
-    tls: Option<Tls>,
+    client: Client,
 }
 
 /// An error while reading a document.
@@ -79,8 +82,15 @@ impl Place {
         };
         let host = url.host().filter(|host| !host.is_empty()).ok_or_else(invalid_url)?;
         let address = format!("{host}:{}", url.port_u16().unwrap_or(port));
-        let tls = (port == 443).then(|| Tls::new(&TlsSettings::read(key)?)).transpose()?;
-        Ok(Self::Server(Endpoint { url, address, tls }))
+        let tls = if port == 443 { TlsSettings::read(key)?.client()? } else { without_roots() };
+        let client = Client::builder().tls_backend_preconfigured(tls).no_proxy().redirect(Policy::none());
+        let client = client.timeout(REQUEST_TIMEOUT).pool_max_idle_per_host(0).build();
+        let client = client.map_err(|error| SecurityError(cause(&error)))?;
+        let credentials = url.authority().and_then(|it| Some(it.as_str().rsplit_once('@')?.0.to_owned()));
+        let url = url.to_string();
+        let url =
+            credentials.as_ref().map_or_else(|| url.clone(), |it| url.replacen(&format!("{it}@"), "", 1));
+        Ok(Self::Server(Endpoint { url, credentials, address, client }))
     }
 
     /// Reads the document.
@@ -94,7 +104,7 @@ impl Place {
                 let contents = tokio::task::spawn_blocking(move || read_file(&path));
                 contents.await.unwrap_or_else(|error| Err(NoDocument::retriable(error)))
             }
-            Self::Server(endpoint) => endpoint.send(Request::get("/").body(Full::default())).await,
+            Self::Server(endpoint) => endpoint.send(endpoint.client.get(&endpoint.url)).await,
         }
     }
 }
@@ -114,86 +124,75 @@ impl Endpoint {
     /// # Errors
     /// Fails if the document cannot be read or is too large.
     pub async fn get(&self, path: &str) -> Result<Bytes, NoDocument> {
-        let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/'));
-        let mut request = Request::builder();
-        if let Some((userinfo, _)) =
-            self.url.authority().and_then(|authority| authority.as_str().rsplit_once('@'))
-        {
-            let userinfo: Vec<u8> = percent_encoding::percent_decode_str(userinfo).collect();
-            request = request.header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(userinfo)));
+        let mut request = self.client.get(format!("{}/{path}", self.url.trim_end_matches('/')));
+        if let Some(credentials) = &self.credentials {
+            let credentials = percent_decode_str(credentials).decode_utf8_lossy();
+            let (user, password) = credentials.split_once(':').unwrap_or((&credentials, ""));
+            request = request.basic_auth(user, Some(password));
         }
-        let target = Self { url: url.parse().map_err(NoDocument::retriable)?, ..self.clone() };
-        target.send(request.body(Full::default())).await
+        self.send(request).await
     }
 
     /// Posts a form with basic authentication and returns the response body.
     pub(super) async fn post(&self, user: &str, password: &str, form: String) -> Result<Bytes, NoDocument> {
-        let credentials = BASE64_STANDARD.encode(format!("{user}:{password}"));
-        let request = Request::builder()
-            .method(Method::POST)
-            .header(AUTHORIZATION, format!("Basic {credentials}"))
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(Full::from(form));
-        self.send(request).await
+        let request = self.client.post(&self.url).basic_auth(user, Some(password));
+        self.send(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form)).await
     }
 
-    async fn send(&self, request: hyper::http::Result<Request<Full<Bytes>>>) -> Result<Bytes, NoDocument> {
-        let mut request = request.map_err(NoDocument::retriable)?;
-        let path = self.url.path_and_query().map_or("/", |path| path.as_str());
-        *request.uri_mut() = path.parse().map_err(NoDocument::retriable)?;
-        let host = self.url.authority().map_or(&*self.address, |authority| authority.as_str());
-        // Strip any `user:password@` prefix.
-        let host = host.rsplit('@').next().unwrap_or_default();
-        let headers = request.headers_mut();
-        headers.insert(HOST, HeaderValue::from_str(host).map_err(NoDocument::retriable)?);
-        headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
-        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        let response = timeout(REQUEST_TIMEOUT, async { read(self.exchange(request).await?).await });
-        let late =
-            |_| Err(NoDocument::retriable(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())));
-        response.await.unwrap_or_else(late).map_err(|error| {
-            let reason = format!("{}: {}", self.address, error.reason);
-            NoDocument { reason, ..error }
-        })
-    }
-
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, NoDocument> {
-        let stream = TcpStream::connect(&*self.address).await.map_err(NoDocument::retriable)?;
-        match &self.tls {
-            None => exchange_over(stream, request).await,
-            Some(tls) => {
-                let stream = tls.connect(&self.address, stream).await.map_err(NoDocument::retriable)?;
-                exchange_over(stream, request).await
-            }
+    async fn send(&self, request: RequestBuilder) -> Result<Bytes, NoDocument> {
+        let failed =
+            |reason, may_pass| NoDocument { reason: format!("{}: {reason}", self.address), may_pass };
+        let request = request.header(ACCEPT, "application/json").header(CACHE_CONTROL, "no-cache");
+        let response = request.send().await.map_err(|error| failed(cause(&error), true))?;
+        let (status, body) = (response.status(), read_body(response).await);
+        if !status.is_success() {
+            let code = body.ok().and_then(|body| oauth_error(&body)).unwrap_or_default();
+            return Err(failed(format!("the server returned {status}{code}"), !status.is_client_error()));
         }
+        body.map_err(|error| failed(format!("cannot read the response body: {error}"), true))
     }
 }
 
-async fn exchange_over<S>(stream: S, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, NoDocument>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(NoDocument::retriable)?;
-    // The task ends when the response is complete. Its result is ignored, because a connection error also fails the request
-    // below.
-    drop(spawn(async move { drop(connection.await) }));
-    sender.send_request(request).await.map_err(NoDocument::retriable)
+/// Returns the TLS configuration for an http URL. By default, reqwest would fail on a machine without CA certificates.
+fn without_roots() -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions();
+    builder
+        .expect("the provider has these versions")
+        .with_root_certificates(RootCertStore::empty())
+        .with_no_client_auth()
 }
 
-async fn read(response: Response<Incoming>) -> Result<Bytes, NoDocument> {
-    let status = response.status();
-    let body = Limited::new(response.into_body(), BYTES_MAX).collect().await;
-    if !status.is_success() {
-        let reason = body.ok().and_then(|body| oauth_error(&body.to_bytes())).unwrap_or_default();
-        return Err(NoDocument {
-            reason: format!("the server returned {status}{reason}"),
-            may_pass: !status.is_client_error(),
-        });
+async fn read_body(mut response: Response) -> Result<Bytes, NoDocument> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| NoDocument::retriable(cause(&error)))? {
+        if body.len() + chunk.len() > BYTES_MAX {
+            return Err(NoDocument::retriable("length limit exceeded"));
+        }
+        body.extend_from_slice(&chunk);
     }
-    let body =
-        body.map_err(|error| NoDocument::retriable(format!("cannot read the response body: {error}")))?;
-    Ok(body.to_bytes())
+    Ok(body.into())
+}
+
+/// Describes the innermost cause of `error`. The outer ones say only that a request failed.
+fn cause(error: &reqwest::Error) -> String {
+    if error.is_timeout() {
+        return format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
+    }
+    let mut error: &(dyn Error + 'static) = error;
+    // The source of an `io::Error` skips the error that it wraps.
+    while let Some(inner) = error
+        .downcast_ref()
+        .and_then(io::Error::get_ref)
+        .map(|it| it as &(dyn Error + 'static))
+        .or(error.source())
+    {
+        if let Some(tls) = inner.downcast_ref() {
+            return tls_error::describe(tls);
+        }
+        error = inner;
+    }
+    error.to_string()
 }
 
 /// Extracts the OAuth error code (RFC 6749) from a response body.

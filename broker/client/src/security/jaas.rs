@@ -19,19 +19,13 @@ use super::SecurityError;
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// One login module with its options.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Module({class})")] // Omits the options, which contain secrets.
 pub struct Module {
     /// The Java class.
     pub class: String,
     /// The module's options, by name.
     pub options: BTreeMap<String, String>,
-}
-
-/// Omits the options, because they contain secrets.
-impl std::fmt::Debug for Module {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Module").field("class", &self.class).finish_non_exhaustive()
-    }
 }
 
 /// The sections of a file, by name.
@@ -43,28 +37,29 @@ enum Token {
     Symbol(char),
 }
 
+/// Why a JAAS configuration is invalid.
 #[derive(Debug, thiserror::Error)]
-#[error("{reason}, at column {column} of line {line}")]
-struct SyntaxError {
-    reason: String,
-    line: usize,
-    column: usize,
+pub enum JaasError {
+    /// The text breaks the grammar.
+    #[error("{reason}, at column {column} of line {line}")]
+    #[allow(missing_docs, reason = "the message explains the fields")]
+    Syntax { reason: String, line: usize, column: usize },
+    /// The value of a key is empty.
+    #[error("Login module not specified in JAAS config")]
+    NoModule,
+    /// The value of a key has several modules.
+    #[error("JAAS config property contains more than one login module, should be 1 module")]
+    SeveralModules,
 }
 
 /// Parses the value of `sasl.jaas.config`, which must contain one module.
 ///
 /// # Errors
 /// Returns a description of the syntax error and its position.
-pub fn module(text: &str) -> Result<Module, String> {
+pub fn module(text: &str) -> Result<Module, JaasError> {
     let mut reader = Reader::new(text);
-    let mut next_module = || reader.module().map_err(|error| error.to_string());
-    let module = next_module()?.ok_or("Login module not specified in JAAS config")?;
-    match next_module()? {
-        Some(_) => {
-            Err("JAAS config property contains more than one login module, should be 1 module".to_owned())
-        }
-        None => Ok(module),
-    }
+    let module = reader.module()?.ok_or(JaasError::NoModule)?;
+    reader.module()?.map_or(Ok(module), |_| Err(JaasError::SeveralModules))
 }
 
 /// Reads the file that `-Djava.security.auth.login.config` names in `jvm_options`, the value of `KAFKA_OPTS`. Replaces each
@@ -80,12 +75,8 @@ pub fn load(jvm_options: &str) -> Result<Sections, SecurityError> {
 ///
 /// # Errors
 /// Returns a description of the syntax error, with its line and column.
-pub fn sections(text: &str) -> Result<Sections, String> {
-    read_sections(text).map_err(|error| error.to_string())
-}
-
-fn read_sections(text: &str) -> Result<Sections, SyntaxError> {
-    let mut reader = Reader { is_file: true, ..Reader::new(text.trim_start_matches('\u{feff}')) };
+pub fn sections(text: &str) -> Result<Sections, JaasError> {
+    let mut reader = Reader { is_file: true, ..Reader::new(text) };
     let mut sections = Sections::new();
     while let Some(token) = reader.next()? {
         let Token::Word(name) = token else { return reader.syntax_error("the name of a section is missing") };
@@ -129,10 +120,10 @@ impl<'a> Reader<'a> {
         Self { chars: text.chars().peekable(), line: 1, column: 0, is_file: false, open_quote: None }
     }
 
-    fn syntax_error<T>(&self, reason: &str) -> Result<T, SyntaxError> {
+    fn syntax_error<T>(&self, reason: &str) -> Result<T, JaasError> {
         let reason = if self.open_quote.is_some() { "a quote is not closed" } else { reason };
         let (line, column) = self.open_quote.unwrap_or((self.line, self.column));
-        Err(SyntaxError { reason: reason.to_owned(), line, column })
+        Err(JaasError::Syntax { reason: reason.to_owned(), line, column })
     }
 
     fn is_word_char(&self, letter: char) -> bool {
@@ -178,7 +169,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn next(&mut self) -> Result<Option<Token>, SyntaxError> {
+    fn next(&mut self) -> Result<Option<Token>, JaasError> {
         self.skip_blanks();
         let Some(letter) = self.next_char() else { return Ok(None) };
         if letter == '"' || letter == '\'' {
@@ -244,7 +235,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses the next module, up to its semicolon.
-    fn module(&mut self) -> Result<Option<Module>, SyntaxError> {
+    fn module(&mut self) -> Result<Option<Module>, JaasError> {
         let class = match self.next()? {
             None => return Ok(None),
             Some(Token::Word(class)) => class,
@@ -314,18 +305,18 @@ mod tests {
             ("# users\na.B required;", "a comment starts with //"),
             ("a.B required; a.C required;", "more than one login module"),
         ] {
-            let error = module(text).expect_err(text);
+            let error = module(text).expect_err(text).to_string();
             assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
         }
     }
 
     #[test]
     fn files_and_config_values_have_different_grammars() {
-        let file = sections("\u{feff}A { \r\n a.B required x=a*b y=\"open\r\n; };").unwrap();
+        let file = sections("A { \r\n a.B required x=a*b y=\"open\r\n; };").unwrap();
         assert_eq!(Vec::from_iter(file["A"][0].options.values()), ["a*b", "open"]);
         assert!(module("a.B required x=a*b;").is_err());
         assert_eq!(module("a.B required x=\"${p}\";").unwrap().options["x"], "${p}");
-        assert!(sections("A { }; A { };").unwrap_err().contains("the section A appears twice"));
+        assert!(sections("A { }; A { };").unwrap_err().to_string().contains("the section A appears twice"));
     }
 
     #[test]

@@ -25,6 +25,23 @@ const KEY_ID_CHARS_MAX: usize = 100;
 #[derive(Debug, Default)]
 pub struct KeySet(Vec<SigningKey>);
 
+/// Why a JWKS document cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum KeySetError {
+    /// The document is not JSON.
+    #[error("not a set of keys in JSON: {0}")]
+    Json(serde_json::Error),
+    /// The document is other JSON.
+    #[error("not a set of keys in JSON: the list called keys is missing")]
+    NoList,
+    /// The document has this many keys.
+    #[error("the key set has {0} keys, more than the limit of {KEYS_MAX}")]
+    TooManyKeys(usize),
+    /// No key can verify a token.
+    #[error("the key set is unusable: none of its keys is a signing key")]
+    NoSigningKey,
+}
+
 /// The requirements that a token must meet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenRules {
@@ -77,18 +94,17 @@ impl KeySet {
     ///
     /// # Errors
     /// Fails if the document is not a JWKS, has too many keys, or has no signing key.
-    pub fn parse(document: &[u8]) -> Result<Self, String> {
-        let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
-        let document: Value = serde_json::from_slice(document)
-            .map_err(|error| format!("not a set of keys in JSON: {error}"))?;
+    pub fn parse(document: &[u8]) -> Result<Self, KeySetError> {
+        let document: Value =
+            serde_json::from_str(&encoding_rs::UTF_8.decode(document).0).map_err(KeySetError::Json)?;
         let listed = document.get("keys").and_then(Value::as_array);
-        let listed = listed.ok_or("not a set of keys in JSON: the list called keys is missing")?;
+        let listed = listed.ok_or(KeySetError::NoList)?;
         if listed.len() > KEYS_MAX {
-            return Err(format!("the key set has {} keys, more than the limit of {KEYS_MAX}", listed.len()));
+            return Err(KeySetError::TooManyKeys(listed.len()));
         }
         let keys: Vec<_> = listed.iter().filter_map(SigningKey::read).collect();
         if keys.is_empty() {
-            return Err("the key set is unusable: none of its keys is a signing key".to_owned());
+            return Err(KeySetError::NoSigningKey);
         }
         Ok(Self(keys))
     }
@@ -147,17 +163,11 @@ fn decode_object(part: &str) -> Option<Map<String, Value>> {
 
 impl TokenRules {
     /// Checks a signed token.
-    ///
-    /// # Errors
-    /// Returns the first validation failure.
     pub fn check(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
         self.check_signed(token, keys, |claims| self.check_audience(claims))
     }
 
     /// Like [`Self::check`], but accepts a token with any audience or none.
-    ///
-    /// # Errors
-    /// Returns the first validation failure.
     pub fn check_ignoring_audience(&self, token: &str, keys: &KeySet) -> Result<AccessToken, Invalid> {
         self.check_signed(token, keys, |_| Ok(()))
     }
@@ -190,9 +200,6 @@ impl TokenRules {
     }
 
     /// Checks an unsigned token.
-    ///
-    /// # Errors
-    /// Returns the first validation failure.
     pub fn check_unsigned(&self, token: &str) -> Result<AccessToken, Invalid> {
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, ""] = parts[..] else { return Err("the token is not an unsigned JWT".into()) };

@@ -98,9 +98,6 @@ impl Login {
 
     /// Reads `sasl.mechanism`, `sasl.jaas.config` and the `sasl.oauthbearer.*` keys of a client. Without `sasl.jaas.config`, it
     /// uses the section `KafkaClient` of the JAAS file that the environment variable `KAFKA_OPTS` names.
-    ///
-    /// # Errors
-    /// Fails if a key is missing or invalid.
     pub fn read(key: Lookup<'_>) -> Result<Self, SecurityError> {
         let name = key("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let known = Mechanism::ALL.map(Mechanism::name).join(", ");

@@ -23,7 +23,7 @@ const SALT_BYTES: usize = 16;
 pub const ITERATIONS_MIN: u32 = 4096;
 
 /// The hash function of a SCRAM mechanism. The values are Kafka's mechanism codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::FromRepr)]
 #[repr(i8)]
 pub enum Hash {
     /// SHA-256.
@@ -33,7 +33,8 @@ pub enum Hash {
 }
 
 /// The credential that a server stores instead of the password.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Credential({iterations} iterations)")] // Omits the keys.
 pub struct Credential {
     /// The salt that the keys were derived with.
     pub salt: Vec<u8>,
@@ -45,19 +46,7 @@ pub struct Credential {
     pub server_key: Vec<u8>,
 }
 
-/// Omits the keys.
-impl std::fmt::Debug for Credential {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credential").field("iterations", &self.iterations).finish_non_exhaustive()
-    }
-}
-
 impl Hash {
-    /// Returns the hash for one of Kafka's mechanism codes.
-    pub fn from_code(code: i8) -> Option<Self> {
-        [Self::Sha256, Self::Sha512].into_iter().find(|hash| *hash as i8 == code)
-    }
-
     /// Computes the HMAC of `text`.
     pub fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
         let algorithm = match self {
@@ -106,7 +95,8 @@ impl Hash {
 }
 
 /// A salted password, as an administrator sends it to the cluster. The cluster derives the keys from it.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("SaltedPassword({iterations} iterations)")] // Omits the salted password.
 pub struct SaltedPassword {
     /// The hash function of the mechanism.
     pub hash: Hash,
@@ -116,13 +106,6 @@ pub struct SaltedPassword {
     pub iterations: u32,
     /// The salted password.
     pub salted: Vec<u8>,
-}
-
-/// Omits the salted password, which is as sensitive as the password.
-impl std::fmt::Debug for SaltedPassword {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SaltedPassword").field("iterations", &self.iterations).finish_non_exhaustive()
-    }
 }
 
 impl SaltedPassword {
@@ -215,7 +198,8 @@ impl ClientFirst {
 }
 
 /// The server's side of an exchange after the first message.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ServerExchange({})", first.user)] // Omits the credential.
 pub struct ServerExchange {
     hash: Hash,
     credential: Credential,
@@ -257,13 +241,6 @@ impl ServerExchange {
         constant_time::verify_slices_are_equal(&client_key, &self.credential.stored_key).ok()?;
         let signature = self.hash.hmac(&self.credential.server_key, signed.as_bytes());
         Some(format!("v={}", BASE64_STANDARD.encode(signature)))
-    }
-}
-
-/// Omits the credential.
-impl std::fmt::Debug for ServerExchange {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ServerExchange").field("user", &self.first.user).finish_non_exhaustive()
     }
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::error::SchemaError;
 use super::registry::{Sources, check_name, split_schema_id};
-use super::{hex, json, readable};
+use super::{json, readable};
 
 /// The file name under which the main schema is compiled.
 const MAIN: &str = "registered-schema.proto";
@@ -193,7 +193,7 @@ fn fields(mut bytes: &[u8], depth_left: usize) -> Option<Value> {
     while !bytes.is_empty() {
         let (number, wire_type) =
             decode_key(&mut bytes).ok().filter(|(number, _)| *number <= FIELD_NUMBER_MAX)?;
-        let in_hex = |bytes: &[u8]| Value::from(format!("0x{}", hex(bytes)));
+        let in_hex = |bytes: &[u8]| Value::from(format!("0x{}", hex::encode(bytes)));
         by_number.entry(number).or_default().push(match wire_type {
             WireType::Varint => decode_varint(&mut bytes).ok()?.cast_signed().into(),
             WireType::ThirtyTwoBit => in_hex(bytes.split_off(..4)?),

@@ -8,8 +8,7 @@ use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::{NodeId, PartitionIndex};
 use serde::Serialize;
 
-use super::out_of_sync;
-use crate::stats::ClusterStats;
+use crate::stats::{ClusterStats, out_of_sync};
 use crate::text::{counted, list};
 use crate::unavailable::UnavailableReplica;
 

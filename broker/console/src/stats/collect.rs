@@ -254,7 +254,7 @@ impl Collector<'_> {
             topics.values().filter_map(|topic| topic.rate).fold(0.0, |sum, rate| sum + rate),
             groups.values().flat_map(|group| &group.lags).filter_map(|it| it.lag).sum::<i64>() as f64,
             sizes.map(|(_, size)| size).sum::<u64>() as f64,
-            partitions.filter(|(_, partition)| !crate::overview::is_healthy(partition)).count() as f64,
+            partitions.filter(|(_, partition)| !super::is_healthy(partition)).count() as f64,
         ];
         totals.clone_from(&self.previous.totals);
         totals.iter_mut().zip(values).for_each(|(series, value)| series.push(self.now, value));

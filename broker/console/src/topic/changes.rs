@@ -10,8 +10,9 @@ use serde::Serialize;
 
 use super::Topic;
 use crate::failure::{Failure, check_results};
+use crate::fields::link;
 use crate::form::{Forms, confirmation, panel};
-use crate::page::{Page, link};
+use crate::page::Page;
 use crate::route::Done;
 use crate::user::ConsoleUser;
 

@@ -2,11 +2,11 @@
 //!
 //! Source: `CidrUtils` of Apache Kafka, for the accepted forms and the error messages.
 
-use core::fmt;
 use core::net::{IpAddr, Ipv6Addr};
 
 /// All addresses of one family that begin with the same bits as `address`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("{address}/{prefix_bits}")]
 pub(crate) struct Subnet {
     address: IpAddr,
     prefix_bits: u32,
@@ -54,12 +54,6 @@ impl Subnet {
             _ => return false,
         };
         common_bits >= self.prefix_bits
-    }
-}
-
-impl fmt::Display for Subnet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix_bits)
     }
 }
 

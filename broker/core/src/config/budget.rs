@@ -16,7 +16,8 @@ pub const UNLIMITED: usize = usize::MAX >> 8;
 pub const ENTRY_BYTES: usize = 400;
 
 /// A pool of memory that all clients share.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Purpose {
     /// The task, socket and TLS state of each connection.
     Connections,
@@ -27,6 +28,7 @@ pub enum Purpose {
     /// Frames that exceed the read buffer.
     Requests,
     /// The structures of the requests that are being handled.
+    #[strum(serialize = "decoded_requests")]
     Decoded,
     /// Responses that are not sent yet, without the records in files.
     Responses,
@@ -41,23 +43,9 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// All purposes with their names, in the order of the declaration.
-    pub const ALL: [(Self, &str); 10] = [
-        (Self::Connections, "connections"),
-        (Self::Logins, "logins"),
-        (Self::ReadBuffers, "read_buffers"),
-        (Self::Requests, "requests"),
-        (Self::Decoded, "decoded_requests"),
-        (Self::Responses, "responses"),
-        (Self::Transfers, "transfers"),
-        (Self::Producers, "producers"),
-        (Self::Coordinators, "coordinators"),
-        (Self::ShareSessions, "share_sessions"),
-    ];
-
     /// Returns the name in metrics and errors.
     pub fn name(self) -> &'static str {
-        Self::ALL[self as usize].1
+        self.into()
     }
 }
 

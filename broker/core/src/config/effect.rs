@@ -183,7 +183,6 @@ const SUPPORTED: &[&str] = &[
     "object.storage.cache.bytes",
     "object.storage.credentials",
     "object.storage.endpoint",
-    "object.storage.format.version",
     "object.storage.region",
     "object.storage.url",
     "offset.metadata.max.bytes",
@@ -298,6 +297,7 @@ const SUPPORTED: &[&str] = &[
 /// Broker keys for parts that Milena implements differently: thread pools, request queues, purgatories, cached buffers, samples
 /// and reporters of Java metrics, and the components of Java's TLS.
 const UNNEEDED: &[&str] = &[
+    "object.storage.format.version",
     "background.threads",
     "controller.performance.always.log.threshold.ms",
     "controller.performance.sample.period.ms",

@@ -1,21 +1,24 @@
 //! Parses properties files like `java.util.Properties`: ISO 8859-1, escapes and continuation lines. If a key appears twice, the
 //! last value is used.
 //!
-//! Unlike Java, this also accepts files that an editor saved in Unicode. A byte-order mark or the zero bytes of UTF-16 at the
-//! start of the file select the encoding.
+//! Unlike Java, this also accepts files that an editor saved in Unicode. A byte-order mark selects the encoding.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8, mem};
 use java_properties::{PropertiesError, PropertiesIter};
 use thiserror::Error;
 
 /// An error in a properties file.
 #[derive(Debug, Error)]
 pub enum FileError {
-    /// The file has bytes that are invalid in the encoding detected at its start.
-    #[error("the file was detected as {0} but has invalid bytes for that encoding: save it as plain text")]
+    /// The file has bytes that are invalid in its encoding.
+    #[error("the file is not valid {0}")]
     Encoding(&'static str),
+    /// The file is binary, or is in UTF-16 without a byte-order mark.
+    #[error("the file has NUL characters: save it as plain text")]
+    Nul,
     /// A `\u` that is not followed by four hexadecimal digits.
     #[error(transparent)]
     Syntax(#[from] PropertiesError),
@@ -23,7 +26,18 @@ pub enum FileError {
 
 /// Parses a properties file into a map from name to value.
 pub fn entries(file: &[u8]) -> Result<BTreeMap<String, String>, FileError> {
-    let text = join_surrogates(decode(file)?);
+    match Encoding::for_bom(file) {
+        Some(_) => parse(&decode(file)?),
+        None => parse(&mem::decode_latin1(file)),
+    }
+}
+
+/// Like [`entries`], for text that is already decoded.
+pub fn parse(text: &str) -> Result<BTreeMap<String, String>, FileError> {
+    if text.contains('\0') {
+        return Err(FileError::Nul);
+    }
+    let text = join_surrogates(text);
     let mut entries = BTreeMap::new();
     // Always pass UTF-8 to the parser. It panics on text that has a byte-order mark and ends inside a character.
     PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8).read_into(|name, value| {
@@ -35,7 +49,7 @@ pub fn entries(file: &[u8]) -> Result<BTreeMap<String, String>, FileError> {
 /// Applies the escapes and continuation lines of a properties file to one value. A line end without a backslash stays in the
 /// value. Returns `None` if a `\u` escape is not a character.
 pub fn unescape(value: &str) -> Option<String> {
-    let text = join_surrogates(value.replace("\r\n", "\n"));
+    let text = join_surrogates(&value.replace("\r\n", "\n"));
     let (mut unescaped, mut rest) = (String::new(), text.as_str());
     while let Some((before, escape)) = rest.split_once('\\') {
         unescaped.push_str(before);
@@ -63,9 +77,9 @@ pub fn unescape(value: &str) -> Option<String> {
 
 /// Replaces escaped surrogate pairs with the character. Java writes a character above U+FFFF as two `\u` escapes, which the
 /// parser would treat as two invalid escapes.
-fn join_surrogates(text: String) -> String {
+fn join_surrogates(text: &str) -> String {
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
-    let (mut joined, mut rest) = (String::new(), text.as_str());
+    let (mut joined, mut rest) = (String::new(), text);
     while let Some(at) = rest.find('\\') {
         let (before, escape) = rest.split_at(at);
         joined.push_str(before);
@@ -92,8 +106,6 @@ pub fn line(name: &str, value: &str) -> String {
     for (at, character) in value.chars().enumerate() {
         match character {
             '\\' => line.push_str("\\\\"),
-            '\n' => line.push_str("\\n"),
-            '\r' => line.push_str("\\r"),
             ' ' if at == 0 => line.push_str("\\ "),
             ' '..='~' => line.push(character),
             _ => {
@@ -106,20 +118,10 @@ pub fn line(name: &str, value: &str) -> String {
     line
 }
 
-/// Decodes a text file in one of the encodings that editors write, without its byte order mark.
-pub fn decode(file: &[u8]) -> Result<String, FileError> {
-    let marked = Encoding::for_bom(file).map(|(encoding, mark)| (encoding, &file[mark..]));
-    // Text never starts with a NUL character, so a zero among the first two bytes indicates UTF-16.
-    let unmarked = || match file {
-        [0, second, ..] if *second != 0 => Some((UTF_16BE, file)),
-        [first, 0, ..] if *first != 0 => Some((UTF_16LE, file)),
-        _ => None,
-    };
-    let Some((encoding, bytes)) = marked.or_else(unmarked) else {
-        return Ok(file.iter().copied().map(char::from).collect());
-    };
-    let text = encoding.decode_without_bom_handling_and_without_replacement(bytes);
-    text.map(Into::into).ok_or(FileError::Encoding(encoding.name()))
+/// Decodes a file in UTF-8, or in the encoding that its byte-order mark names.
+pub fn decode(file: &[u8]) -> Result<Cow<'_, str>, FileError> {
+    let (text, encoding, is_malformed) = UTF_8.decode(file);
+    if is_malformed { Err(FileError::Encoding(encoding.name())) } else { Ok(text) }
 }
 
 #[cfg(test)]
@@ -133,6 +135,8 @@ mod tests {
     #[test]
     fn written_lines_round_trip() {
         assert_eq!(read(b"a=\\ud834\\udd1e\\\\ud834\\u0041"), [("a".into(), "𝄞\\ud834A".into())]);
+        // The operator's pods restart if this spelling changes.
+        assert_eq!(line("a", " ä\\\t\n😀"), "a=\\ \\u00e4\\\\\\u0009\\u000a\\ud83d\\ude00\n");
         let values = ["", " a = b ", "C:\\data\\", "ä€𝄞", "#a\nb\r\t!", "\\u0041"];
         for value in values {
             assert_eq!(read(line("a.b", value).as_bytes()), [("a.b".to_owned(), value.to_owned())]);
@@ -156,8 +160,6 @@ mod tests {
             marked(b"\xef\xbb\xbf", text.as_bytes()),
             marked(b"\xff\xfe", &little),
             marked(b"\xfe\xff", &big),
-            little,
-            big,
         ];
         for file in files {
             let expected = [("broker.rack", "M\u{fc}nchen "), ("node.id", "1")];
@@ -170,5 +172,6 @@ mod tests {
         let error_text = |file: &[u8]| entries(file).unwrap_err().to_string();
         assert!(error_text(b"\xef\xbb\xbfa=\xe4\n").contains("UTF-8"));
         assert!(error_text(b"\xff\xfea\0=").contains("UTF-16LE"));
+        assert!(error_text(b"a\0=\0b\0").contains("NUL"));
     }
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{ConfigError, Key, Type, Valid};
+use jiff::SpanRelativeTo;
+use jiff::fmt::temporal::SpanParser;
 
 /// A parsed value.
 #[derive(Debug, Clone, PartialEq)]
@@ -201,18 +203,12 @@ fn offset_reset(key: &Key, text: &str) -> Result<(), ConfigError> {
     Err(invalid(key, text, reason))
 }
 
-/// Parses an ISO 8601 duration (`PnDTnHnMn.nS`) into milliseconds. The text must have at least one number and no sign.
-pub(crate) fn duration_ms(text: &str) -> Option<i64> {
-    let rest = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
-    let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
-    let (mut parts, mut seconds) = ([days, time], 0.0);
-    for (part, unit, unit_seconds) in [(0, 'D', 86_400.0), (1, 'H', 3_600.0), (1, 'M', 60.0), (1, 'S', 1.0)] {
-        if let Some((number, after)) = parts[part].split_once(unit) {
-            let (whole, fraction) = number.split_once('.').filter(|_| unit == 'S').unwrap_or((number, "0"));
-            seconds += unit_seconds
-                * number.parse::<f64>().ok().filter(|_| is_number(whole) && is_number(fraction))?;
-            parts[part] = after;
-        }
-    }
-    (parts == ["", ""]).then_some((seconds * 1000.0) as i64)
+/// Parses an ISO 8601 duration that is not negative into milliseconds. Like Java, it accepts only `PnDTnHnMn.nS`.
+pub fn duration_ms(text: &str) -> Option<i64> {
+    let span =
+        SpanParser::new().parse_span(text).ok().filter(|it| it.get_weeks() == 0 && !it.is_negative())?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    i64::try_from(duration.as_millis())
+        .ok()
+        .filter(|_| text.ends_with(['S', 's']) || !text.contains(['.', ',']))
 }

@@ -4,8 +4,9 @@ use super::broker::server;
 use super::{ConfigError, Properties};
 
 /// A security protocol. The values are the ids used in node registrations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, strum::IntoStaticStr, strum::EnumString)]
 #[repr(i16)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE", ascii_case_insensitive)]
 pub enum SecurityProtocol {
     /// No encryption and no authentication.
     #[default]
@@ -19,21 +20,14 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
-    const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
-
     /// Parses a protocol name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name.trim()))
+        name.trim().parse().ok()
     }
 
     /// Returns the name used in configuration files.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Plaintext => "PLAINTEXT",
-            Self::Ssl => "SSL",
-            Self::SaslPlaintext => "SASL_PLAINTEXT",
-            Self::SaslSsl => "SASL_SSL",
-        }
+        self.into()
     }
 
     /// Returns true if the protocol uses TLS.

@@ -28,14 +28,8 @@ const OPERATIONS: std::ops::RangeInclusive<i8> = 2..=15;
 const PERMISSIONS: std::ops::RangeInclusive<i8> = 2..=3;
 
 /// Selects ACLs for DescribeAcls and DeleteAcls.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::From)]
 pub struct AclFilter(DeleteAclsFilter);
-
-impl From<DeleteAclsFilter> for AclFilter {
-    fn from(filter: DeleteAclsFilter) -> Self {
-        Self(filter)
-    }
-}
 
 impl From<DescribeAclsRequest> for AclFilter {
     fn from(request: DescribeAclsRequest) -> Self {

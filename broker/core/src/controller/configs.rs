@@ -23,7 +23,8 @@ use crate::mirror::is_mirror_key;
 use crate::remote::is_state_key;
 
 /// An IncrementalAlterConfigs operation, in the order of its wire codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "UPPERCASE")]
 enum Operation {
     Set,
     Delete,
@@ -37,12 +38,7 @@ impl Operation {
     }
 
     fn name(self) -> &'static str {
-        match self {
-            Self::Set => "SET",
-            Self::Delete => "DELETE",
-            Self::Append => "APPEND",
-            Self::Subtract => "SUBTRACT",
-        }
+        self.into()
     }
 }
 
@@ -77,7 +73,7 @@ impl Controller {
         requested: &alter_configs::AlterConfigsResource,
     ) -> Result<Vec<MetadataRecord>, Rejection> {
         let kind = requested.resource_type;
-        if ResourceType::from_code(kind).is_none_or(|kind| kind == ResourceType::BrokerLogger) {
+        if ResourceType::from_repr(kind).is_none_or(|kind| kind == ResourceType::BrokerLogger) {
             let message = format!("Unknown resource type {kind}");
             return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
@@ -137,7 +133,7 @@ impl Controller {
 
     fn check_resource(&self, kind: i8, name: &ByteString, logger: &str) -> Result<ConfigResource, Rejection> {
         let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
-        let Some(kind) = ResourceType::from_code(kind) else {
+        let Some(kind) = ResourceType::from_repr(kind) else {
             return invalid(format!("Unsupported resource type {kind}"));
         };
         match kind {

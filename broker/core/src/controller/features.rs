@@ -46,19 +46,12 @@ enum SupportError {
 }
 
 /// The upgrade type of a feature update. The values are the wire codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::FromRepr)]
+#[repr(i8)]
 enum UpgradeType {
     Upgrade = 1,
     SafeDowngrade,
     UnsafeDowngrade,
-}
-
-impl UpgradeType {
-    fn from_code(code: i8) -> Option<Self> {
-        [Self::Upgrade, Self::SafeDowngrade, Self::UnsafeDowngrade]
-            .into_iter()
-            .find(|kind| *kind as i8 == code)
-    }
 }
 
 impl Controller {
@@ -142,7 +135,7 @@ impl Controller {
             let message = format!("Invalid update version {level} for feature {name}. {reason}");
             Rejection::new(ErrorCode::InvalidUpdateVersion, message)
         };
-        let kind = UpgradeType::from_code(update.upgrade_type)
+        let kind = UpgradeType::from_repr(update.upgrade_type)
             .ok_or_else(|| reject("The controller does not support the given upgrade type."))?;
         if level < 0 {
             return Err(reject("A feature version cannot be less than 0."));

@@ -83,8 +83,7 @@ impl Controller {
             Rejection::new(ErrorCode::UnsupportedVersion, message)
         } else if self.image.controllers().all(|known| known.controller_id != id.0) {
             let message = format!("Controller ID {id} is not currently registered.");
-            // The handler sends this as CONTROLLER_ID_NOT_REGISTERED, which is not in `ErrorCode`.
-            Rejection::new(ErrorCode::UnknownControllerId, message)
+            Rejection::new(ErrorCode::ControllerIdNotRegistered, message)
         } else {
             let record = UnregisterControllerRecord { controller_id: id.0 };
             return (vec![record.into()], ControllerReply::Done(Ok(())));

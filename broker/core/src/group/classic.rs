@@ -31,7 +31,7 @@ use super::table::Group;
 pub(super) const CONSUMER: &str = "consumer";
 
 /// The state of a classic group. There is no Dead state, because a dead group is removed from the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 pub(super) enum State {
     Empty,
     PreparingRebalance,
@@ -40,13 +40,8 @@ pub(super) enum State {
 }
 
 impl State {
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::PreparingRebalance => "PreparingRebalance",
-            Self::CompletingRebalance => "CompletingRebalance",
-            Self::Stable => "Stable",
-        }
+    pub(super) fn name(self) -> &'static str {
+        self.into()
     }
 }
 

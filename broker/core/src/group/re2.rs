@@ -43,17 +43,11 @@ pub enum PatternError {
 }
 
 /// Compiles an expression that must match a whole name.
-///
-/// # Errors
-/// Returns the reason if the pattern is invalid.
 pub fn compile_pattern(pattern: &str) -> Result<Regex, PatternError> {
     compile_pattern_for(pattern, 0)
 }
 
 /// Like [`compile_pattern`], with a lower size limit if the names are longer than those of topics.
-///
-/// # Errors
-/// Returns the reason if the pattern is invalid.
 pub fn compile_pattern_for(pattern: &str, name_bytes_max: usize) -> Result<Regex, PatternError> {
     let bytes_max = COMPILED_BYTES_MAX.min(MATCH_COST_MAX / name_bytes_max.max(1));
     let build = |pattern: &str| RegexBuilder::new(pattern).octal(true).size_limit(bytes_max).build();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use milena_protocol::messages::consumer_group_describe::DescribedGroup;
-use milena_protocol::messages::kafka_4_4::streams_group_describe;
+use milena_protocol::messages::streams_group_describe;
 use milena_protocol::records::ControlRecordType;
 use milena_protocol::{
     ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use imbl::OrdMap;
 use milena_protocol::messages::group_records::StreamsGroupMemberMetadataValue as MemberMetadataValue;
-use milena_protocol::messages::kafka_4_4::StreamsGroupMetadataValue as MetadataValue;
+use milena_protocol::messages::group_records::StreamsGroupMetadataValue as MetadataValue;
 use milena_protocol::{ErrorCode, Offset, Timestamp};
 
 use super::StepContext;

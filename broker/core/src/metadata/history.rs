@@ -19,7 +19,8 @@ pub const HISTORY_KEY: &str = "milena.history.v1";
 const ACTIVATIONS_MAX: usize = 64;
 
 /// The start of one controller's time as the active controller.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{offset}-{random:016x}")]
 pub struct Activation {
     /// The offset after the records of earlier controllers. Raft's control records do not count.
     pub offset: Offset,
@@ -28,7 +29,8 @@ pub struct Activation {
 }
 
 /// Identifies all committed records below `end`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{end}-{activation}")]
 pub struct Position {
     /// The offset after the last record.
     pub end: Offset,
@@ -124,18 +126,6 @@ impl Position {
         let (end, activation) = text.split_once('-')?;
         let position = Self { end: Offset(end.parse().ok()?), activation: Activation::parse(activation)? };
         (position.to_string() == text).then_some(position)
-    }
-}
-
-impl fmt::Display for Activation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{:016x}", self.offset, self.random)
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.end, self.activation)
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use imbl::{HashMap, OrdMap, OrdSet};
+use milena_protocol::ids::ResourceType;
 use milena_protocol::messages::metadata_records::{
     AccessControlEntryRecord, DelegationTokenRecord, RegisterControllerRecord, UserScramCredentialRecord,
 };
@@ -13,8 +14,8 @@ use super::features::{METADATA_VERSION, METADATA_VERSION_LEVEL};
 use super::retained::RetainedRecords;
 use super::{ClientQuotas, PartitionCounts, topic_name};
 use crate::acl::Acls;
-use crate::config::effective::{Layers, TopicConfig, Values};
-use crate::config::{Properties, effective};
+use crate::config::Properties;
+use crate::config::effective::{self, Layers, TopicConfig, Values};
 
 /// See [`MetadataImage::records_end`]. Comparisons ignore it, because a snapshot does not store it.
 #[derive(Debug, Clone, Copy, Default)]
@@ -180,31 +181,6 @@ pub struct ConfigResource {
     pub resource_type: ResourceType,
     /// The topic, the broker's id or the group; empty for all brokers.
     pub name: ByteString,
-}
-
-/// The types of resources that have configurations. The values are the wire codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(i8)]
-pub enum ResourceType {
-    /// A topic.
-    Topic = 2,
-    /// A broker, or all of them.
-    Broker = 4,
-    /// The log levels of a broker.
-    BrokerLogger = 8,
-    /// A subscription to client metrics.
-    ClientMetrics = 16,
-    /// A group.
-    Group = 32,
-}
-
-impl ResourceType {
-    /// Returns the resource type for a wire code.
-    pub fn from_code(code: i8) -> Option<Self> {
-        [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group]
-            .into_iter()
-            .find(|kind| *kind as i8 == code)
-    }
 }
 
 impl ConfigResource {

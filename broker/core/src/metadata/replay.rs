@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use milena_protocol::ids::ResourceType;
 use milena_protocol::messages::metadata_records::{
     BrokerRegistrationChangeRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
     PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
@@ -12,7 +13,7 @@ use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, Uuid
 use super::directory::MIGRATING;
 use super::features::KRAFT_VERSION;
 use super::image::{
-    BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, ResourceType, Revision, TopicImage,
+    BrokerImage, ConfigResource, Endpoint, MetadataImage, PartitionImage, Revision, TopicImage,
 };
 use super::{PartitionCounts, topic_name};
 use crate::remote::{TIMELINE_KEY, Timeline};
@@ -137,12 +138,10 @@ impl MetadataImage {
                 self.retained.replay(record);
             }
             MetadataRecord::ClientQuotaRecord(record) => self.quotas.replay(record),
-            other => match other.as_unregister_controller() {
-                Some(record) => {
-                    self.controllers.remove(&NodeId(record.controller_id));
-                }
-                None => self.retained.replay(other),
-            },
+            MetadataRecord::UnregisterControllerRecord(record) => {
+                self.controllers.remove(&NodeId(record.controller_id));
+            }
+            other => self.retained.replay(other),
         }
         Ok(())
     }
@@ -314,7 +313,7 @@ impl MetadataImage {
     }
 
     fn set_config(&mut self, record: &ConfigRecord) -> Result<(), Inconsistency> {
-        let kind = ResourceType::from_code(record.resource_type)
+        let kind = ResourceType::from_repr(record.resource_type)
             .ok_or(Inconsistency::UnknownResourceType(record.resource_type))?;
         if kind == ResourceType::Broker && record.resource_name.is_empty() && *record.name == *TIMELINE_KEY {
             let recorded = record.value.as_deref().and_then(Timeline::parse);

@@ -4,7 +4,6 @@
 //! contains a credential.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
@@ -22,7 +21,8 @@ const NAME_BYTES_MAX: usize = 63;
 const BOOTSTRAP_SERVERS_MAX: usize = 100;
 
 /// The valid settings of one mirror.
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, derive_more::Debug)]
+#[debug("MirrorSettings({name}, {bootstrap_servers:?})")] // Omits the credentials.
 pub struct MirrorSettings {
     /// The name of the mirror.
     pub name: ByteString,
@@ -42,16 +42,6 @@ pub struct MirrorSettings {
     groups: NameFilter,
     /// The keys of the promoted topics that were deleted.
     deleted: BTreeSet<ByteString>,
-}
-
-/// Omits the client keys, because they contain credentials.
-impl fmt::Debug for MirrorSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MirrorSettings")
-            .field("name", &self.name)
-            .field("bootstrap_servers", &self.bootstrap_servers)
-            .finish_non_exhaustive()
-    }
 }
 
 impl MirrorSettings {

@@ -21,7 +21,8 @@ use crate::config::effective::Values;
 const PROMOTE_TIMEOUT_MS_DEFAULT: i64 = 60_000;
 
 /// The value of `mirror.state`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum TopicState {
     /// The leaders copy records from the source.
     Following,
@@ -35,13 +36,8 @@ pub enum TopicState {
 
 impl TopicState {
     /// Returns the stored text.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Following => "following",
-            Self::Promoting => "promoting",
-            Self::Stopped => "stopped",
-            Self::Promoted => "promoted",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// Parses the stored text.

@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::ops::Range;
 
-use milena_protocol::{LeaderEpoch, Offset, Timestamp};
+use milena_protocol::{LeaderEpoch, Offset, SegmentInfo, SegmentTime, Timestamp};
 
 use super::Chunk;
+use crate::retention::{self, Limits, LogState};
 
 /// The leader epochs of a replica's committed records.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,15 +35,6 @@ pub struct Span {
     pub base: Offset,
     /// The offset after the last one. It is below the chunk's end if the replica's history lacks the chunk's last records.
     pub end: Offset,
-}
-
-/// The retention of a partition, for its local and remote records together. `None` is unlimited.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    /// `retention.ms`.
-    pub age_ms_max: Option<i64>,
-    /// `retention.bytes`.
-    pub bytes_max: Option<u64>,
 }
 
 /// The listed chunks of one partition, checked against a replica's history.
@@ -127,7 +119,6 @@ impl Catalog {
     }
 
     /// Applies retention to the remote part `remote`, and returns the new log start offset. Stops at a gap between spans.
-    /// As in Apache Kafka, a chunk expires by size only if the rest of the log still has at least `retention.bytes`.
     pub fn retained_start(
         &self,
         remote: Range<Offset>,
@@ -136,26 +127,24 @@ impl Catalog {
         now: Timestamp,
     ) -> Offset {
         let spans = self.spans_from(remote.start).iter().take_while(|span| span.base < remote.end);
-        // If only a part of a chunk is used, the size of that part is unknown. Counting it as 0 never deletes too much.
-        let size = |span: &Span| {
+        let chunks = spans.map(|span| {
+            // If only a part of a chunk is used, the size of that part is unknown. Counting it as 0 never deletes too much.
             let is_whole = span.base == span.chunk.base && !span.is_clipped() && span.end <= remote.end;
-            if is_whole { u128::from(span.chunk.size_bytes) } else { 0 }
-        };
-        let mut rest_bytes = u128::from(local_bytes) + spans.clone().map(size).sum::<u128>();
-        let mut start = remote.start;
-        for span in spans {
-            rest_bytes -= size(span);
-            let age_ms = now.ms_since(span.chunk.retention_timestamp());
-            let is_expired = limits.age_ms_max.is_some_and(|max| age_ms > max)
-                || limits.bytes_max.is_some_and(|max| rest_bytes >= u128::from(max));
-            if span.base > start || !is_expired {
-                break;
+            SegmentInfo {
+                offsets: span.base..span.end.min(remote.end),
+                size_bytes: if is_whole { span.chunk.size_bytes } else { 0 },
+                time: SegmentTime::At(span.chunk.retention_timestamp()),
             }
-            start = span.end.min(remote.end);
-        }
-        debug_assert!(remote.is_empty() || start >= remote.start, "retention does not lower the log start");
-        debug_assert!(remote.is_empty() || start <= remote.end, "remote retention keeps the local records");
-        start
+        });
+        let local = SegmentInfo {
+            offsets: remote.end..Offset(i64::MAX),
+            size_bytes: local_bytes,
+            time: SegmentTime::Unknown,
+        };
+        let deletable_end = self.covered_end(remote.start).min(remote.end);
+        let log = LogState { start: remote.start, deletable_end, ..LogState::default() };
+        retention::decide(now, &Vec::from_iter(chunks.chain([local])), limits, log)
+            .map_or(remote.start, |it| it.end)
     }
 
     /// Returns the chunks that can be deleted, in ascending order: the replaced ones, and those that end at or below `floor`.

@@ -14,8 +14,6 @@
 //! <timeline>/continued/<topic id>/<partition>
 //! ```
 
-use std::fmt;
-
 use milena_protocol::{LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
 
 use super::JournalName;
@@ -31,7 +29,7 @@ pub(crate) const PREDECESSORS_KEY: &str = "object.storage.predecessors";
 const NO_TIMESTAMP: &str = "none";
 
 /// The name of a timeline, which is the first path segment of all its keys. The prefix methods return strings that end in `/`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub struct Timeline(String);
 
 impl Timeline {
@@ -192,12 +190,6 @@ impl Timeline {
     /// Returns the key of the object that marks the end of the import. The timeline then no longer needs its source.
     pub fn imported_key(&self) -> String {
         format!("{self}/imported")
-    }
-}
-
-impl fmt::Display for Timeline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -10,8 +10,6 @@ use milena_protocol::messages::metadata_records::{ConfigRecord, MetadataRecord, 
 use milena_protocol::{ByteString, DecodeError, LeaderEpoch, NodeId};
 
 use super::{PREDECESSORS_KEY, TIMELINE_KEY};
-use crate::config::Properties;
-use crate::config::broker::tier;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::history::HISTORY_KEY;
 use crate::metadata::topic_name::TopicNameError;
@@ -67,15 +65,6 @@ pub(crate) fn state_record(resource: &ConfigResource, name: &str, value: Option<
         value: value.map(Into::into),
     }
     .into()
-}
-
-/// Returns the record that gives a new cluster the newest object format, unless it has no bucket or `properties` choose one.
-pub fn format_record(properties: &Properties) -> Option<MetadataRecord> {
-    let (cluster, name) =
-        (ConfigResource::new(ResourceType::Broker, ""), tier::OBJECT_STORAGE_FORMAT_VERSION.name);
-    let is_needed = properties.text(&tier::OBJECT_STORAGE_URL).is_some()
-        && properties.explicit(&tier::OBJECT_STORAGE_FORMAT_VERSION).is_none();
-    is_needed.then(|| state_record(&cluster, name, Some("2".to_owned())))
 }
 
 /// Returns true if the cluster was restored, and its own timeline does not have all restored records yet.

@@ -4,8 +4,9 @@ use milena_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, U
 use proptest::collection::vec;
 use proptest::proptest;
 
-use super::{Catalog, Chunk, History, Limits, Timeline};
+use super::{Catalog, Chunk, History, Timeline};
 use crate::fetcher::Key;
+use crate::retention::Limits;
 
 /// Returns a chunk of 100 bytes whose largest timestamp equals its end.
 fn chunk(base: i64, end: i64, epoch: i32) -> Chunk {
@@ -122,7 +123,8 @@ fn retention_expires_the_oldest_chunks_up_to_a_gap_or_the_local_start() {
         (with_second(chunk(11, 20, 1)), 30, Some(0), Some(0), 10),
         (with_second(Chunk { size_bytes: u64::MAX, ..plain[1] }), 30, None, Some(151), 10),
     ] {
-        let (catalog, limits) = (mk_catalog(&chunks, &[(1, 0)], 50), Limits { age_ms_max, bytes_max });
+        let (catalog, limits) =
+            (mk_catalog(&chunks, &[(1, 0)], 50), Limits { age_ms_max, bytes_max, restored_at: None });
         let start = catalog.retained_start(Offset(0)..Offset(local_start), 50, limits, Timestamp(100));
         assert_eq!(start, Offset(expected), "{chunks:?} {local_start} {limits:?}");
     }

@@ -75,7 +75,7 @@ fn decode_value(bytes: Bytes) -> Result<Transaction, DecodeError> {
     let version = decoder.i16()?;
     let value = TransactionLogValue::decode(&mut decoder, version)?;
     let unknown = || decoder.error(DecodeReason::Type(u32::from(value.transaction_status.cast_unsigned())));
-    let state = State::from_record(value.transaction_status).ok_or_else(unknown)?;
+    let state = State::from_repr(value.transaction_status).ok_or_else(unknown)?;
     let topics = value.transaction_partitions.unwrap_or_default();
     let partitions = topics.iter().flat_map(|topic| {
         let name = ByteString::from(&*topic.topic);

@@ -9,7 +9,8 @@ use super::request::TopicPartition;
 use super::{NO_ID, VERSION_WITH_EPOCHS, is_exhausted};
 
 /// The state of a transactional id. The numbers are the values stored in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr, strum::EnumString, strum::FromRepr)]
+#[repr(i8)]
 pub enum State {
     /// The id is assigned to a producer that has not begun a transaction.
     Empty = 0,
@@ -26,35 +27,14 @@ pub enum State {
 }
 
 impl State {
-    const ALL: [Self; 6] = [
-        Self::Empty,
-        Self::Ongoing,
-        Self::PrepareCommit,
-        Self::PrepareAbort,
-        Self::CompleteCommit,
-        Self::CompleteAbort,
-    ];
-
-    /// Returns the state that the log stores as `number`.
-    pub fn from_record(number: i8) -> Option<Self> {
-        usize::try_from(number).ok().and_then(|number| Self::ALL.get(number).copied())
-    }
-
     /// Returns Kafka's name for the state.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Ongoing => "Ongoing",
-            Self::PrepareCommit => "PrepareCommit",
-            Self::PrepareAbort => "PrepareAbort",
-            Self::CompleteCommit => "CompleteCommit",
-            Self::CompleteAbort => "CompleteAbort",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Returns whether Kafka has a state with this name, including states that are never stored.
     pub fn is_name(name: &str) -> bool {
-        Self::ALL.iter().any(|state| state.name() == name) || ["Dead", "PrepareEpochFence"].contains(&name)
+        name.parse::<Self>().is_ok() || ["Dead", "PrepareEpochFence"].contains(&name)
     }
 
     /// Returns whether the transaction is committed or aborted and its markers are still being written.

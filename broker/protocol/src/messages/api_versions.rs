@@ -2,19 +2,23 @@
 
 use crate::{ByteString, Message};
 
-/// Api versions request, key 18, versions 0 to 4.
+/// Api versions request, key 18, versions 0 to 5.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(key = 18, response = ApiVersionsResponse, versions = "0-4", flexible = "3+")]
+#[message(key = 18, response = ApiVersionsResponse, versions = "0-5", flexible = "3+")]
 pub struct ApiVersionsRequest {
     #[field(versions = "3+")]
     pub client_software_name: ByteString,
     #[field(versions = "3+")]
     pub client_software_version: ByteString,
+    #[field(versions = "5+", nullable, default = null)]
+    pub cluster_id: Option<ByteString>,
+    #[field(versions = "5+", default = -1)]
+    pub node_id: i32,
 }
 
-/// Api versions response, key 18, versions 0 to 4.
+/// Api versions response, key 18, versions 0 to 5.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0-4", flexible = "3+")]
+#[message(versions = "0-5", flexible = "3+")]
 pub struct ApiVersionsResponse {
     pub error_code: i16,
     pub api_keys: Vec<ApiVersion>,

@@ -2,17 +2,19 @@
 
 use crate::{ByteString, Message};
 
-/// Streams group describe request, key 89, version 0.
+/// Streams group describe request, key 89, versions 0 to 1.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(key = 89, response = StreamsGroupDescribeResponse, versions = "0", flexible = "0+")]
+#[message(key = 89, response = StreamsGroupDescribeResponse, versions = "0-1", flexible = "0+")]
 pub struct StreamsGroupDescribeRequest {
     pub group_ids: Vec<ByteString>,
     pub include_authorized_operations: bool,
+    #[field(versions = "1+")]
+    pub include_topology_description: bool,
 }
 
-/// Streams group describe response, key 89, version 0.
+/// Streams group describe response, key 89, versions 0 to 1.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0", flexible = "0+")]
+#[message(versions = "0-1", flexible = "0+")]
 pub struct StreamsGroupDescribeResponse {
     pub throttle_time_ms: i32,
     pub groups: Vec<DescribedGroup>,
@@ -32,6 +34,12 @@ pub struct DescribedGroup {
     pub members: Vec<Member>,
     #[field(default = -2147483648)]
     pub authorized_operations: i32,
+    #[field(versions = "1+", nullable, default = null)]
+    pub topology_description: Option<TopologyDescription>,
+    #[field(versions = "1+")]
+    pub topology_description_status: i8,
+    #[field(versions = "1+", nullable, default = null)]
+    pub assignor_name: Option<ByteString>,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -110,4 +118,44 @@ pub struct TopicInfo {
     pub partitions: i32,
     pub replication_factor: i16,
     pub topic_configs: Vec<KeyValue>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct TopologyDescription {
+    #[field(versions = "1+")]
+    pub subtopologies: Vec<TopologyDescriptionSubtopology>,
+    #[field(versions = "1+")]
+    pub global_stores: Vec<TopologyDescriptionGlobalStore>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct TopologyDescriptionSubtopology {
+    #[field(versions = "1+")]
+    pub subtopology_id: ByteString,
+    #[field(versions = "1+")]
+    pub nodes: Vec<TopologyDescriptionNode>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct TopologyDescriptionNode {
+    #[field(versions = "1+")]
+    pub name: ByteString,
+    #[field(versions = "1+")]
+    pub node_type: i8,
+    #[field(versions = "1+")]
+    pub source_topics: Vec<ByteString>,
+    #[field(versions = "1+", nullable, default = null)]
+    pub sink_topic: Option<ByteString>,
+    #[field(versions = "1+")]
+    pub stores: Vec<ByteString>,
+    #[field(versions = "1+")]
+    pub successors: Vec<ByteString>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct TopologyDescriptionGlobalStore {
+    #[field(versions = "1+")]
+    pub source: TopologyDescriptionNode,
+    #[field(versions = "1+")]
+    pub processor: TopologyDescriptionNode,
 }

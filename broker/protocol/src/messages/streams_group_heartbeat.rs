@@ -2,9 +2,9 @@
 
 use crate::{ByteString, Message};
 
-/// Streams group heartbeat request, key 88, version 0.
+/// Streams group heartbeat request, key 88, versions 0 to 1.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(key = 88, response = StreamsGroupHeartbeatResponse, versions = "0", flexible = "0+")]
+#[message(key = 88, response = StreamsGroupHeartbeatResponse, versions = "0-1", flexible = "0+")]
 pub struct StreamsGroupHeartbeatRequest {
     pub group_id: ByteString,
     pub member_id: ByteString,
@@ -94,9 +94,9 @@ pub struct RequestTaskIds {
     pub partitions: Vec<i32>,
 }
 
-/// Streams group heartbeat response, key 88, version 0.
+/// Streams group heartbeat response, key 88, versions 0 to 1.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0", flexible = "0+")]
+#[message(versions = "0-1", flexible = "0+")]
 pub struct StreamsGroupHeartbeatResponse {
     pub throttle_time_ms: i32,
     pub error_code: i16,
@@ -105,8 +105,11 @@ pub struct StreamsGroupHeartbeatResponse {
     pub member_id: ByteString,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    pub acceptable_recovery_lag: i32,
+    #[field(versions = "0")]
+    pub acceptable_recovery_lag_legacy: i32,
     pub task_offset_interval_ms: i32,
+    #[field(versions = "1+", default = -1)]
+    pub acceptable_recovery_lag: i64,
     #[field(nullable)]
     pub status: Option<Vec<Status>>,
     #[field(nullable, default = null)]
@@ -115,6 +118,8 @@ pub struct StreamsGroupHeartbeatResponse {
     pub standby_tasks: Option<Vec<ResponseTaskIds>>,
     #[field(nullable, default = null)]
     pub warmup_tasks: Option<Vec<ResponseTaskIds>>,
+    #[field(versions = "1+")]
+    pub topology_description_required: bool,
     pub endpoint_information_epoch: i32,
     #[field(nullable, default = null)]
     pub partitions_by_user_endpoint: Option<Vec<EndpointToPartitions>>,

@@ -1,17 +1,17 @@
 //! TxnOffsetCommit: the request of key 28 and its response.
 
-use crate::{ByteString, Message};
+use crate::{ByteString, Message, Uuid};
 
-/// Txn offset commit request, key 28, versions 0 to 5.
+/// Txn offset commit request, key 28, versions 0 to 6.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(key = 28, response = TxnOffsetCommitResponse, versions = "0-5", flexible = "3+")]
+#[message(key = 28, response = TxnOffsetCommitResponse, versions = "0-6", flexible = "3+")]
 pub struct TxnOffsetCommitRequest {
     pub transactional_id: ByteString,
     pub group_id: ByteString,
     pub producer_id: i64,
     pub producer_epoch: i16,
     #[field(versions = "3+", default = -1)]
-    pub generation_id: i32,
+    pub generation_id_or_member_epoch: i32,
     #[field(versions = "3+")]
     pub member_id: ByteString,
     #[field(versions = "3+", nullable, default = null)]
@@ -21,7 +21,10 @@ pub struct TxnOffsetCommitRequest {
 
 #[derive(Debug, Clone, PartialEq, Message)]
 pub struct TxnOffsetCommitRequestTopic {
+    #[field(versions = "0-5")]
     pub name: ByteString,
+    #[field(versions = "6+")]
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitRequestPartition>,
 }
 
@@ -35,9 +38,9 @@ pub struct TxnOffsetCommitRequestPartition {
     pub committed_metadata: Option<ByteString>,
 }
 
-/// Txn offset commit response, key 28, versions 0 to 5.
+/// Txn offset commit response, key 28, versions 0 to 6.
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0-5", flexible = "3+")]
+#[message(versions = "0-6", flexible = "3+")]
 pub struct TxnOffsetCommitResponse {
     pub throttle_time_ms: i32,
     pub topics: Vec<TxnOffsetCommitResponseTopic>,
@@ -45,7 +48,10 @@ pub struct TxnOffsetCommitResponse {
 
 #[derive(Debug, Clone, PartialEq, Message)]
 pub struct TxnOffsetCommitResponseTopic {
+    #[field(versions = "0-5")]
     pub name: ByteString,
+    #[field(versions = "6+")]
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
 }
 

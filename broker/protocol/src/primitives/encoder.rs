@@ -67,7 +67,7 @@ impl PartialEq for FileSlice {
 }
 
 /// A piece of an encoded message.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::From)]
 pub enum Segment {
     /// Bytes in memory.
     Bytes(Bytes),
@@ -95,18 +95,6 @@ impl Segment {
             Self::Bytes(bytes) => Ok(bytes),
             Self::File(slice) => slice.read(),
         }
-    }
-}
-
-impl From<Bytes> for Segment {
-    fn from(bytes: Bytes) -> Self {
-        Self::Bytes(bytes)
-    }
-}
-
-impl From<FileSlice> for Segment {
-    fn from(slice: FileSlice) -> Self {
-        Self::File(slice)
     }
 }
 

@@ -8,7 +8,7 @@ use super::{FileSlice, Segment};
 
 /// Record batches, in memory or in a file. Decoding returns a slice of the frame. Encoding adds file slices and large buffers to
 /// the output without copying them.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::From)]
 pub enum Records {
     /// In memory.
     Bytes(Bytes),
@@ -55,17 +55,5 @@ impl Records {
 impl Default for Records {
     fn default() -> Self {
         Self::EMPTY
-    }
-}
-
-impl From<Bytes> for Records {
-    fn from(bytes: Bytes) -> Self {
-        Self::Bytes(bytes)
-    }
-}
-
-impl From<FileSlice> for Records {
-    fn from(slice: FileSlice) -> Self {
-        Self::File(slice)
     }
 }

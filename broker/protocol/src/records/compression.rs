@@ -29,7 +29,9 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 const SNAPPY_RATIO_MAX: usize = 32;
 
 /// How a records block is compressed. The discriminants are the wire ids.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, strum::IntoStaticStr, strum::FromRepr)]
+#[strum(serialize_all = "lowercase")]
+#[repr(i16)]
 pub enum Compression {
     /// Not compressed.
     #[default]
@@ -45,22 +47,9 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// The codec of this wire id.
-    pub fn from_id(id: i16) -> Option<Self> {
-        [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd]
-            .into_iter()
-            .find(|compression| *compression as i16 == id)
-    }
-
     /// The name that `compression.type` uses.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Gzip => "gzip",
-            Self::Snappy => "snappy",
-            Self::Lz4 => "lz4",
-            Self::Zstd => "zstd",
-        }
+        self.into()
     }
 
     /// Decompresses a whole block.

@@ -10,7 +10,8 @@
 use super::Record;
 
 /// The type of a control record, which determines the layout of its value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::FromRepr)]
+#[repr(i16)]
 pub enum ControlRecordType {
     /// A transaction was aborted.
     Abort,
@@ -29,21 +30,6 @@ pub enum ControlRecordType {
 }
 
 impl ControlRecordType {
-    const ALL: [Self; 7] = [
-        Self::Abort,
-        Self::Commit,
-        Self::LeaderChange,
-        Self::SnapshotHeader,
-        Self::SnapshotFooter,
-        Self::KRaftVersion,
-        Self::KRaftVoters,
-    ];
-
-    /// The type of this wire id.
-    pub fn from_id(id: i16) -> Option<Self> {
-        usize::try_from(id).ok().and_then(|id| Self::ALL.get(id).copied())
-    }
-
     /// The wire id.
     pub fn id(self) -> i16 {
         self as i16
@@ -59,5 +45,5 @@ impl ControlRecordType {
 /// Returns the type of a control record, or `None` for an unknown type, which readers skip.
 pub fn control_record_type(record: &Record) -> Option<ControlRecordType> {
     let key = record.key.as_ref()?.first_chunk::<4>()?;
-    ControlRecordType::from_id(i16::from_be_bytes([key[2], key[3]]))
+    ControlRecordType::from_repr(i16::from_be_bytes([key[2], key[3]]))
 }

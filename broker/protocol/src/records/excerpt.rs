@@ -79,9 +79,6 @@ impl Source {
 
 impl Excerpts {
     /// Iterates over the records of a batch in memory.
-    ///
-    /// # Errors
-    /// If the batch cannot be decompressed.
     pub fn of(batch: &RecordBatch, field_bytes_max: usize) -> Result<Self, BatchError> {
         let header = *batch.header();
         let block = header.attributes.compression()?.decompress(batch.payload())?;

@@ -44,10 +44,15 @@ pub(super) fn scan<R: BufRead>(
 /// The stream ended without an I/O error, but in the middle of a record.
 const TRUNCATED: ScanError = ScanError::Malformed("record is truncated");
 
+#[derive(derive_more::From)]
 enum ScanError {
     Malformed(&'static str),
     TooLarge,
-    RecordTooLarge { size_bytes: usize, bytes_max: usize },
+    RecordTooLarge {
+        size_bytes: usize,
+        bytes_max: usize,
+    },
+    #[from]
     Io(io::Error),
 }
 
@@ -61,12 +66,6 @@ impl ScanError {
             }
             Self::Io(error) => codec.decompress_error(&error),
         }
-    }
-}
-
-impl From<io::Error> for ScanError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
     }
 }
 

@@ -7,8 +7,9 @@
 
 use bytestring::ByteString;
 use milena_core::acl::Operation;
-use milena_protocol::error_code::error_name;
+use milena_protocol::ErrorCode;
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 
 use crate::logging::{AuditLog, truncated};
 use crate::request::RequestContext;
@@ -18,6 +19,7 @@ mod changes;
 pub(super) use changes::PendingAudit;
 
 /// One line of the audit log.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 struct Line<'a> {
     time: String,
@@ -29,18 +31,14 @@ struct Line<'a> {
     client_id: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     request: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<String>,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     resources: &'a [String],
     /// The ACL that denied the operation. Absent if the operation was denied because no ACL allowed it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
     /// The reason why authentication failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     /// The errors in the response. Empty if the whole request succeeded.
-    #[serde(skip_serializing_if = "Option::is_none")]
     errors: Option<Vec<&'static str>>,
 }
 
@@ -114,5 +112,5 @@ fn operation_name(operation: Operation) -> String {
 
 /// Returns the names of the error codes in a response.
 fn error_names(errors: impl Iterator<Item = i16>) -> Vec<&'static str> {
-    errors.map(error_name).collect()
+    errors.map(|code| ErrorCode::from(code).name()).collect()
 }

@@ -19,6 +19,7 @@ use bytestring::ByteString;
 use milena_core::acl::{CLUSTER, Kind, Operation, Verdict};
 use milena_core::metadata::MetadataImage;
 use milena_protocol::{ErrorCode, Request, TopicId, Uuid};
+use strum::VariantArray as _;
 
 use crate::api::audit::Denial;
 use crate::broker::Broker;
@@ -187,7 +188,7 @@ impl Access {
 
     /// Returns the subset of the bit set `operations` that the client may perform on the resource.
     fn allowed_operations(&self, operations: i32, kind: Kind, name: &ByteString) -> i32 {
-        let bits = Operation::EVERY.iter().map(|operation| (1 << *operation as i32, *operation));
+        let bits = Operation::VARIANTS.iter().map(|operation| (1 << *operation as i32, *operation));
         let denied =
             bits.filter(|(bit, operation)| operations & bit != 0 && !self.is_allowed(*operation, kind, name));
         denied.fold(operations, |remaining, (bit, _)| remaining & !bit)

@@ -30,10 +30,6 @@ use crate::request::{
 mod messages {
     pub(super) use milena_core::check_logs::CheckLogsRequest;
     pub(super) use milena_core::mirror::verify::VerifyMirrorRequest;
-    pub(super) use milena_protocol::messages::kafka_4_4::{
-        ApiVersionsRequest, DeleteGroupsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
-        TxnOffsetCommitRequest,
-    };
     pub(super) use milena_protocol::messages::*;
 
     pub(super) use crate::quorum::history::DescribeHistoryRequest;

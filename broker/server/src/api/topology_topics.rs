@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use milena_core::controller::Rejection;
 use milena_core::metadata::topic_name;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::StreamsGroupHeartbeatRequest;
+use milena_protocol::messages::StreamsGroupHeartbeatRequest;
 
 /// Maximum number of names in a message, and the maximum length of each. Clients reject a string of more than 32,767 bytes.
 const LISTED_NAMES_MAX: usize = 20;

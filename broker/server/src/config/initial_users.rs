@@ -1,24 +1,16 @@
 //! `create.users`: users that are created in a new cluster, as `name:password`, separated by commas or newlines. They can
 //! authenticate with both SCRAM mechanisms.
 
-use std::fmt;
-
 use anyhow::ensure;
 use milena_client::security::scram::Hash;
 use milena_protocol::messages::metadata_records::UserScramCredentialRecord;
 
 /// A user of a new cluster.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("InitialUser({name})")] // Omits the password.
 pub(crate) struct InitialUser {
     pub(crate) name: String,
     pub(crate) password: String,
-}
-
-/// Omits the password.
-impl fmt::Debug for InitialUser {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "InitialUser({})", self.name)
-    }
 }
 
 impl InitialUser {

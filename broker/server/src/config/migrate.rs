@@ -51,9 +51,6 @@ impl CheckedNode {
 impl Config {
     /// Adds the findings for the node that `file`, `overrides` and `environment` configure. Returns the node if its id is valid.
     /// `syntax` describes the arguments of a broker. Blocks while it reads files.
-    ///
-    /// # Errors
-    /// Fails if `file` cannot be read.
     pub fn check_migration(
         file: &Path,
         overrides: &[String],

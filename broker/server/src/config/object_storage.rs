@@ -16,17 +16,11 @@ use super::Config;
 
 /// The buckets that a simulated node uses instead of opening a URL.
 #[cfg(feature = "simulation")]
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("SimulatedBuckets")]
 pub(super) struct SimulatedBuckets {
     own: Option<Arc<dyn Bucket>>,
     others: Option<Opener>,
-}
-
-#[cfg(feature = "simulation")]
-impl std::fmt::Debug for SimulatedBuckets {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimulatedBuckets").finish_non_exhaustive()
-    }
 }
 
 impl Config {

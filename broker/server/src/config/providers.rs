@@ -27,7 +27,6 @@ const ALLOWED_CLASSES_OPTION: &str = "-Dorg.apache.kafka.automatic.config.provid
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// A shorter value, such as a node id, would also match unrelated parts of a message.
 const HIDDEN_BYTES_MIN: usize = 4;
-const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// The providers of one configuration.
 #[derive(Debug)]
@@ -154,21 +153,14 @@ fn check_class(class: &str) -> anyhow::Result<()> {
 
 /// Reads one key of a properties file. Unlike `server.properties`, Kafka reads this file as UTF-8.
 fn property(path: &Path, key: &str) -> anyhow::Result<String> {
-    let mut bytes = read(path)?;
-    if std::str::from_utf8(&bytes)
-        .is_ok_and(|text| !text.starts_with(BYTE_ORDER_MARK) && !text.contains('\0'))
-    {
-        bytes = [BYTE_ORDER_MARK.as_bytes(), bytes.as_slice()].concat();
-    }
-    file::entries(&bytes)?.remove(key).context("the file does not have this key")
+    file::parse(&file::decode(&read(path)?)?)?.remove(key).context("the file does not have this key")
 }
 
 /// Reads the file `name` in `directory`, without a byte-order mark and final line ends.
 fn file_text(directory: &Path, name: &str) -> anyhow::Result<String> {
     let path = directory.join(name);
     ensure!(!name.contains('/') && path.is_file(), "the directory does not have this file");
-    let text = String::from_utf8(read(&path)?).ok().context("the file is not UTF-8")?;
-    Ok(text.trim_start_matches(BYTE_ORDER_MARK).trim_end_matches(['\r', '\n']).to_owned())
+    Ok(file::decode(&read(&path)?)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {

@@ -133,7 +133,6 @@ fn a_file_is_the_same_however_an_editor_saves_it() {
         [b"\xef\xbb\xbf", text.as_bytes()].concat(),
         [b"\xff\xfe".to_vec(), utf_16(u16::to_le_bytes)].concat(),
         [b"\xfe\xff".to_vec(), utf_16(u16::to_be_bytes)].concat(),
-        utf_16(u16::to_le_bytes),
         text.replace('\n', "\r\n").into_bytes(),
         text.replace('\n', "\r").into_bytes(),
         text.replace('\n', " \t \n").into_bytes(),

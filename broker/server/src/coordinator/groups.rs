@@ -25,7 +25,7 @@ pub(super) fn settings(node_id: NodeId, properties: &Properties) -> Settings<Gro
     Settings {
         machine: GroupSettings { node_id, ..GroupSettings::from(properties) },
         commit_timeout: clamp::millis(timeout_ms),
-        compression: i16::try_from(codec).ok().and_then(Compression::from_id).unwrap_or_default(),
+        compression: i16::try_from(codec).ok().and_then(Compression::from_repr).unwrap_or_default(),
     }
 }
 

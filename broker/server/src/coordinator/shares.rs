@@ -24,7 +24,7 @@ impl Coordinators<ShareStates> {
         let settings = Settings {
             machine: properties.int(&keys::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT),
             commit_timeout: Duration::from_millis(timeout_ms.unsigned_abs().into()),
-            compression: i16::try_from(codec).ok().and_then(Compression::from_id).unwrap_or_default(),
+            compression: i16::try_from(codec).ok().and_then(Compression::from_repr).unwrap_or_default(),
         };
         Self::new(context, settings, Arc::new(|never, _| match never {}))
     }

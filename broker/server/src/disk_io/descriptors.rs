@@ -155,12 +155,11 @@ mod tests {
 
     use super::*;
     use crate::disk_io::{DirStatus, DiskIo, MonitoredDisk};
-    use crate::metrics::Histogram;
 
     fn mk_disk(disk: impl Disk + 'static, path: &Path) -> MonitoredDisk {
         disk.create_dir_all(path).unwrap();
         let dirs = DiskIo::new([&path.to_owned()]);
-        MonitoredDisk { disk: Arc::new(disk), dirs, sync_time: Arc::new(Histogram::for_times()) }
+        MonitoredDisk { disk: Arc::new(disk), dirs, sync_time: Arc::default() }
     }
 
     #[test]

@@ -3,7 +3,6 @@
 //! The callers limit the queue: it holds at most one job for each partition or each request in flight.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +23,8 @@ const COLLECTED_JOBS_MIN: usize = 8;
 /// The number of thread starts from such a yield to the next one.
 const YIELD_INTERVAL_STARTS: u8 = 16;
 
+#[derive(derive_more::Debug)]
+#[debug("{name}")]
 pub(crate) struct Pool {
     name: &'static str,
     threads_max: usize,
@@ -120,12 +121,6 @@ impl Pool {
             self.grow(state, now);
             catch_unwind(AssertUnwindSafe(task::report_panic(self.name, job))).ok();
         }
-    }
-}
-
-impl fmt::Debug for Pool {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.name)
     }
 }
 

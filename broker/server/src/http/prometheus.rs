@@ -78,17 +78,13 @@ pub(crate) enum Dialect {
 }
 
 /// The data of one scrape.
+#[derive(derive_more::Debug)]
+#[debug("Scrape")]
 struct Scrape {
     metrics: Metrics,
     broker: Option<Arc<Broker>>,
     groups: Groups,
     dialect: Dialect,
-}
-
-impl fmt::Debug for Scrape {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Scrape")
-    }
 }
 
 impl Collector for Scrape {

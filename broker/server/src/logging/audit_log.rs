@@ -46,9 +46,6 @@ struct Uses {
 impl AuditLog {
     /// Opens the log at `target`, which is a file path or `stdout`. `excluded` is a semicolon-separated list of principals that
     /// are not audited.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub fn open(target: &str, excluded: &str) -> anyhow::Result<Self> {
         let output = match target {
             "stdout" => Output::to(std::io::stdout()),

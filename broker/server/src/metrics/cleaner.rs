@@ -13,24 +13,13 @@ const WRITTEN: Family =
     family("milena_cleaner_written_bytes", "Bytes that remained in the segments after cleaning");
 
 /// Totals of completed cleaner runs. Clones of [`super::StorageMetrics`] share them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Cleaner {
     /// The memory that the running cleanings may use.
     pub(crate) reserved_bytes: Usage,
     time: Histogram,
     read: AtomicU64,
     written: AtomicU64,
-}
-
-impl Default for Cleaner {
-    fn default() -> Self {
-        Self {
-            reserved_bytes: Usage::default(),
-            time: Histogram::for_times(),
-            read: AtomicU64::new(0),
-            written: AtomicU64::new(0),
-        }
-    }
 }
 
 impl Cleaner {

@@ -56,12 +56,14 @@ pub(crate) struct Histogram {
     sum: AtomicU64,
 }
 
-impl Histogram {
-    /// Creates a histogram of durations, exported in seconds.
-    pub(crate) fn for_times() -> Self {
+/// A histogram of durations, exported in seconds.
+impl Default for Histogram {
+    fn default() -> Self {
         Self::new(&TIMES, NANOS_PER_SECOND)
     }
+}
 
+impl Histogram {
     /// Creates a histogram of sizes in bytes.
     pub(crate) fn for_sizes() -> Self {
         Self::new(&SIZES, 1.0)
@@ -118,7 +120,7 @@ mod tests {
         }
         let counts: Vec<_> = sizes.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect();
         assert_eq!((counts[0], counts[1], sizes.above.load(Ordering::Relaxed), sizes.count()), (2, 1, 1, 4));
-        let times = Histogram::for_times();
+        let times = Histogram::default();
         times.observe_time(Duration::from_micros(50));
         assert_eq!((times.counts[0].load(Ordering::Relaxed), times.sum()), (1, 50_000));
     }

@@ -48,23 +48,12 @@ pub(crate) struct ObjectStorageMetrics {
 }
 
 /// The series of one operation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Calls {
     pub(crate) requests: Counter,
     pub(crate) errors: Counter,
     pub(crate) bytes: Counter,
     pub(crate) time: Histogram,
-}
-
-impl Default for Calls {
-    fn default() -> Self {
-        Self {
-            requests: Counter::default(),
-            errors: Counter::default(),
-            bytes: Counter::default(),
-            time: Histogram::for_times(),
-        }
-    }
 }
 
 impl ObjectStorageMetrics {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use milena_protocol::error_code::error_name;
+use milena_protocol::ErrorCode;
 use milena_sync::Mutex;
 
 use super::Histogram;
@@ -36,7 +36,7 @@ struct Api {
 
 impl Api {
     fn new(name: &'static str) -> Self {
-        let time = Histogram::for_times;
+        let time = Histogram::default;
         let size = Histogram::for_sizes;
         Self {
             name,
@@ -162,7 +162,7 @@ impl Requests {
         }
         let errors: Vec<_> = used_apis().flat_map(Api::errors).collect();
         let series = |(api, code, count): &(&'static str, i16, u64)| {
-            ([("api", *api), ("error", error_name(*code))], *count)
+            ([("api", *api), ("error", ErrorCode::from(*code).name())], *count)
         };
         page.counters(ERRORS, errors.iter().map(series))?;
         let totals = self.totals(|_| true);

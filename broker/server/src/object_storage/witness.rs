@@ -11,7 +11,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{join, try_join};
 use milena_bucket::BucketError;
-use milena_core::config::broker::tier::OBJECT_STORAGE_FORMAT_VERSION;
 use milena_core::controller::RecordTimeline;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::history::{MetadataHistory, Position};
@@ -71,12 +70,11 @@ impl RemoteStorage {
         Ok(())
     }
 
-    /// Returns a new chunk with the name that the cluster's format version gives it.
+    /// Returns a new chunk whose name has the timeline and the position of the witness.
     pub(super) async fn name_chunk(&self, chunk: Chunk) -> Result<Chunk, BucketError> {
         self.ensure_witness().await?;
-        let has_positions = self.live.current().text(&OBJECT_STORAGE_FORMAT_VERSION) != Some("1");
-        let witnessed = self.witnessed.load_full().filter(|_| has_positions);
-        let Some(position) = witnessed.and_then(|it| MetadataHistory::of(&it).position()) else {
+        let Some(position) = self.witnessed.load_full().and_then(|it| MetadataHistory::of(&it).position())
+        else {
             return Ok(chunk);
         };
         Ok(chunk.with_upload(&self.timeline()?, position))

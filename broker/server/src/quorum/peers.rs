@@ -15,7 +15,6 @@ use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_core::metadata::history::Activation;
 use milena_core::raft::{Address, FetchContent, PeerRequest, PeerResponse, RequestFailure};
-use milena_protocol::messages::api_versions::ApiVersionsRequest;
 use milena_protocol::{ErrorCode, NodeId};
 use milena_sync::Mutex;
 use tokio::sync::watch;
@@ -253,12 +252,7 @@ impl Peers {
                 wire::from_snapshot_response(connection.send(&wire_request).await?, listener)
             }
             PeerRequest::ApiVersions => {
-                // Brokers reject this request if it has no client software name.
-                let wire_request = ApiVersionsRequest {
-                    client_software_name: ByteString::from_static("milena"),
-                    client_software_version: ByteString::from_static(env!("CARGO_PKG_VERSION")),
-                };
-                let response = connection.send(&wire_request).await?;
+                let response = connection.send(&milena_client::api_versions_request()).await?;
                 let levels = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
                 PeerResponse::KraftVersions(levels.map(|levels| levels.min_version..=levels.max_version))
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use milena_client::backoff_delay;
 use milena_core::check_logs::ReplicaDamage;
 use milena_protocol::{PartitionIndex, TopicId};
 use tokio::time::sleep;
@@ -45,7 +46,7 @@ impl Repairs {
                 }
                 Err(cause) => error = format!("{cause:#}"),
             }
-            sleep(PAUSE_MIN * (1 << attempt)).await;
+            sleep(backoff_delay(PAUSE_MIN, Duration::MAX, attempt)).await;
         }
         let reason = reason.as_deref().unwrap_or("the log cannot be checked");
         tracing::error!(reason, error, "cannot repair the metadata log; the next check retries");

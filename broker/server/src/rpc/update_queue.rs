@@ -14,6 +14,8 @@ use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::runtime::backoff::Backoff;
+
 /// Maximum pause before failed updates are retried.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -58,7 +60,7 @@ impl<V> UpdateQueue<V> {
     ) where
         F: Future<Output = BTreeMap<Key, V>>,
     {
-        let mut pause = limits.pause;
+        let mut backoff = Backoff::new(limits.pause, PAUSE_MAX);
         while stop.run_until_cancelled(self.0.arrived.notified()).await.is_some() {
             let (mut next, mut has_retries) = (None, false);
             while let Some(batch) = self.take(&mut next, limits.partitions_max) {
@@ -66,17 +68,17 @@ impl<V> UpdateQueue<V> {
                 let Some(retries) = stop.run_until_cancelled(send_batch(batch)).await else { return };
                 let has_progress = retries.len() < count;
                 if has_progress {
-                    pause = limits.pause;
+                    backoff.reset(Duration::ZERO);
                 }
                 has_retries |= !retries.is_empty();
                 self.put_back(retries);
                 if !has_retries || (has_progress && next.is_some()) {
                     continue;
                 }
-                if stop.run_until_cancelled(self.back_off(limits.pause, pause)).await.is_none() {
+                if stop.run_until_cancelled(self.back_off(limits.pause, backoff.advance())).await.is_none() {
                     return;
                 }
-                (pause, has_retries) = ((pause * 2).min(PAUSE_MAX), false);
+                has_retries = false;
             }
         }
     }

@@ -27,19 +27,13 @@ use crate::runtime::task;
 const HASHED_MAX: usize = 10_000;
 
 /// Signs tokens. Clones share the credential cache.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TokenSecrets")]
 pub(crate) struct TokenSecrets(Arc<Inner>);
 
 struct Inner {
     key: String,
     hashed: Mutex<BTreeMap<(ByteString, Hash), Credential>>,
-}
-
-/// Omits the key.
-impl std::fmt::Debug for TokenSecrets {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TokenSecrets")
-    }
 }
 
 /// A valid token with which a client can authenticate.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use milena_client::backoff_delay;
 use milena_client::security::http::{self, Place};
 use milena_client::security::jaas::Module;
 use milena_client::security::jwt::KeySet;
@@ -65,9 +66,7 @@ impl ProviderKeys {
         let option = |key: &str| source.module.as_ref()?.options.get(key).cloned();
         let location = Place::new(&source.url, &option).context(name)?;
         let keys = match &location {
-            Place::File(path) => {
-                KeySet::parse(&http::read_file(path)?).map_err(anyhow::Error::msg).context(path.clone())
-            }
+            Place::File(path) => KeySet::parse(&http::read_file(path)?).context(path.clone()),
             Place::Server(_) => Ok(KeySet::default()),
         };
         let state = State {
@@ -141,7 +140,7 @@ impl ProviderKeys {
 
     async fn read(&self) {
         let document = self.location.read().await.map_err(|error| error.reason);
-        let keys = document.and_then(|document| KeySet::parse(&document));
+        let keys = document.and_then(|document| KeySet::parse(&document).map_err(|error| error.to_string()));
         let mut state = self.state.lock();
         state.is_reading = false;
         let pause = match keys {
@@ -152,14 +151,14 @@ impl ProviderKeys {
                 if matches!(self.location, Place::File(_)) { CHECK_INTERVAL } else { self.source.refresh }
             }
             Err(error) => {
-                let pause = self.source.backoff.saturating_mul(1 << state.failures.min(16));
+                let pause = backoff_delay(self.source.backoff, self.source.backoff_max, state.failures);
                 state.failures += 1;
                 if state.failure.as_ref() != Some(&error) {
                     let url = &self.source.url;
                     tracing::error!(url, error, "cannot read the keys that sign access tokens");
                     state.failure = Some(error);
                 }
-                pause.min(self.source.backoff_max)
+                pause
             }
         };
         state.next_at = Instant::now() + pause;

@@ -254,7 +254,7 @@ fn module(
     sections: &Sections,
 ) -> anyhow::Result<Option<Module>> {
     if let Some(text) = mechanism_config(properties, listener, mechanism, "sasl.jaas.config") {
-        let module = jaas::module(text).map_err(anyhow::Error::msg);
+        let module = jaas::module(text);
         let module = module.with_context(|| missing(listener, mechanism).replacen("set ", "", 1))?;
         let (class, expected) = (&module.class, mechanism.login_module());
         ensure!(

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{WriteTxnMarkersRequest, by_topic};
 use crate::broker::Broker;
+use crate::runtime::backoff::Backoff;
 use crate::runtime::clock::now;
 
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -35,7 +36,7 @@ pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
     if markers.decided.is_some_and(|time| time.ms_since(now()) > DECISION_AHEAD_MS_MAX) {
         sleep(Duration::from_millis(1)).await;
     }
-    let (started_at, mut pause) = (Instant::now(), PAUSE_MIN);
+    let (started_at, mut backoff) = (Instant::now(), Backoff::new(PAUSE_MIN, PAUSE_MAX));
     loop {
         let Ok(left) = attempt(broker, &markers, started_at.elapsed() >= METADATA_LAG_MAX).await else {
             tracing::info!(id = %markers.id, "coordinator was fenced; the new coordinator completes the transaction");
@@ -45,8 +46,7 @@ pub(super) async fn write(broker: &Arc<Broker>, mut markers: Markers) {
         if markers.partitions.is_empty() && complete(broker, &markers).await {
             return;
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep(backoff.advance()).await;
     }
 }
 

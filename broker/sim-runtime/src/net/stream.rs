@@ -67,9 +67,6 @@ impl TcpListener {
     }
 
     /// Returns the address of the listener.
-    ///
-    /// # Errors
-    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.address)
     }
@@ -214,9 +211,6 @@ impl TcpStream {
     }
 
     /// Does nothing, because simulated segments are never delayed for coalescing.
-    ///
-    /// # Errors
-    /// Never fails.
     pub fn set_nodelay(&self, _: bool) -> io::Result<()> {
         Ok(())
     }

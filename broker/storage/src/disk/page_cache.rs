@@ -120,9 +120,6 @@ pub fn is_cached(slice: &FileSlice) -> bool {
 
 /// Blocks until `slice` is cached, or the part of it that remains after a truncation. The reads are sequential, so the kernel
 /// also reads ahead for the next slice.
-///
-/// # Errors
-/// Disk errors.
 pub fn load(slice: &FileSlice) -> io::Result<()> {
     // `sendfile` copies nothing. If it fails or stops early, the reads below find the cause.
     if let (Some(null), Ok(count)) = (null_device(), usize::try_from(slice.len))

@@ -19,9 +19,6 @@ const FILE: &str = "partition.metadata";
 
 impl Log {
     /// Like [`write_topic_id`], for a log that may have records.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn write_topic_id(&self, topic_id: TopicId) -> Result<(), StorageError> {
         let _writer = self.lock_to_change()?;
         write_topic_id(&*self.disk, &self.dir, topic_id)?;
@@ -35,9 +32,6 @@ impl Log {
     }
 
     /// Stores the largest timestamp below `local_start`, unless the first segment has changed.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn set_remote_timestamp(
         &self,
         local_start: Offset,
@@ -55,9 +49,6 @@ impl Log {
     }
 
     /// Returns the largest timestamp of the remote part, if it is known.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn remote_timestamp(&self) -> Result<Option<Timestamp>, StorageError> {
         let fields = read_attribute(&*self.disk, &self.dir.join(FILE))?.unwrap_or_default();
         Ok(fields.get(1).copied().filter(|_| fields[0] == self.first_base_offset().0).map(Timestamp))

@@ -137,9 +137,6 @@ impl Log {
     }
 
     /// Makes everything durable. The log can then be opened as `clean`.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn close(&self) -> Result<(), StorageError> {
         self.finish()?;
         if !self.was_written() {
@@ -155,9 +152,6 @@ impl Log {
 
     /// Like [`Log::close`], but only writes the files and does not sync them. A caller with many logs can then sync the whole
     /// disk once and call [`Log::mark_durable`]. Nothing may be appended between the two calls.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn finish(&self) -> Result<(), StorageError> {
         self.with_sync_lock(|| {
             let (mut writer, active) = (self.lock(), self.active());

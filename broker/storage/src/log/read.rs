@@ -288,9 +288,6 @@ impl Log {
     }
 
     /// Returns the modification time of the last segment that has batches. Compaction and truncation keep that time.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn last_modified(&self) -> Result<Option<Timestamp>, StorageError> {
         self.check_open()?;
         let segments = self.segments.load_full();

@@ -99,7 +99,7 @@ impl Log {
     /// because the log start and the epochs stay. Deletes nothing unless [`Log::is_start_confirmed`].
     ///
     /// # Errors
-    /// The same as [`Log::delete_old`].
+    /// The same as [`Log::delete_below`].
     pub fn offload(&self, end: Offset) -> Result<usize, StorageError> {
         let removed = {
             let mut writer = self.lock_to_change()?;

@@ -87,9 +87,6 @@ impl Log {
     }
 
     /// Returns true if a replay can restore producer state from below `offset`, out of a segment or a snapshot.
-    ///
-    /// # Errors
-    /// Disk errors.
     pub fn may_restore_producers_below(&self, offset: Offset) -> Result<bool, StorageError> {
         let _writer = self.lock_to_change()?;
         let first = self.first_base_offset();

@@ -6,7 +6,9 @@ use milena_protocol::records::{BatchBuilder, NewRecord, RecordIter, batches};
 use milena_protocol::{ProducerEpoch, ProducerId, Records};
 use proptest::prelude::*;
 
+use self::expiry::{Expire as _, limits};
 use super::*;
+use crate::ProducerState;
 use crate::disk::{Call, LazyDisk, MemDisk, Open, Survival, crash_everywhere};
 use crate::producers::ProducerEntry;
 
@@ -64,8 +66,10 @@ fn mk_filled(disk: &MemDisk, appends: i64) -> Log {
     log
 }
 
-/// Applies retention as a partition does.
-fn expire(log: &Log, now: i64, retention: Retention) -> Result<usize, StorageError> {
+#[path = "../../tests/logs/expiry.rs"]
+mod expiry;
+
+fn expire(log: &Log, now: i64, retention: milena_core::retention::Limits) -> Result<usize, StorageError> {
     let rolled = log.roll_if_expired(Timestamp(now), retention, log.end_offset(), &());
     rolled.and(log.delete_old(Timestamp(now), retention, log.end_offset()))
 }
@@ -288,7 +292,7 @@ fn appends_after_a_failed_roll_survive_a_restart() {
         |log| append(log, 100, 0).is_ok(),
         |log| log.begin_segment(Timestamp(START)).is_ok(),
         |log| {
-            let all = Retention { age_ms_max: Some(0), bytes_max: None };
+            let all = limits(Some(0), None);
             expire(log, START + 1_000, all).is_ok()
         },
     ];
@@ -533,14 +537,14 @@ fn retention_deletes_whole_segments_below_the_high_watermark() {
     let disk = MemDisk::new();
     let log = mk_filled(&disk, 100);
     let (count, size) = (log.segment_count(), log.size_bytes());
-    let by_size = Retention { bytes_max: Some(size - 2_500), age_ms_max: None };
+    let by_size = limits(None, Some(size - 2_500));
     assert_eq!(log.delete_old(Timestamp(START), by_size, Offset(0)).unwrap(), 0);
     assert_eq!(log.delete_old(Timestamp(START), by_size, log.end_offset()).unwrap(), 1);
     assert_eq!(log.segment_count(), count - 1);
     let start = log.start_offset();
     assert_holds_exactly(&log, start.0);
     assert!(matches!(log.read(Offset(0), to_end()), Err(StorageError::OutOfRange { .. })));
-    let by_age = Retention { age_ms_max: Some(100), bytes_max: None };
+    let by_age = limits(Some(100), None);
     assert!(log.delete_old(Timestamp(START + 190), by_age, log.end_offset()).unwrap() > 0);
     assert_holds_exactly(&log, log.start_offset().0);
     expire(&log, START + 100_000, by_age).unwrap();
@@ -555,11 +559,11 @@ fn deletion_frees_space_on_a_full_disk() {
     type Deletion = fn(&Log) -> Result<(), StorageError>;
     let deletions: [Deletion; 3] = [
         |log| {
-            let by_size = Retention { bytes_max: Some(log.size_bytes() / 2), age_ms_max: None };
+            let by_size = limits(None, Some(log.size_bytes() / 2));
             log.delete_old(Timestamp(START), by_size, log.end_offset()).map(drop)
         },
         |log| {
-            let all = Retention { age_ms_max: Some(0), bytes_max: None };
+            let all = limits(Some(0), None);
             expire(log, START + 1_000, all).map(drop)
         },
         |log| log.advance_start(Offset(100)),
@@ -649,7 +653,7 @@ fn records_without_timestamps_are_as_old_as_their_file() {
         let assigned = AssignedBatch { batch: &batch, base_offset: offset, leader_epoch: LeaderEpoch(0) };
         log.append(&[assigned], Timestamp(START)).unwrap();
     }
-    let retention = Retention { age_ms_max: Some(100), bytes_max: None };
+    let retention = limits(Some(100), None);
     let delete = |now| log.delete_old(Timestamp(now), retention, log.end_offset()).unwrap();
     assert_eq!(delete(START), 0, "segments of unknown age are not deleted");
     for base in 0..2 {
@@ -670,7 +674,7 @@ fn recovery_removes_the_files_of_a_deletion_that_failed() {
         names.iter().filter(|entry| entry.name.ends_with(".deleted")).count()
     };
     disk.fail_after(2);
-    let by_size = Retention { bytes_max: Some(log.size_bytes() / 2), age_ms_max: None };
+    let by_size = limits(None, Some(log.size_bytes() / 2));
     log.delete_old(Timestamp(START), by_size, log.end_offset()).unwrap_err();
     disk.fail_after(u64::MAX >> 1);
     assert!(renamed() > 0);

@@ -16,9 +16,6 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Removes the file that `error` names, if it is derived from the batches and still cannot be read. With `may_truncate`, an
 /// unreadable segment and the later ones become side files. The log must be closed.
-///
-/// # Errors
-/// Disk errors.
 pub fn set_aside_unreadable(
     disk: &dyn Disk,
     error: &StorageError,

@@ -83,9 +83,6 @@ impl ChunkFooter {
     }
 
     /// Decodes the footer of an object of size `object_bytes`. `tail` is the end of the object, at least [`footer_bytes`] long.
-    ///
-    /// # Errors
-    /// Any [`PackError`].
     pub fn decode(tail: &[u8], object_bytes: u64) -> Result<Self, PackError> {
         let [identity, blocks, epochs, snapshot, aborted] =
             read_sections(tail, Kind::Chunk, [IDENTITY, BLOCKS, EPOCHS, PRODUCERS, ABORTED])?;

@@ -18,9 +18,6 @@ pub fn wrap(kind: Kind, payload: &[u8]) -> Result<Bytes, PackError> {
 }
 
 /// Returns the payload of a footer. `tail` is the end of the object, and includes the whole footer.
-///
-/// # Errors
-/// Any [`PackError`].
 pub fn unwrap_footer(kind: Kind, tail: &Bytes) -> Result<Bytes, PackError> {
     let [payload] = read_sections(tail, kind, [PAYLOAD])?;
     Ok(tail.slice_ref(payload.bytes()?))

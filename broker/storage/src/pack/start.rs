@@ -22,17 +22,11 @@ pub fn encode_restored_start(cluster_id: &str, plan: &[u8]) -> Result<Bytes, Pac
 }
 
 /// Returns the encoded plan, if the timeline began with a restore.
-///
-/// # Errors
-/// Any [`PackError`].
 pub fn start_plan(object: &Bytes) -> Result<Option<Bytes>, PackError> {
     read_start(object).map(|(_, plan)| plan.map(|plan| object.slice_ref(plan)))
 }
 
 /// Returns the cluster id that a `start` object stores.
-///
-/// # Errors
-/// Any [`PackError`].
 pub fn decode_start(object: &[u8]) -> Result<String, PackError> {
     read_start(object).map(|(cluster_id, _)| cluster_id)
 }

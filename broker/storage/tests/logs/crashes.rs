@@ -10,8 +10,9 @@ use std::sync::Arc;
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::disk::{Crash, Disk, crash_everywhere};
-use milena_storage::{Log, LogConfig, LogOpenOptions, MemDisk, PartitionKey, Retention, StorageError, dir};
+use milena_storage::{Log, LogConfig, LogOpenOptions, MemDisk, PartitionKey, StorageError, dir};
 
+use crate::expiry::{Expire as _, limits};
 use crate::support::{LOG_DIR, append, batches_of, clean, mk_config, mk_rules, open, records_of};
 
 const DATA: &str = "/data";
@@ -206,7 +207,7 @@ fn delete_at_the_start(disk: &MemDisk, guarantees: &mut Guarantees) -> Result<()
     }
     // As in retention: no client gets a confirmation.
     (guarantees.start, guarantees.is_sure) = (log.end_offset().0 - 8, false);
-    let retention = Retention { bytes_max: Some(900), age_ms_max: None };
+    let retention = limits(None, Some(900));
     log.delete_old(Timestamp(NOW), retention, log.end_offset())?;
     log.sweep(Timestamp(NOW))?;
     dir::write_start_offsets(disk, data_dir, &checkpoint_at(log.start_offset()))?;

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 use milena_storage::disk::FileDamage;
-use milena_storage::{Disk as _, Log, LogConfig, LogOpenOptions, MemDisk, Open, ReadLimits, Retention};
+use milena_storage::{Disk as _, Log, LogConfig, LogOpenOptions, MemDisk, Open, ReadLimits};
 
+use crate::expiry::{Expire as _, limits};
 use crate::support::{
     append, batches_of, clean, mk_config, mk_rules, open, overwrite, records_of, segment_file, stop,
 };
@@ -198,12 +199,12 @@ fn outdated_seal_and_wrong_epoch_checkpoint_are_no_damage() {
 
 #[test]
 fn retention_deletes_nothing_because_of_damage() {
-    let by_age = |age_ms| Retention { age_ms_max: Some(age_ms), bytes_max: None };
+    let by_age = |age_ms| limits(Some(age_ms), None);
     for (path, damage, retention) in [
         (segment_file(0, "timeindex"), FileDamage::Cut, by_age(96)),
         (segment_file(0, "timeindex"), FileDamage::Zeroed, by_age(96)),
         (segment_file(6, "log"), FileDamage::Deleted, by_age(94)),
-        (segment_file(6, "log"), FileDamage::Padded, Retention { age_ms_max: None, bytes_max: Some(1_401) }),
+        (segment_file(6, "log"), FileDamage::Padded, limits(None, Some(1_401))),
     ] {
         let (disk, options) = mk_stopped();
         disk.damage(&path, damage, 12);

@@ -8,9 +8,12 @@ mod compaction;
 mod crashes;
 mod damage;
 mod evictions;
+mod expiry;
 mod losses;
 mod recovery;
 mod remote;
 mod retention;
 mod starts;
 mod support;
+
+use milena_storage::{Log, ProducerState, StorageError};

@@ -9,9 +9,10 @@ use milena_storage::disk::crash_everywhere;
 use milena_storage::log::{ProducersAt, Resume};
 use milena_storage::{
     Call, Disk as _, EpochStart, Log, LogConfig, LogOpenOptions, Marker, MemDisk, ProducerEntry,
-    ProducerState, ReadLimits, Retention, StorageError, Survival,
+    ProducerState, ReadLimits, StorageError, Survival,
 };
 
+use crate::expiry::{Expire as _, limits};
 use crate::support::{LOG_DIR, append, mk_config, mk_plain, open, overwrite};
 
 const NOSPC: i32 = 28;
@@ -95,12 +96,12 @@ fn offload_keeps_the_start_and_the_epochs() {
 #[test]
 fn retention_discards_the_remote_part_only_with_a_segment() {
     let (disk, log) = mk_tiered();
-    let (now, everything) = (Timestamp(0), Retention { bytes_max: Some(0), age_ms_max: None });
+    let (now, everything) = (Timestamp(0), limits(None, Some(0)));
     assert_eq!(
         [5, 17, 18, 20].map(|limit| log.expired_end(now, everything, Offset(limit)).unwrap().0),
-        [12, 12, 18, 18]
+        [12, 12, 18, 20]
     );
-    assert_eq!(log.delete_old(now, Retention::default(), Offset(20)).unwrap(), 0);
+    assert_eq!(log.delete_old(now, limits(None, None), Offset(20)).unwrap(), 0);
     assert_eq!(offsets(&log), (2, 12, 20));
     assert_eq!(log.delete_old(now, everything, Offset(20)).unwrap(), 1);
     assert_eq!(offsets(&after_power_loss(&disk)), (18, 18, 20));

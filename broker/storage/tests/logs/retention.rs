@@ -3,11 +3,11 @@
 use milena_protocol::records::BatchHeader;
 use milena_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_storage::{
-    Call, Disk, Log, LogConfig, LogOpenOptions, Marker, MemDisk, ProducerEntry, ProducerState, Retention,
-    Survival,
+    Call, Disk, Log, LogConfig, LogOpenOptions, Marker, MemDisk, ProducerEntry, ProducerState, Survival,
 };
 use rustix::io::Errno;
 
+use crate::expiry::{Expire as _, limits};
 use crate::support::{append, files, mk_config, mk_disk, mk_plain, open, overwrite, segment_file};
 
 const NOW: Timestamp = Timestamp(1_000);
@@ -22,7 +22,7 @@ fn mk_log(disk: &MemDisk, timestamps: &[i64]) -> Log {
     log
 }
 
-fn start_after(log: &Log, retention: Retention, high_watermark: i64) -> i64 {
+fn start_after(log: &Log, retention: milena_core::retention::Limits, high_watermark: i64) -> i64 {
     log.roll_if_expired(NOW, retention, Offset(high_watermark), &Vec::new()).unwrap();
     log.delete_old(NOW, retention, Offset(high_watermark)).unwrap();
     log.start_offset().0
@@ -45,7 +45,7 @@ fn size_deletes_first_and_age_deletes_from_the_rest() {
         ([1, 1, 1, 1], age, Some(0), 11, 6),
     ];
     for (timestamps, age_ms_max, bytes_max, high_watermark, start) in cases {
-        let (disk, retention) = (MemDisk::new(), Retention { age_ms_max, bytes_max });
+        let (disk, retention) = (MemDisk::new(), limits(age_ms_max, bytes_max));
         let log = mk_log(&disk, &timestamps);
         for _ in 0..2 {
             assert_eq!(start_after(&log, retention, high_watermark), start, "{timestamps:?} {retention:?}");
@@ -60,7 +60,7 @@ fn retention_works_without_space_for_a_snapshot_or_a_rename() {
     let disk = MemDisk::new();
     let log = mk_log(&disk, &[1, 1]);
     disk.inject_error(Call::Rename, Some(28));
-    assert_eq!(start_after(&log, Retention { age_ms_max: Some(1), bytes_max: None }, 12), 12);
+    assert_eq!(start_after(&log, limits(Some(1), None), 12), 12);
     assert_eq!((files(&disk, ".log").len(), log.is_closed()), (1, false));
 }
 
@@ -86,7 +86,7 @@ fn snapshot_of_a_roll_at_the_recovery_point_survives_a_power_loss() {
     let disk = MemDisk::new();
     let log = mk_log(&disk, &[1]);
     log.checkpoint().unwrap();
-    assert_eq!(start_after(&log, Retention { age_ms_max: Some(1), bytes_max: None }, 6), 6);
+    assert_eq!(start_after(&log, limits(Some(1), None), 6), 6);
     let (path, after) = (segment_file(6, "snapshot"), disk.crash(Survival::None));
     assert_eq!(after.read(&path).unwrap(), disk.read(&path).unwrap());
 }
@@ -96,7 +96,7 @@ fn sweep_for_a_full_disk_does_not_wait_for_the_delay() {
     let disk = MemDisk::new();
     let log = mk_log(&disk, &[1, 900]);
     log.set_config(LogConfig { file_delete_delay_ms: 60_000, ..mk_config() });
-    start_after(&log, Retention { age_ms_max: Some(100), bytes_max: None }, 12);
+    start_after(&log, limits(Some(100), None), 12);
     log.sweep(NOW).unwrap();
     assert!(!files(&disk, ".deleted").is_empty());
     log.sweep_now().unwrap();
@@ -105,7 +105,7 @@ fn sweep_for_a_full_disk_does_not_wait_for_the_delay() {
 
 #[test]
 fn failed_call_other_than_a_full_disk_is_not_worked_around() {
-    let retention = Retention { age_ms_max: Some(1), bytes_max: None };
+    let retention = limits(Some(1), None);
     let disk = MemDisk::new();
     let log = mk_log(&disk, &[1, 1]);
     disk.inject_error(Call::Rename, Some(24));
@@ -136,8 +136,8 @@ fn segment_below_the_start_is_kept_until_retention_runs() {
     let log = mk_log(&MemDisk::new(), &[1, 1, 1]);
     log.advance_start_keeping(Offset(12), Offset(6)).unwrap();
     assert_eq!((log.start_offset(), log.segment_count()), (Offset(12), 2));
-    assert_eq!(log.delete_old(NOW, Retention::default(), Offset(6)).unwrap(), 0);
-    assert_eq!(log.delete_old(NOW, Retention::default(), Offset(18)).unwrap(), 1);
+    assert_eq!(log.delete_old(NOW, limits(None, None), Offset(6)).unwrap(), 0);
+    assert_eq!(log.delete_old(NOW, limits(None, None), Offset(18)).unwrap(), 1);
 }
 
 /// Collects the base offsets of the batches that a replay applies.

@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use clap::Subcommand;
+use heck::ToKebabCase as _;
 use milena_client::Refused;
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
+use milena_core::acl::text::{KINDS, OPERATIONS, PATTERNS, PERMISSIONS, name_for_code};
 
 use super::confirm::ConfirmArgs;
 use super::table::{Format, Table};
 use crate::Out;
-use crate::acls::{
-    ALLOW, CLUSTER, DENY, GROUP, KINDS, LITERAL, OPERATIONS, PATTERNS, PERMISSIONS, PREFIXED, TOPIC,
-    TRANSACTIONAL_ID,
-};
+use crate::acls::{ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID};
 use crate::connect::Cluster;
 use crate::failure::Failure;
 
@@ -85,7 +84,7 @@ enum Operation {
 }
 
 impl Selection {
-    fn acls(&self) -> BTreeSet<AccessRule> {
+    fn acls(&self) -> BTreeSet<AclBinding> {
         let Resources { topic, group, transactional_id, cluster } = &self.resources;
         let cluster = Vec::from_iter(cluster.then(|| "kafka-cluster".to_owned()));
         let mut acls = BTreeSet::new();
@@ -93,7 +92,7 @@ impl Selection {
             [(TOPIC, topic), (GROUP, group), (TRANSACTIONAL_ID, transactional_id), (CLUSTER, &cluster)]
         {
             for name in names {
-                acls.extend(self.operation.iter().map(|operation| AccessRule {
+                acls.extend(self.operation.iter().map(|operation| AclBinding {
                     principal: principal(&self.user).into(),
                     resource,
                     pattern: if self.prefix { PREFIXED } else { LITERAL },
@@ -133,7 +132,7 @@ pub(super) async fn run(
                     "* is not a wildcard with --prefix: remove one of them".to_owned(),
                 ));
             }
-            let results = cluster.retry(async || cluster.admin.create_access_rules(&acls).await).await?;
+            let results = cluster.retry(async || cluster.admin.create_acls(&acls).await).await?;
             report("Created ACL", &acls, results)
         }
         Command::Delete { selection, consent } => {
@@ -147,17 +146,17 @@ pub(super) async fn run(
             if !consent.confirm(&format!("delete the ACLs {}", names.join(", ")))? {
                 return Ok(());
             }
-            let results = cluster.retry(async || cluster.admin.delete_access_rules(&acls).await).await?;
+            let results = cluster.retry(async || cluster.admin.delete_acls(&acls).await).await?;
             report("Deleted ACL", &acls, results)
         }
     }
 }
 
-async fn existing(cluster: &Cluster) -> Result<BTreeSet<AccessRule>, Failure> {
-    Ok(cluster.retry(async || cluster.admin.describe_access_rules().await).await?)
+async fn existing(cluster: &Cluster) -> Result<BTreeSet<AclBinding>, Failure> {
+    Ok(cluster.retry(async || cluster.admin.describe_acls().await).await?)
 }
 
-fn report(action: &str, acls: &[AccessRule], results: Vec<Result<(), Refused>>) -> Result<(), Failure> {
+fn report(action: &str, acls: &[AclBinding], results: Vec<Result<(), Refused>>) -> Result<(), Failure> {
     super::confirm::report(action, acls.iter().map(summary).zip(results))
 }
 
@@ -165,14 +164,11 @@ fn principal(user: &str) -> String {
     if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
 }
 
-fn columns(acl: &AccessRule) -> [String; 7] {
-    let name = |names: &[&str], code: i8| {
-        let name = usize::try_from(code).ok().and_then(|index| names.get(index));
-        name.map_or_else(|| code.to_string(), |name| name.to_lowercase().replace('_', "-"))
-    };
+fn columns(acl: &AclBinding) -> [String; 7] {
+    let name = |names, code| name_for_code(names, code).to_kebab_case();
     [
         acl.principal.to_string(),
-        name(&PERMISSIONS, acl.permission),
+        name(&PERMISSIONS[..], acl.permission),
         name(&OPERATIONS, acl.operation),
         name(&KINDS, acl.resource),
         acl.name.to_string(),
@@ -181,7 +177,7 @@ fn columns(acl: &AccessRule) -> [String; 7] {
     ]
 }
 
-fn summary(acl: &AccessRule) -> String {
+fn summary(acl: &AclBinding) -> String {
     let [principal, permission, operation, resource, name, _, host] = columns(acl);
     let prefix = if acl.pattern == PREFIXED { " prefix" } else { "" };
     let host = if host == "*" { String::new() } else { format!(" from {host}") };

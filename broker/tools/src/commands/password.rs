@@ -20,7 +20,7 @@ pub(super) fn read(user: &str) -> Result<String, Failure> {
             "the line with the password has more than {LINE_BYTES_MAX} bytes"
         )));
     }
-    match line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    match encoding_rs::UTF_8.decode(line.as_bytes()).0.trim_end_matches(['\r', '\n']) {
         "" => Err(Failure::Failed("the password is empty: type it, or pass it on standard input".to_owned())),
         password => Ok(password.to_owned()),
     }

@@ -85,7 +85,7 @@ async fn users(cluster: &Cluster) -> Result<BTreeMap<String, Vec<Hash>>, Failure
     for result in response.results {
         Refused::check(result.error_code, result.error_message.as_ref())?;
         let mut hashes: Vec<Hash> =
-            result.credential_infos.iter().filter_map(|info| Hash::from_code(info.mechanism)).collect();
+            result.credential_infos.iter().filter_map(|info| Hash::from_repr(info.mechanism)).collect();
         hashes.sort();
         users.insert(result.user.to_string(), hashes);
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use milena_protocol::frames;
 
-use super::{addresses, api_versions, is_local};
+use super::{addresses, is_local};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const CORRELATION_ID: i32 = 0x6d69_6c65;
@@ -32,7 +32,10 @@ fn responds(address: &str) -> io::Result<bool> {
         address.to_socket_addrs()?.find_map(|ip| TcpStream::connect_timeout(&ip, PROBE_TIMEOUT).ok());
     let Some(mut stream) = stream else { return Ok(false) };
     stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
-    stream.write_all(&frames::request_frame(CORRELATION_ID, None, 0, &api_versions()).into_bytes()?)?;
+    stream.write_all(
+        &frames::request_frame(CORRELATION_ID, None, 0, &milena_client::api_versions_request())
+            .into_bytes()?,
+    )?;
     let mut size_and_id = [0_u8; 8];
     stream.read_exact(&mut size_and_id)?;
     Ok(size_and_id.ends_with(&CORRELATION_ID.to_be_bytes()))

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
-use jiff::{SignedDuration, Timestamp as Time, civil::DateTime, tz::TimeZone};
+use csv::{Position, ReaderBuilder, Trim};
+use encoding_rs::UTF_8;
+use jiff::{Timestamp as Time, civil::DateTime, tz::TimeZone};
 use milena_client::ClientError;
 use milena_client::admin::{FoundOffset, OffsetSpec, TopicPartition};
+use milena_core::config::duration_ms;
 use milena_protocol::{ErrorCode, PartitionIndex, Timestamp};
 
 use super::{java_failure, partitions, selected_groups};
@@ -226,37 +229,41 @@ async fn clamp_to_logs(cluster: &Cluster, requested: Offsets) -> Result<Offsets,
 /// Returns the time from `--by-duration` or `--to-datetime`. A time without a zone is in UTC.
 fn time(options: &Options, target: &str) -> Result<Timestamp, Failure> {
     let text = options.required(target)?;
-    let time = if target == "by-duration" {
-        let ago: Result<SignedDuration, _> = text.parse();
-        ago.map(|ago| Time::now() - ago)
-    } else {
-        let zoned: Result<Time, _> = text.parse();
-        let plain = || {
-            text.parse::<DateTime>().and_then(|time| time.to_zoned(TimeZone::UTC)).map(|it| it.timestamp())
-        };
-        zoned.or_else(|_| plain())
-    };
-    let invalid = |_| match target {
-        "by-duration" => "Text cannot be parsed to a Duration".to_owned(),
-        _ => format!("--{target} {text} is not a valid time: expected YYYY-MM-DDTHH:mm:SS.sss"),
-    };
-    let time = time.map_err(|error| Failure::Failed(invalid(error)))?;
+    if target == "by-duration" {
+        let invalid = || Failure::Failed("Text cannot be parsed to a Duration".to_owned());
+        return Ok(Timestamp(Time::now().as_millisecond()).plus_ms(-duration_ms(text).ok_or_else(invalid)?));
+    }
+    let plain = || text.parse::<DateTime>().and_then(|time| TimeZone::UTC.to_timestamp(time));
+    let time = text.parse::<Time>().or_else(|_| plain()).map_err(|_| {
+        Failure::Failed(format!("--{target} {text} is not a valid time: expected YYYY-MM-DDTHH:mm:SS.sss"))
+    })?;
     Ok(Timestamp(time.as_millisecond()))
 }
 
 /// Reads a CSV file with lines of `topic,partition,offset` (for one group) or `group,topic,partition,offset`.
 pub(super) fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
+    let file = std::fs::read(path).map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
+    let only_group = groups.first().filter(|_| groups.len() == 1).map(String::as_str);
+    parse_plan(&UTF_8.decode(&file).0, only_group)
+        .map_err(|number| Failure::Usage(format!("{path}: line {number} is not topic,partition,offset")))
+}
+
+/// Returns the offsets of each group, or the number of the first invalid line.
+fn parse_plan(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>, u64> {
+    let mut reader =
+        ReaderBuilder::new().has_headers(false).flexible(true).trim(Trim::All).from_reader(text.as_bytes());
     let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-        if line.trim().is_empty() {
-            continue;
-        }
-        let invalid =
-            || Failure::Usage(format!("{path}: line {number} is not topic,partition,offset: {line}"));
-        let only_group = groups.first().filter(|_| groups.len() == 1).map(String::as_str);
-        let (group, partition, offset) = parse_line(line, only_group).ok_or_else(invalid)?;
-        plan.entry(group).or_default().insert(partition, offset);
+    for row in reader.records() {
+        let row = row.expect("the text is in memory, and rows can have any length");
+        let number = row.position().map_or(0, Position::line);
+        let (group, topic, index, offset) = match Vec::from_iter(&row)[..] {
+            [""] => continue,
+            [topic, index, offset] => (only_group.ok_or(number)?, topic, index, offset),
+            [group, topic, index, offset] => (group, topic, index, offset),
+            _ => return Err(number),
+        };
+        let (index, offset) = index.parse().ok().zip(offset.parse().ok()).ok_or(number)?;
+        plan.entry(group.to_owned()).or_default().insert((topic.to_owned(), PartitionIndex(index)), offset);
     }
     Ok(plan)
 }
@@ -275,39 +282,21 @@ pub(super) async fn planned_offsets(
     clamp_to_logs(cluster, planned.clone()).await
 }
 
-/// Parses a line from its end, because only the group can contain a comma.
-fn parse_line(line: &str, default_group: Option<&str>) -> Option<(String, TopicPartition, i64)> {
-    let mut cells = line.rsplitn(4, ',').map(unquote);
-    let (offset, index, topic) = (cells.next()??, cells.next()??, cells.next()??);
-    let group = cells.next().unwrap_or_else(|| default_group.map(ToOwned::to_owned))?;
-    Some((group, (topic, PartitionIndex(index.parse().ok()?)), offset.parse().ok()?))
-}
-
-/// Returns the value of a CSV cell, or `None` if it has a comma but no quotes.
-fn unquote(cell: &str) -> Option<String> {
-    let cell = cell.trim();
-    match cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
-        Some(quoted) => Some(quoted.replace("\"\"", "\"")),
-        None => (!cell.contains(',')).then(|| cell.to_owned()),
-    }
-}
-
-fn quote(cell: &str) -> String {
-    if cell.contains([',', '"']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell.to_owned() }
-}
-
 pub(super) fn export(
     options: &Options,
     resets: &BTreeMap<&str, Offsets>,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let names_one_group = options.values("group").count() == 1;
+    let skipped_cells = usize::from(options.values("group").count() == 1);
+    let mut writer = csv::Writer::from_writer(&mut *out);
     for (group, offsets) in resets {
-        let group = if names_one_group { String::new() } else { format!("{},", quote(group)) };
         for ((topic, index), offset) in offsets {
-            writeln!(out, "{group}{topic},{index},{offset}")?;
+            let cells = [*group, topic, &index.to_string(), &offset.to_string()];
+            writer.write_record(&cells[skipped_cells..]).map_err(std::io::Error::from)?;
         }
     }
+    writer.flush()?;
+    drop(writer);
     Ok(writeln!(out)?)
 }
 
@@ -332,13 +321,13 @@ mod tests {
 
     #[test]
     fn comma_in_quotes_does_not_separate_cells() {
-        let row = |group: &str| Some((group.to_owned(), ("t".to_owned(), PartitionIndex(0)), 5_i64));
-        assert_eq!(parse_line(r#""t", 0,"5" "#, Some("g")), row("g"));
-        for group in ["a", r#"a,"b""#] {
-            assert_eq!(parse_line(&format!("{},t,0,5", quote(group)), None), row(group));
-        }
+        let offsets = Offsets::from([(("t".to_owned(), PartitionIndex(0)), 5)]);
+        let plan = |group: &str| Ok([(group.to_owned(), offsets.clone())].into());
+        assert_eq!(parse_plan("\"t\", 0,\"5\" \r\n \r\n", Some("g")), plan("g"));
+        assert_eq!(parse_plan("a,t,0,5", None), plan("a"));
+        assert_eq!(parse_plan(r#""a,""b""",t,0,5"#, None), plan(r#"a,"b""#));
         for line in [r#"t,0,"1,500""#, "g,t,0,1,500", "t,0"] {
-            assert_eq!(parse_line(line, Some("g")), None, "{line}");
+            assert_eq!(parse_plan(&format!("t,0,1\n{line}"), Some("g")), Err(2), "{line}");
         }
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use milena_protocol::inspect::{Inspect, Value};
 use milena_protocol::messages::client_data::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use milena_protocol::messages::transaction_records::{TransactionLogKey, TransactionLogValue};
-use milena_protocol::messages::{control_records, group_records, kafka_4_4, share_records};
+use milena_protocol::messages::{control_records, group_records, share_records};
 use milena_protocol::records::{ControlRecordType, Record};
 use milena_protocol::{DecodeError, Decoder, Message, MetadataRecord, ids};
 
@@ -52,12 +52,12 @@ pub(crate) struct RecordType {
 }
 
 macro_rules! record_types {
-    ($($module:ident: $($key:ident $value:ident),*;)*) => {
-        &[$($(RecordType {
+    ($module:ident: $($key:ident $value:ident,)*) => {
+        &[$(RecordType {
             id: <$module::$key as milena_protocol::Record>::KEY,
             key: decode::<$module::$key>,
             value: decode::<$module::$value>,
-        },)*)*]
+        },)*]
     };
 }
 
@@ -80,10 +80,10 @@ pub(crate) const GROUPS: &[RecordType] = record_types! { group_records:
     ShareGroupTargetAssignmentMetadataKey ShareGroupTargetAssignmentMetadataValue,
     StreamsGroupCurrentMemberAssignmentKey StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataKey StreamsGroupMemberMetadataValue,
+    StreamsGroupMetadataKey StreamsGroupMetadataValue,
     StreamsGroupTargetAssignmentMemberKey StreamsGroupTargetAssignmentMemberValue,
     StreamsGroupTargetAssignmentMetadataKey StreamsGroupTargetAssignmentMetadataValue,
-    StreamsGroupTopologyKey StreamsGroupTopologyValue;
-    kafka_4_4: StreamsGroupMetadataKey StreamsGroupMetadataValue;
+    StreamsGroupTopologyKey StreamsGroupTopologyValue,
 };
 pub(crate) const TRANSACTIONS: &[RecordType] = &[RecordType {
     id: <TransactionLogKey as milena_protocol::Record>::KEY,
@@ -92,7 +92,7 @@ pub(crate) const TRANSACTIONS: &[RecordType] = &[RecordType {
 }];
 pub(crate) const SHARES: &[RecordType] = record_types! { share_records:
     ShareSnapshotKey ShareSnapshotValue,
-    ShareUpdateKey ShareUpdateValue;
+    ShareUpdateKey ShareUpdateValue,
 };
 
 fn decode<M: Message + Inspect>(decoder: &mut Decoder, version: i16) -> Result<Value, DecodeError> {
@@ -134,7 +134,7 @@ fn metadata(value: Bytes) -> Result<String, DecodeError> {
     let record = MetadataRecord::from_bytes(value.clone())?;
     let mut frame = Decoder::new(value);
     let (_frame_version, id, version) = (frame.uvarint()?, frame.uvarint()?, frame.uvarint()?);
-    if matches!(record, MetadataRecord::Unknown(_)) && record.as_unregister_controller().is_none() {
+    if matches!(record, MetadataRecord::Unknown(_)) {
         return Err(frame.error(milena_protocol::DecodeReason::Type(id)));
     }
     let mut name = String::new();

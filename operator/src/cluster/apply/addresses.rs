@@ -5,11 +5,11 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
+use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::external_access::Addresses;
-use crate::cluster::resources::Kind;
-use crate::cluster::resources::config::ADDRESSES;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::plan::nodes::RunningSpec;
+use crate::cluster::template::config::ADDRESSES;
 use crate::names::Role;
 use crate::report::error_message;
 
@@ -20,7 +20,7 @@ const ADDRESSES_ANNOTATION: &str = "kafka.milena.dev/addresses";
 /// pod change, and otherwise within a minute or two.
 pub(crate) async fn refresh_pods(
     client: &Client,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     addresses: &Addresses,
 ) {

@@ -7,9 +7,12 @@ use milena_client::{Admin, ClientError, Refused};
 use milena_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use milena_protocol::{ErrorCode, NodeId};
 
-use crate::cluster::observe::kafka::{ALL_REPLICAS, MIN_IN_SYNC_KEY, THROTTLED_KEYS};
+use crate::cluster::approve::ApprovedSpec;
+use crate::cluster::observe::kafka::{ALL_REPLICAS, THROTTLED_KEYS};
+use crate::cluster::plan::features::FeaturePlan;
 use crate::cluster::plan::scale_up::Step;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::template::config::MIN_IN_SYNC_KEY;
+use crate::conditions::Health;
 
 /// The config key that lists the log directories that accept no new partitions.
 const CORDONED_KEY: &str = "cordoned.log.dirs";
@@ -24,7 +27,7 @@ const UPGRADE: i8 = 1;
 /// Executes `step`. Returns the error message if it fails; the next reconcile then plans again.
 pub(crate) async fn execute(
     admin: &Admin,
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     cluster_id: &str,
     step: Option<&Step>,
 ) -> Option<String> {
@@ -71,7 +74,21 @@ pub(crate) async fn execute(
     Some(error.to_string())
 }
 
-pub(crate) async fn raise_features(admin: &Admin, levels: Vec<(String, i16)>) -> Result<(), ClientError> {
+/// Executes `plan`, and adds the result to `health`.
+pub(crate) async fn raise_features(admin: &Admin, plan: &FeaturePlan, health: Health) -> Health {
+    let problem = match plan {
+        FeaturePlan::Done => return health,
+        FeaturePlan::Blocked(problem) => problem.clone(),
+        FeaturePlan::Raise(levels) => match update_features(admin, levels.clone()).await {
+            Ok(()) => return Health::progressing("Applying", "raising the feature levels"),
+            Err(error) => error.to_string(),
+        },
+    };
+    health.with_warning("MetadataVersionNotApplied", format!("metadataVersion: {problem}"))
+}
+
+async fn update_features(admin: &Admin, levels: Vec<(String, i16)>) -> Result<(), ClientError> {
+    tracing::info!(?levels, "raising feature levels");
     let update = |(name, max_version_level): (String, i16)| FeatureUpdateKey {
         feature: name.into(),
         max_version_level,

@@ -1,4 +1,4 @@
-//! Evicts pods during a rolling restart. Using the Eviction API makes restarts and node drains share one PodDisruptionBudget.
+//! Restarts the pods that `plan::restart` has chosen. The Eviction API makes restarts and node drains share one PodDisruptionBudget.
 
 use std::time::Duration;
 
@@ -7,16 +7,13 @@ use k8s_openapi::api::policy::v1::Eviction;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions};
 use kube::api::PostParams;
 use kube::core::Status;
-use kube::{Api, ResourceExt};
-use thiserror::Error;
+use kube::{Api, Client, ResourceExt};
 
+use super::{Interruption, REQUEUE_DELAY, REQUEUE_DELAY_MIN};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::roll::{self, Roll};
-use crate::cluster::{REQUEUE_DELAY, REQUEUE_DELAY_MIN};
-use crate::names::ClusterKey;
-use crate::operator::Operator;
-use crate::queue::Requeue;
-use crate::report::error_message;
+use crate::cluster::plan::ClusterPlan;
+use crate::cluster::plan::restart::pods::PodView;
+use crate::cluster::plan::restart::{Roll, rolling};
 
 /// Delay before retrying an eviction that the PodDisruptionBudget blocked.
 const EVICTION_RETRY: Duration = Duration::from_secs(5);
@@ -27,50 +24,39 @@ const TOO_MANY_REQUESTS: u16 = 429;
 const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
 
-/// An eviction that failed for a reason other than the PodDisruptionBudget.
-#[derive(Debug, Error)]
-#[error("cannot evict {pod}: {}", error_message(source))]
-pub(crate) struct EvictionError {
-    pod: String,
-    source: Box<kube::Error>,
-}
-
-/// Evicts the next pods of the rolling restart. If `must_wait` is true, no pod is evicted, because a StatefulSet has just
-/// changed or a new pod could not start.
-pub(crate) async fn continue_roll(
-    operator: &Operator,
-    key: &ClusterKey,
+/// Evicts the next pods. If the PodDisruptionBudget blocks one, returns the state to wait in, and the time until the next attempt.
+pub(super) async fn evict(
+    client: &Client,
+    plan: &ClusterPlan,
     observed: &ObservedCluster,
-    roll: Roll,
-    must_wait: bool,
-) -> Result<(Roll, Requeue), EvictionError> {
-    if must_wait || observed.stateful_sets.is_empty() {
-        return Ok((roll::applying(), Requeue::Never));
+) -> Result<Option<(Roll, Duration)>, Interruption> {
+    let (key, Roll::Stop { pods }) = (&plan.running.key, &plan.restart.roll) else { return Ok(None) };
+    let blocked = |pods: &str, retry_after| {
+        Ok(Some((rolling(format!("the disruption budget does not yet allow evicting {pods}")), retry_after)))
+    };
+    if !plan.restart.is_budget_observed {
+        return blocked(&pods.join(", "), REQUEUE_DELAY_MIN);
     }
-    let Roll::Stop { pods } = &roll else { return Ok((roll, Requeue::Never)) };
-    if !observed.allows_eviction(key, pods) {
-        let message = format!("the disruption budget does not yet allow evicting {}", pods.join(", "));
-        return Ok((roll::rolling(message), Requeue::After(REQUEUE_DELAY_MIN)));
-    }
-    let api: Api<Pod> = Api::namespaced(operator.client.clone(), &key.namespace);
-    for pod in pods {
-        let (params, body) = (PostParams::default(), eviction(observed, pod));
-        let evicted = api.create_subresource::<_, Status>("eviction", pod, &params, &body);
-        let evicted = tokio::time::timeout(EVICTION_TIMEOUT, evicted).await;
-        let Ok(evicted) = evicted else { return Ok((blocked_by_budget(pod), Requeue::After(REQUEUE_DELAY))) };
-        match evicted {
-            Ok(_) => tracing::info!(cluster = %key, pod, "evicted pod to apply the changed spec"),
-            Err(kube::Error::Api(status)) if status.code == TOO_MANY_REQUESTS => {
-                return Ok((blocked_by_budget(pod), Requeue::After(EVICTION_RETRY)));
+    let api: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
+    for PodView { name, reason, .. } in plan.pods.all.iter().filter(|pod| pods.contains(&pod.name)) {
+        let (params, body) = (PostParams::default(), eviction(observed, name));
+        let evicted = api.create_subresource::<_, Status>("eviction", name, &params, &body);
+        match tokio::time::timeout(EVICTION_TIMEOUT, evicted).await {
+            Ok(Ok(_)) => {
+                tracing::info!(cluster = %key, pod = name, reason = reason.map(display), "evicted pod")
+            }
+            Ok(Err(kube::Error::Api(status))) if status.code == TOO_MANY_REQUESTS => {
+                return blocked(name, EVICTION_RETRY);
             }
             // The pod is already gone. A new pod with the same name may have replaced it.
-            Err(kube::Error::Api(status)) if [NOT_FOUND, CONFLICT].contains(&status.code) => {}
-            Err(source) => {
-                return Err(EvictionError { pod: pod.clone(), source: Box::new(source) });
+            Ok(Err(kube::Error::Api(status))) if [NOT_FOUND, CONFLICT].contains(&status.code) => {}
+            Ok(Err(source)) => {
+                return Err(Interruption::Eviction { pod: name.clone(), source: Box::new(source) });
             }
+            Err(_) => return blocked(name, REQUEUE_DELAY),
         }
     }
-    Ok((roll, Requeue::Never))
+    Ok(None)
 }
 
 /// Builds an eviction for the observed pod `name`. The UID precondition prevents evicting a pod that has replaced it.
@@ -84,10 +70,6 @@ fn eviction(observed: &ObservedCluster, name: &str) -> Eviction {
             ..DeleteOptions::default()
         }),
     }
-}
-
-fn blocked_by_budget(pod: &str) -> Roll {
-    roll::rolling(format!("the disruption budget does not yet allow evicting {pod}"))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Map, Value, json};
 
-use crate::cluster::resources::Manifest;
+use crate::cluster::objects::Manifest;
 use crate::names::{MANAGED_BY_LABEL, MANAGER};
 
 /// Moves the manifest's annotations and the top-level fields of its spec and data from the creator of the object to the operator,

@@ -10,13 +10,14 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::{ApplyError, Objects, apply};
+use super::server_side;
+use crate::cluster::objects::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::observe::ObservedCluster;
+use crate::cluster::observe::records::SPEC_ANNOTATION;
+use crate::cluster::plan::nodes::RunningSpec;
 use crate::cluster::plan::prune;
 use crate::cluster::plan::routing::{ACCESS_ANNOTATION, CLOSED_LABEL};
-use crate::cluster::plan::target::SPEC_ANNOTATION;
-use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::writes::{ApplyError, Objects};
 use crate::operator::Operator;
 
 /// The conditions under which the pods may change.
@@ -42,14 +43,13 @@ pub(crate) struct AppliedObjects {
 /// Applies every object that differs from its manifest, and deletes the unused ones.
 pub(crate) async fn apply_all(
     operator: &Operator,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     manifests: &[Manifest],
     change: PodChange,
 ) -> AppliedObjects {
     let cached = |manifest: &Manifest| observed.objects.get(&(manifest.kind, manifest.name.clone()));
-    let apply =
-        |manifest| apply(&operator.client, &cluster.key, manifest, cached(manifest), &operator.apply_tracker);
+    let apply = |manifest| server_side::apply(operator, &cluster.key, observed, manifest);
     let objects = Objects { client: &operator.client, namespace: &cluster.key.namespace };
     let mut result = AppliedObjects::default();
     let (mut is_blocked, mut lacks_policy) = (false, false);

@@ -11,8 +11,8 @@ use kube::api::{ObjectMeta, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::cluster::apply::{self, ApplyError};
-use crate::cluster::resources;
+use crate::cluster::objects;
+use crate::cluster::writes::{ApplyError, check_secret};
 use crate::crd::{ClusterCa, KafkaCluster};
 use crate::names::{ClusterKey, INSTANCE_LABEL, Role};
 use crate::operator::{Operator, is_alive};
@@ -41,7 +41,7 @@ impl Owner<'_> {
         if is_labelled && owners.iter().all(|owner| owner.controller != Some(true)) {
             return Ok(());
         }
-        apply::check_secret(self.key, self.uid, &name, owners)
+        check_secret(self.key, self.uid, &name, owners)
     }
 
     /// Returns true if the cache has a Secret of this cluster with this name.
@@ -107,7 +107,7 @@ impl Owner<'_> {
             secret.labels_mut().remove(INSTANCE_LABEL);
             secret.owner_references_mut().retain(|owner| owner.uid != self.uid);
         } else if secret.owner_references().iter().all(|owner| owner.uid != self.uid) {
-            let owned = resources::metadata(self.key, self.uid, role, &name);
+            let owned = objects::metadata(self.key, self.uid, role, &name);
             let owned: ObjectMeta = serde_json::from_value(owned).unwrap_or_default();
             secret.owner_references_mut().extend(owned.owner_references.unwrap_or_default());
         }

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use self::bundle::CaBundle;
-pub(crate) use self::bundle::trusted;
 use super::reports::{self, Reports};
 use crate::ca::{Ca, CaError, Certificate};
 use crate::crd::ClusterCa;
 use crate::names::{ClusterKey, Role};
 
+pub(crate) use self::bundle::trusted;
 /// The contents of a Secret by file name.
 pub(crate) type Files = BTreeMap<String, String>;
 /// The Secrets of a cluster by their names.

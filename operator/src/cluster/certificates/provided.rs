@@ -3,7 +3,6 @@
 //! user's own cluster CA. It modifies none of these Secrets.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
@@ -12,12 +11,13 @@ use serde_json::{Value, json};
 
 use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, KEY, file};
 use crate::ca::{Ca, CaError};
-use crate::cluster::apply::ApplyError;
+use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::{Kind, pod_template, set};
-use crate::cluster::validate::ValidatedCluster;
-use crate::crd::{KeyAlgorithm, Listener, ListenerCertificate};
-use crate::names::{ClusterKey, Role};
+use crate::cluster::plan::nodes::RunningSpec;
+use crate::cluster::template::pod_template;
+use crate::cluster::template::security::{VOLUME, provided_secret};
+use crate::cluster::writes::ApplyError;
+use crate::names::Role;
 
 /// The state of the externally provided certificate Secrets.
 #[derive(Debug, Default)]
@@ -33,18 +33,11 @@ pub(crate) struct ProvidedCerts {
     pub(crate) ca_error: Option<String>,
 }
 
-/// Returns the name of a listener's certificate Secret, if the certificate is externally provided.
-pub(crate) fn secret(key: &ClusterKey, listener: &Listener) -> Option<String> {
-    let certificate = listener.certificate.as_ref().filter(|_| listener.tls)?;
-    Some(certificate.secret_name.clone().unwrap_or_else(|| format!("{}-tls", key.listener(&listener.name))))
-}
-
 /// Returns true if all broker pods mount exactly the Secrets of the spec.
-pub(super) fn are_mounted(cluster: &ValidatedCluster, observed: &ObservedCluster) -> bool {
+pub(super) fn are_mounted(cluster: &RunningSpec, observed: &ObservedCluster) -> bool {
     let secrets = |pod: Value| {
         let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
-        let ours =
-            volumes.filter(|it| it["name"].as_str().is_some_and(|name| name.starts_with(super::VOLUME)));
+        let ours = volumes.filter(|it| it["name"].as_str().is_some_and(|name| name.starts_with(VOLUME)));
         BTreeSet::from_iter(
             ours.filter_map(|it| Some((it["name"].to_string(), it["secret"].get("secretName")?.to_string()))),
         )
@@ -56,13 +49,13 @@ pub(super) fn are_mounted(cluster: &ValidatedCluster, observed: &ObservedCluster
 /// Reads the provided Secrets. `node_names` are the names that the cluster CA must be able to sign.
 pub(crate) async fn observe(
     client: &Client,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     node_names: &[String],
 ) -> Result<ProvidedCerts, ApplyError> {
     let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.key.namespace);
     let mut others = ProvidedCerts::default();
-    for name in cluster.listeners.iter().filter_map(|listener| secret(&cluster.key, listener)) {
+    for name in cluster.listeners.iter().filter_map(|listener| provided_secret(&cluster.key, listener)) {
         let secret = api.get_opt(&name).await.map_err(|source| super::failed(&name, source))?;
         let data = secret.and_then(|secret| secret.data).unwrap_or_default();
         let lacks = |file: &&str| data.get(*file).is_none_or(|contents| contents.0.is_empty());
@@ -116,26 +109,4 @@ fn not_ready(observed: &ObservedCluster, name: &str) -> Option<String> {
         let message = condition["message"].as_str().unwrap_or_default();
         Some(format!("the Certificate {name} has {kind}=False: {message}"))
     })
-}
-
-/// Builds the spec of a cert-manager Certificate.
-pub(crate) fn request(secret: &str, certificate: &ListenerCertificate, names: &[String]) -> Value {
-    let (addresses, hosts): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
-    let key = certificate.private_key.unwrap_or_default();
-    let (size, usages) = match key.algorithm {
-        KeyAlgorithm::Ecdsa => (256, json!(["digital signature", "server auth"])),
-        KeyAlgorithm::Rsa => (2048, json!(["digital signature", "key encipherment", "server auth"])),
-    };
-    let mut request = json!({"spec": {
-        "secretName": secret,
-        "issuerRef": certificate.issuer_ref,
-        "privateKey": {"algorithm": key.algorithm, "size": key.size.unwrap_or(size), "rotationPolicy": "Always"},
-        "usages": usages,
-    }});
-    set(&mut request["spec"], "commonName", json!(certificate.common_name));
-    set(&mut request["spec"], "subject", json!(certificate.subject));
-    for (field, names) in [("dnsNames", hosts), ("ipAddresses", addresses)] {
-        set(&mut request["spec"], field, json!(names));
-    }
-    request
 }

@@ -7,15 +7,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
 use super::metadata::Owner;
-use super::names;
 use super::plan::{CA_CERTIFICATE, CA_KEY, CERTIFICATE, CertificatePlan, DesiredCerts, Pools};
 use super::provided::{self, ProvidedCerts};
 use crate::ca::{Ca, Certificate};
-use crate::cluster::apply::ApplyError;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::plan::external_access::Addresses;
-use crate::cluster::resources::config::listener_name;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::plan::nodes::RunningSpec;
+use crate::cluster::resources::certificate_names;
+use crate::cluster::template::config::listener_name;
+use crate::cluster::template::security::provided_secret;
+use crate::cluster::writes::ApplyError;
 use crate::crd::{CertificateStatus, KafkaCluster};
 use crate::deletion::deletes_all_data;
 use crate::names::{ClusterKey, Role};
@@ -46,7 +47,7 @@ pub(crate) struct CertificatesOutcome {
 pub(crate) async fn reconcile_certificates(
     operator: &Operator,
     resource: &KafkaCluster,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     addresses: &Addresses,
 ) -> CertificatesOutcome {
@@ -55,7 +56,8 @@ pub(crate) async fn reconcile_certificates(
     let updated = owner.update_secrets(operator).await;
     let roles =
         Role::ALL.into_iter().filter(|role| cluster.replicas(*role) > 0 && cluster.has_certificates(*role));
-    let pools: Pools = roles.map(|role| (role, Some(names::for_pool(cluster, role, addresses)))).collect();
+    let pools: Pools =
+        roles.map(|role| (role, Some(certificate_names::for_pool(cluster, role, addresses)))).collect();
     let outcome = if pools.is_empty() {
         CertificatesOutcome { status: Some(Vec::new()), ..CertificatesOutcome::default() }
     } else {
@@ -66,7 +68,7 @@ pub(crate) async fn reconcile_certificates(
 
 async fn issue(
     operator: &Operator,
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     owner: &Owner<'_>,
     mut pools: Pools,
@@ -93,7 +95,7 @@ async fn issue(
         pools.retain(|role, _| owner.has_secret(operator, &key.pods(*role)));
         pools.values_mut().for_each(|names| *names = None);
     }
-    let with_others = cluster.listeners.iter().filter(|it| provided::secret(key, it).is_some());
+    let with_others = cluster.listeners.iter().filter(|it| provided_secret(key, it).is_some());
     let desired = DesiredCerts {
         key,
         ca: &cluster.ca,
@@ -129,7 +131,7 @@ async fn issue(
 }
 
 /// Describes why the CA that signs now cannot issue a usable certificate for new `names`, such as its name constraints.
-fn signing_error(operator: &Operator, cluster: &ValidatedCluster, names: &[String]) -> Option<String> {
+fn signing_error(operator: &Operator, cluster: &RunningSpec, names: &[String]) -> Option<String> {
     let certificate = |role| {
         let secret = operator.caches.certificates.get(&cluster.key.namespace, &cluster.key.pods(role))?;
         Certificate::read(super::files(&secret).get(CERTIFICATE)?)

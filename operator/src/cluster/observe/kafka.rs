@@ -1,4 +1,4 @@
-//! The state of a cluster as read through the Kafka protocol, and the safety checks based on it. Only `observe` does I/O.
+//! The state of a cluster as read through the Kafka protocol, and the safety checks based on it.
 //!
 //! A broker may stop if both of these conditions still hold after it has stopped:
 //!
@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::log_dirs::Disk;
 use milena_client::admin::{
     BrokerDescription, ConfigEntries, ConfigResource, PartitionDescription, PerItem, QuorumDescription,
     QuorumReplica, Reassignment, TopicPartition,
@@ -19,8 +18,12 @@ use milena_client::admin::{
 use milena_client::{Admin, ClientError, Refused};
 use milena_protocol::{ByteString, ErrorCode, NodeId, PartitionIndex};
 
-/// The config key for the number of replicas that must be in sync before a write is acknowledged.
-pub(crate) const MIN_IN_SYNC_KEY: &str = "min.insync.replicas";
+use super::log_dirs::Disk;
+use super::{ObservedCluster, is_ready};
+use crate::cluster::template::config::MIN_IN_SYNC_KEY;
+use crate::names::{ClusterKey, Role};
+use crate::operator::Operator;
+
 /// The topic config keys that list the throttled replicas. The value `ALL_REPLICAS` selects all of them.
 pub(crate) const THROTTLED_KEYS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
@@ -212,8 +215,30 @@ impl ClusterView {
     }
 }
 
+/// Reads the state of a cluster from Kafka. Returns `None` if no broker is ready, or a StatefulSet is changing.
+pub(crate) async fn describe(
+    operator: &Operator,
+    key: &ClusterKey,
+    brokers: i32,
+    observed: &ObservedCluster,
+) -> Option<Result<ClusterView, ClientError>> {
+    observed.newest_revisions()?.get(&Role::Broker)?;
+    observed.pods.iter().find(|((role, _), pod)| *role == Role::Broker && is_ready(pod))?;
+    let admin = operator.admin(key, brokers);
+    let mut view = observe(&admin).await;
+    // The connected broker may just have stopped. Retry once, because the next connection goes to another broker.
+    if matches!(view, Err(ClientError::Closed { .. })) {
+        view = observe(&admin).await;
+    }
+    if let Err(error) = &view {
+        tracing::warn!(cluster = %key, %error, "cannot describe the cluster");
+        admin.move_on().await;
+    }
+    Some(view)
+}
+
 /// Reads the quorum, brokers, partitions, reassignments and `min.insync.replicas` values from the cluster.
-pub(crate) async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
+async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
     // Connecting has its own time limit for each address.
     admin.connection().await?;
     let quorum = promptly(admin.describe_quorum()).await?;

@@ -1,11 +1,13 @@
-//! Reads the cluster id, the version and the feature levels that each node serves at `/node`.
+//! The nodes that exist, and the cluster id, the version and the feature levels that each node serves at `/node`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_protocol::NodeId;
 use serde::Deserialize;
 
 use super::{ObservedCluster, pages};
-use crate::cluster::plan::roll::{is_ready, is_running};
+use crate::cluster::objects::pod::{is_ready, is_running};
+use crate::names::Role;
 
 /// The response of one node.
 #[derive(Debug, Deserialize)]
@@ -37,5 +39,29 @@ impl ObservedCluster {
     /// Returns the finalized feature levels, if a ready node reports them.
     pub(crate) fn features(&self) -> Option<&BTreeMap<String, i32>> {
         self.ready_reports().map(|it| &it.features).find(|it| !it.is_empty())
+    }
+}
+
+/// The nodes that currently exist.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct CurrentNodes {
+    /// Number of broker pods.
+    pub(crate) pods: i32,
+    /// Number of brokers that have PVCs, including brokers whose pods are gone.
+    pub(crate) volumes: i32,
+    /// Number of dedicated controller pods.
+    pub(crate) controllers: i32,
+    /// True if the brokers also have the controller role.
+    pub(crate) combined: bool,
+    /// The lowest id among the brokers that are being removed. Brokers with this id or a higher id may be cordoned.
+    pub(crate) leaving_from: Option<i32>,
+}
+
+impl CurrentNodes {
+    /// Returns true if the node is, or was, a pod of this cluster.
+    pub(crate) fn has(self, id: NodeId) -> bool {
+        let controllers = Role::Controller.first_id();
+        (0..self.pods.max(self.volumes)).contains(&id.0)
+            || (controllers..controllers + self.controllers).contains(&id.0)
     }
 }

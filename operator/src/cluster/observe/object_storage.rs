@@ -9,21 +9,19 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::{ObservedCluster, pages};
-use crate::cluster::validate::{ValidatedCluster, is_owned_variable};
+use crate::cluster::validate::{Spec, is_owned_variable};
 use crate::report::error_message;
 
 /// The response of one node.
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase")]
 pub(crate) struct BackupReport {
     pub(crate) timeline: Option<String>,
     /// Without a quorum leader, a node with a metadata log can lack the timeline, but it knows the voters.
-    #[serde(default)]
     pub(crate) knows_voters: bool,
-    /// Whether the node has found its timeline in the bucket. Earlier versions omit this field and the next two.
-    pub(crate) timeline_open: Option<bool>,
-    pub(crate) needs_bucket: Option<bool>,
-    #[serde(default)]
+    /// Whether the node has found its timeline in the bucket.
+    pub(crate) timeline_open: bool,
+    pub(crate) needs_bucket: bool,
     pub(crate) ignores_restore: bool,
     pub(crate) lag_seconds: Option<f64>,
     pub(crate) error: Option<BucketFailure>,
@@ -31,12 +29,6 @@ pub(crate) struct BackupReport {
     pub(crate) from: Option<String>,
     pub(crate) until: Option<String>,
     pub(crate) restore: Option<RestoreReport>,
-}
-
-impl BackupReport {
-    pub(crate) fn is_open(&self) -> bool {
-        self.timeline_open.unwrap_or(self.timeline.is_some() && self.error.is_none())
-    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -78,7 +70,7 @@ pub(crate) enum CredentialsError {
 /// Returns a hash of the data in `credentialsSecret`.
 pub(crate) async fn credentials_hash(
     client: &Client,
-    cluster: &ValidatedCluster,
+    cluster: &Spec,
 ) -> Result<Option<String>, CredentialsError> {
     let Some(name) = cluster.object_storage.as_ref().and_then(|it| it.credentials_secret.as_ref()) else {
         return Ok(None);

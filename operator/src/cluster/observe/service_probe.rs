@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::conditions::Health;
 use crate::names::Role;
 
@@ -23,7 +23,7 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(50);
 const REASON: &str = "ServicesStarting";
 
 /// Changes a ready state to progressing if a Service still refuses connections.
-pub(crate) async fn confirm(health: Health, cluster: &ValidatedCluster) -> Health {
+pub(crate) async fn confirm(health: Health, cluster: &Spec) -> Health {
     if !health.is_ready() {
         return health;
     }
@@ -40,7 +40,7 @@ pub(crate) fn is_waiting_for_services(health: &Health) -> bool {
 
 /// Returns the address of a Service that refuses connections. Timeouts and other connection errors are inconclusive and are
 /// ignored.
-async fn find_unready_service(cluster: &ValidatedCluster) -> Option<String> {
+async fn find_unready_service(cluster: &Spec) -> Option<String> {
     let brokers = cluster.ids(Role::Broker).map(|id| cluster.key.broker(id));
     let services = cluster.bootstrap_services().chain(brokers);
     let addresses = services.flat_map(|service| {

@@ -8,8 +8,8 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
 use super::{ObservedCluster, node_of};
-use crate::cluster::resources::Kind;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::objects::Kind;
+use crate::cluster::validate::Spec;
 use crate::crd::Listener;
 use crate::names::{CLUSTER_LABEL, ClusterKey, MANAGED_BY_LABEL, MANAGER, Role};
 
@@ -51,7 +51,7 @@ impl ObservedCluster {
     pub(crate) async fn read_optional_kinds(
         &mut self,
         client: &Client,
-        cluster: &ValidatedCluster,
+        cluster: &Spec,
         may_have_unused: bool,
     ) -> Result<(), kube::Error> {
         let has_issuer =
@@ -76,7 +76,7 @@ impl ObservedCluster {
     }
 
     /// Reads the addresses of the brokers' Kubernetes nodes, if a listener needs them.
-    pub(crate) async fn read_node_addresses(&mut self, client: &Client, cluster: &ValidatedCluster) {
+    pub(crate) async fn read_node_addresses(&mut self, client: &Client, cluster: &Spec) {
         if cluster.listeners.iter().all(|it| it.service.preferred_node_port_address_type.is_none()) {
             return;
         }

@@ -4,16 +4,16 @@
 //! The addresses are stored in a file next to the broker configuration. Brokers reload the file when it changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
+use std::fmt::{Debug, Write};
 
 use k8s_openapi::api::core::v1::{NodeAddress, Pod};
 use serde_json::{Value, json};
 
 use super::routing::Backend;
+use crate::cluster::objects::Kind;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::Kind;
-use crate::cluster::resources::config::{ADDRESSES, listener_name};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::template::config::{ADDRESSES, listener_name};
+use crate::cluster::validate::Spec;
 use crate::crd::{Listener, ListenerType, NodeAddressType};
 use crate::names::Role;
 use crate::report::error_message;
@@ -62,7 +62,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    pub(crate) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
+    pub(crate) fn new(cluster: &Spec, observed: &ObservedCluster) -> Self {
         let mut addresses = Self::default();
         for listener in cluster.listeners.iter().filter(|listener| listener.is_in_address_file()) {
             let mut brokers = Vec::new();
@@ -94,7 +94,7 @@ impl Addresses {
 
     fn read_service(
         &mut self,
-        cluster: &ValidatedCluster,
+        cluster: &Spec,
         observed: &ObservedCluster,
         listener: &Listener,
         backend: Backend,
@@ -114,7 +114,7 @@ impl Addresses {
     /// Completes an address that has no host with the address of the broker's Kubernetes node.
     fn at_node(
         &mut self,
-        cluster: &ValidatedCluster,
+        cluster: &Spec,
         observed: &ObservedCluster,
         listener: &Listener,
         id: i32,
@@ -209,7 +209,7 @@ fn choose(addresses: &[NodeAddress], preferred: NodeAddressType) -> Option<Strin
 
 /// Returns the host of a broker in the existing address file.
 fn advertised_host(
-    cluster: &ValidatedCluster,
+    cluster: &Spec,
     observed: &ObservedCluster,
     listener: &Listener,
     id: i32,

@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use milena_core::metadata::features::METADATA_VERSION;
 use milena_core::metadata::releases;
 
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::validate::ValidatedCluster;
 
 pub(crate) enum FeaturePlan {
     Done,
@@ -16,12 +16,10 @@ pub(crate) enum FeaturePlan {
 }
 
 /// The other features change only together with `metadata.version`, so that a user can still disable one of them.
-pub(crate) fn plan(cluster: &ValidatedCluster, observed: &ObservedCluster) -> FeaturePlan {
+pub(crate) fn plan(cluster: &ApprovedSpec, observed: &ObservedCluster) -> FeaturePlan {
     let Some(desired) = cluster.metadata_version else { return FeaturePlan::Done };
     let Some(features) = observed.features() else {
-        return FeaturePlan::Blocked(
-            "no node reports its feature levels; the image may be too old".to_owned(),
-        );
+        return FeaturePlan::Blocked("no node reports its feature levels".to_owned());
     };
     let current = |name: &str| features.get(name).copied().unwrap_or(0);
     match current(METADATA_VERSION).cmp(&desired.into()) {

@@ -1,45 +1,33 @@
 //! Decides which nodes must run while a cluster converges to its spec: the desired nodes, plus those that cannot be removed yet.
 //! Every change in the number of pods is decided here. This module does no I/O.
 
-use milena_protocol::NodeId;
+use derive_more::Deref;
 
 use super::quorum::surplus_voters;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::validate::{COMBINED_CONTROLLERS, ControllerNodes, ValidatedCluster};
+use crate::cluster::observe::nodes::CurrentNodes;
+use crate::cluster::validate::{COMBINED_CONTROLLERS, ControllerNodes, Spec};
 use crate::crd::Controllers;
 use crate::names::Role;
 
-/// The nodes that currently exist.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct CurrentNodes {
-    /// Number of broker pods.
-    pub(crate) pods: i32,
-    /// Number of brokers that have PVCs, including brokers whose pods are gone.
-    pub(crate) volumes: i32,
-    /// Number of dedicated controller pods.
-    pub(crate) controllers: i32,
-    /// True if the brokers also have the controller role.
-    pub(crate) combined: bool,
-    /// The lowest id among the brokers that are being removed. Brokers with this id or a higher id may be cordoned.
-    pub(crate) leaving_from: Option<i32>,
-}
+/// The spec that the objects get now. During a change, its node counts, TLS stage and pod annotations differ from the approved ones.
+#[derive(Debug, Clone, PartialEq, Deref)]
+pub(crate) struct RunningSpec(pub(super) Spec);
 
-impl CurrentNodes {
-    /// Returns true if the node is, or was, a pod of this cluster.
-    pub(crate) fn has(self, id: NodeId) -> bool {
-        let controllers = Role::Controller.first_id();
-        (0..self.pods.max(self.volumes)).contains(&id.0)
-            || (controllers..controllers + self.controllers).contains(&id.0)
-    }
+/// Returns true if no pod may run. The StatefulSet of controllers that are being removed is no longer applied, so their removal
+/// finishes first.
+pub(crate) fn is_stopped(cluster: &ApprovedSpec, current: CurrentNodes) -> bool {
+    cluster.is_stopped && (cluster.controllers.is_some() || current.controllers == 0)
 }
 
 /// Returns a copy of `cluster` with the numbers of nodes that must run now. If Kafka does not respond (`view` is `None`), all
 /// existing nodes keep running and keep their roles.
 pub(crate) fn running(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     current: CurrentNodes,
     view: Option<&ClusterView>,
-) -> ValidatedCluster {
+) -> RunningSpec {
     // An empty voter list only means that the quorum has no leader, so ignore that view.
     let view = view.filter(|view| !view.voters.is_empty());
     let controller_nodes = controller_nodes(cluster, current, view);
@@ -47,21 +35,20 @@ pub(crate) fn running(
     // If the scale-down cannot start, keep `sized_for` at the current number of pods, so that the broker configuration does not
     // change.
     let may_scale_down = current.pods <= cluster.brokers || current.leaving_from == Some(cluster.brokers);
-    // The StatefulSet of controllers that are being removed is no longer applied, so their removal finishes first.
-    let is_stopped = cluster.is_stopped && (cluster.controllers.is_some() || current.controllers == 0);
-    ValidatedCluster {
+    let is_stopped = is_stopped(cluster, current);
+    RunningSpec(Spec {
         is_stopped,
         brokers: if is_stopped && current.pods > 0 { current.pods } else { brokers(cluster, current, view) },
         sized_for: if may_scale_down { cluster.brokers } else { current.pods },
         controllers: cluster.controllers.as_ref().map(dedicated),
         controller_nodes,
-        ..cluster.clone()
-    }
+        ..Spec::clone(cluster)
+    })
 }
 
 /// Returns the number of brokers that must run. This is the count in the spec, or more if a broker with a higher id still has
 /// replicas or is a voter.
-fn brokers(cluster: &ValidatedCluster, current: CurrentNodes, view: Option<&ClusterView>) -> i32 {
+fn brokers(cluster: &ApprovedSpec, current: CurrentNodes, view: Option<&ClusterView>) -> i32 {
     let most = current.pods.max(current.volumes).max(cluster.brokers);
     let Some(view) = view else { return current.pods.max(cluster.brokers) };
     let replicas = view.partitions.iter().flat_map(|partition| &partition.replicas);
@@ -81,7 +68,7 @@ fn brokers(cluster: &ValidatedCluster, current: CurrentNodes, view: Option<&Clus
 
 /// Returns the controllers of the spec, plus the nodes that are still voters.
 fn controller_nodes(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     current: CurrentNodes,
     view: Option<&ClusterView>,
 ) -> ControllerNodes {

@@ -6,15 +6,15 @@ use std::collections::HashSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::nodes::RunningSpec;
+use crate::cluster::objects::{APPLIED_ANNOTATION, Kind, Manifest};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::plan::target::applied_spec;
-use crate::cluster::resources::{APPLIED_ANNOTATION, Kind, Manifest};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::observe::records::applied_spec;
 use crate::names::Role;
 
 /// Returns the objects that the cluster owns and that are not in `manifests`.
 pub(crate) fn unused(
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     observed: &ObservedCluster,
     manifests: &[Manifest],
 ) -> Vec<(Kind, ObjectMeta)> {
@@ -41,7 +41,7 @@ pub(crate) fn unused(
 }
 
 /// Returns true if the cluster owns the object, or if the operator created it and a restore has removed its owner reference.
-pub(super) fn is_own(cluster: &ValidatedCluster, observed: &ObservedCluster, object: &ObjectMeta) -> bool {
+pub(super) fn is_own(cluster: &RunningSpec, observed: &ObservedCluster, object: &ObjectMeta) -> bool {
     match object.owner_references.as_deref().unwrap_or_default() {
         [] => {
             let is_applied =
@@ -54,7 +54,7 @@ pub(super) fn is_own(cluster: &ValidatedCluster, observed: &ObservedCluster, obj
 
 /// Returns true if the operator uses this name. A user's copy of a generated object has the same labels and annotations, but
 /// another name.
-fn is_generated_name(cluster: &ValidatedCluster, observed: &ObservedCluster, name: &str) -> bool {
+fn is_generated_name(cluster: &RunningSpec, observed: &ObservedCluster, name: &str) -> bool {
     let key = &cluster.key;
     let applied = applied_spec(key, observed).unwrap_or_default();
     let listeners = || cluster.listeners.iter().chain(&applied.listeners).map(|it| it.name.as_str());

@@ -7,11 +7,12 @@
 use milena_client::admin::NewVoter;
 use milena_protocol::NodeId;
 
-use super::nodes::CurrentNodes;
-use super::roll::PodView;
+use super::restart::pods::PodView;
 use super::scale_up::Step;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::{ClusterView, MetadataReplica};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::observe::nodes::CurrentNodes;
+use crate::cluster::validate::Spec;
 
 /// The next change to the quorum.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,7 +28,7 @@ pub(crate) struct Change {
 
 /// Returns the next change, or `None` if the quorum already has the desired voters.
 pub(crate) fn next(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     view: &ClusterView,
     pods: &[PodView],
     current: CurrentNodes,
@@ -39,7 +40,7 @@ pub(crate) fn next(
 
 /// Returns the voters that are pods of this cluster but are not desired voters.
 pub(crate) fn surplus_voters(
-    cluster: &ValidatedCluster,
+    cluster: &Spec,
     view: &ClusterView,
     current: CurrentNodes,
 ) -> impl Iterator<Item = NodeId> {
@@ -62,12 +63,13 @@ fn remove_lost_voter(view: &ClusterView) -> Option<Change> {
 
 /// Plans adding the first desired voter that is missing. A pod with an outdated revision must restart first, because it may not
 /// have the controller role.
-fn add_missing_voter(cluster: &ValidatedCluster, view: &ClusterView, pods: &[PodView]) -> Option<Change> {
+fn add_missing_voter(cluster: &ApprovedSpec, view: &ClusterView, pods: &[PodView]) -> Option<Change> {
     let id = cluster.voters().find(|id| !view.voters.contains_key(&NodeId(*id)))?;
     // A quorum of two voters can block the rolling restart, because neither voter may stop. The third voter is therefore added
     // without waiting for its pod to restart.
     let is_third = view.voters.len() == 2 && view.voters.keys().all(|id| cluster.voters().contains(&id.0));
-    let is_outdated = pods.iter().any(|pod| pod.id.0 == id && pod.outdated && (pod.stopping || !is_third));
+    let is_outdated =
+        pods.iter().any(|pod| pod.id.0 == id && pod.is_outdated() && (pod.stopping || !is_third));
     let observer = view.observers.get(&NodeId(id)).filter(|it| it.caught_up && !is_outdated);
     let reason = "GrowingQuorum";
     let Some(observer) = observer else {
@@ -86,11 +88,7 @@ fn add_missing_voter(cluster: &ValidatedCluster, view: &ClusterView, pods: &[Pod
 }
 
 /// Plans the removal of the next surplus voter, once a majority of the other voters has caught up.
-fn remove_surplus_voter(
-    cluster: &ValidatedCluster,
-    view: &ClusterView,
-    current: CurrentNodes,
-) -> Option<Change> {
+fn remove_surplus_voter(cluster: &ApprovedSpec, view: &ClusterView, current: CurrentNodes) -> Option<Change> {
     let id = surplus_voters(cluster, view, current).min_by_key(|id| (Some(*id) == view.leader, *id))?;
     let reason = "ShrinkingQuorum";
     let others = view.voters.iter().filter(|(other, _)| **other != id);

@@ -15,13 +15,13 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
+use super::nodes::RunningSpec;
 use super::prune::is_own;
-use super::roll::is_ready;
 use super::served::{Served, ServedRecord};
-use crate::cluster::observe::{ObservedCluster, variable};
-use crate::cluster::resources::config::server_properties;
-use crate::cluster::resources::{CONFIG_ANNOTATION, Kind, hash_of};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::objects::pod::{is_ready, variable};
+use crate::cluster::objects::{CONFIG_ANNOTATION, Kind, hash_of};
+use crate::cluster::observe::ObservedCluster;
+use crate::cluster::template::config::server_properties;
 use crate::crd::{Console, Listener};
 use crate::names::{CONSOLE_PORT, ClusterKey, POD_NAME_LABEL, REVISION_LABEL, Role};
 
@@ -112,7 +112,7 @@ pub(crate) fn console_access_hash(console: &Console) -> String {
 }
 
 /// Returns the ports that the cluster's open Services and its routes lead to, although the spec no longer has their [`access_hash`].
-fn outdated_ports(cluster: &ValidatedCluster, observed: &ObservedCluster) -> BTreeSet<i64> {
+fn outdated_ports(cluster: &RunningSpec, observed: &ObservedCluster) -> BTreeSet<i64> {
     let access =
         cluster.listeners.iter().map(access_hash).chain(cluster.console.iter().map(console_access_hash));
     let access = BTreeSet::from_iter(access);
@@ -169,7 +169,7 @@ pub(crate) struct Routing {
 }
 
 impl Routing {
-    pub(crate) fn new(cluster: &ValidatedCluster, observed: &ObservedCluster) -> Self {
+    pub(crate) fn new(cluster: &RunningSpec, observed: &ObservedCluster) -> Self {
         let template =
             observed.stateful_sets.get(&Role::Broker).and_then(|set| Some(&set.spec.as_ref()?.template));
         let mut served = ServedRecord::observe(&cluster.key, observed);

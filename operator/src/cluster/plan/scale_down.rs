@@ -17,13 +17,14 @@ use milena_core::clamp;
 use milena_core::quantity::format_bytes;
 use milena_protocol::NodeId;
 
-use super::nodes::CurrentNodes;
 use super::quorum;
-use super::roll::PodView;
+use super::restart::pods::PodView;
 use super::scale_up::{Step, internal_replicas};
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
-use crate::cluster::resources::config::desired_min_in_sync;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::observe::nodes::CurrentNodes;
+use crate::cluster::template::config::desired_min_in_sync;
+use crate::cluster::validate::Spec;
 use crate::replicas::{Assignments, MOVING_MAX, Spread};
 
 /// Maximum number of topics listed by name in a message.
@@ -42,7 +43,7 @@ pub(crate) enum ScaleDown {
 
 /// Returns the step that uncordons the brokers whose removal was cancelled, if any of them is still cordoned.
 pub(crate) fn uncordon_retained(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     view: &ClusterView,
     current: CurrentNodes,
 ) -> Option<Step> {
@@ -52,19 +53,29 @@ pub(crate) fn uncordon_retained(
     (!brokers.is_empty()).then_some(Step::Cordon { brokers, on: false })
 }
 
-/// Returns the registered brokers that must be removed.
-pub(crate) fn leaving(
-    cluster: &ValidatedCluster,
-    view: &ClusterView,
+/// Returns the next value of [`CurrentNodes::leaving_from`]. It stays while brokers can be cordoned: after a cancelled scale-down,
+/// and while a running one is blocked.
+pub(crate) fn leaving_from(
+    cluster: &ApprovedSpec,
+    view: Option<&ClusterView>,
     current: CurrentNodes,
-) -> BTreeSet<NodeId> {
+) -> Option<i32> {
+    let Some(view) = view.filter(|view| uncordon_retained(cluster, view, current).is_none()) else {
+        return current.leaving_from;
+    };
+    let leaving = Some(leaving(cluster, view, current)).filter(|it| !it.is_empty())?;
+    blocker(cluster, view, &leaving).map_or(Some(cluster.brokers), |_| current.leaving_from)
+}
+
+/// Returns the registered brokers that must be removed.
+pub(crate) fn leaving(cluster: &Spec, view: &ClusterView, current: CurrentNodes) -> BTreeSet<NodeId> {
     let ours = cluster.brokers..current.pods.max(current.volumes);
     view.brokers.keys().filter(|id| ours.contains(&id.0)).copied().collect()
 }
 
 /// Returns the next step of the scale-down, or `None` if no broker must be removed.
 pub(crate) fn plan(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     view: &ClusterView,
     pods: &[PodView],
     current: CurrentNodes,
@@ -144,7 +155,7 @@ fn names(brokers: &BTreeSet<NodeId>) -> String {
 /// Returns the reason why the scale-down cannot start: the remaining disks are too small, or topics have more replicas than the
 /// brokers that would remain.
 pub(crate) fn blocker(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     view: &ClusterView,
     leaving: &BTreeSet<NodeId>,
 ) -> Option<String> {
@@ -177,7 +188,7 @@ pub(crate) fn blocker(
 
 /// Returns new assignments that move replicas off the `leaving` brokers. Also returns the number of partitions that still have
 /// replicas on those brokers.
-fn moves(cluster: &ValidatedCluster, view: &ClusterView, leaving: &BTreeSet<NodeId>) -> (Assignments, usize) {
+fn moves(cluster: &ApprovedSpec, view: &ClusterView, leaving: &BTreeSet<NodeId>) -> (Assignments, usize) {
     let staying: BTreeMap<_, _> = view
         .brokers
         .iter()

@@ -9,13 +9,14 @@
 use milena_client::admin::NewVoter;
 use milena_protocol::{NodeId, Uuid};
 
-use super::nodes::CurrentNodes;
-use super::roll::{PodView, Roll};
+use super::quorum;
+use super::restart::Roll;
+use super::restart::pods::PodView;
 use super::scale_down::{self, ScaleDown};
-use super::{approval, quorum};
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::{ClusterView, PartitionView};
-use crate::cluster::resources::config::desired_min_in_sync;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::observe::nodes::CurrentNodes;
+use crate::cluster::template::config::desired_min_in_sync;
 use crate::replicas::{Assignments, MOVING_MAX, Spread, rebalance};
 
 /// Replication factor of internal topics, if the cluster has that many brokers.
@@ -104,7 +105,7 @@ pub(crate) enum Balance {
 }
 
 pub(crate) fn plan(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     view: &ClusterView,
     pods: &[PodView],
     current: CurrentNodes,
@@ -113,8 +114,8 @@ pub(crate) fn plan(
     let quorum_step = quorum_change.as_ref().and_then(|change| change.step.as_ref());
     // A quorum repair must come before a scale-down. The scale-down waits for the rolling restart, and the rolling restart waits
     // until a voter that lost its metadata log is added again.
-    let repairs_quorum = quorum_survives_restart(cluster)
-        && quorum_step.is_some_and(|step| approval::is_repair(step, cluster, view));
+    let repairs_quorum =
+        quorum_survives_restart(cluster) && quorum_step.is_some_and(|step| is_repair(step, cluster, view));
     match scale_down::plan(cluster, view, pods, current).filter(|_| !repairs_quorum) {
         None => {}
         Some(ScaleDown::Blocked(message)) => {
@@ -185,7 +186,7 @@ pub(crate) fn plan(
 
 /// Holds `min.insync.replicas` at 1 until step 3. The config files of new brokers raise it as soon as they join, and a single
 /// replica would then reject writes until its first copy is complete. It stays raised if it protects a topic of the user.
-fn keep_single_replicas_writable(cluster: &ValidatedCluster, view: &ClusterView) -> Option<Step> {
+fn keep_single_replicas_writable(cluster: &ApprovedSpec, view: &ClusterView) -> Option<Step> {
     let has_single = |is_internal| {
         let partitions = view.partitions.iter();
         let partitions = partitions.filter(move |it| internal_replicas(cluster, it).is_some() == is_internal);
@@ -198,7 +199,7 @@ fn keep_single_replicas_writable(cluster: &ValidatedCluster, view: &ClusterView)
 
 /// Returns false if the spec has a single voter with ephemeral storage. That voter loses its metadata log when its pod is
 /// replaced.
-fn quorum_survives_restart(cluster: &ValidatedCluster) -> bool {
+fn quorum_survives_restart(cluster: &ApprovedSpec) -> bool {
     cluster.voters().len() > 1 || !cluster.storage_of(cluster.voting_role()).ephemeral
 }
 
@@ -209,7 +210,7 @@ fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> 
     let is_first = match &change.step {
         // If the new voter's pod is outdated, do not delay the restart: the pod may get the controller role only by restarting.
         Some(Step::AddVoter(voter)) if view.voters.len() == 2 => {
-            !pods.iter().any(|pod| pod.id == voter.id && pod.outdated)
+            !pods.iter().any(|pod| pod.id == voter.id && pod.is_outdated())
         }
         _ => view.only_voter().is_some() && !change.needs_roll,
     };
@@ -218,7 +219,7 @@ fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> 
 
 /// Returns the step that removes the throttle from topics whose reassignments have finished. Returns `None` if the spec has no
 /// `moveRate`, because a user may then have set the throttles manually.
-fn unthrottle(cluster: &ValidatedCluster, view: &ClusterView) -> Option<Step> {
+fn unthrottle(cluster: &ApprovedSpec, view: &ClusterView) -> Option<Step> {
     let is_moving = |topic: &&String| view.partitions.iter().any(|it| it.topic == **topic && it.is_moving());
     let finished: Vec<_> = view.throttled.iter().filter(|topic| !is_moving(topic)).cloned().collect();
     (cluster.move_rate.is_some() && !finished.is_empty()).then_some(Step::Unthrottle(finished))
@@ -231,7 +232,7 @@ fn step(assignments: Assignments, capacity: usize) -> Option<Step> {
 
 /// Returns new assignments for the partitions of internal topics whose replication factor is too low. Also returns the number of
 /// partitions that still need more replicas or are getting them now.
-fn internal_topics(cluster: &ValidatedCluster, view: &ClusterView) -> (Assignments, usize) {
+fn internal_topics(cluster: &ApprovedSpec, view: &ClusterView) -> (Assignments, usize) {
     let mut spread = Spread::new(&view.brokers, &view.partitions);
     let mut assignments = Assignments::new();
     let mut left = 0;
@@ -249,10 +250,24 @@ fn internal_topics(cluster: &ValidatedCluster, view: &ClusterView) -> (Assignmen
 }
 
 /// Returns the desired replication factor of a partition, or `None` if its topic is not internal.
-pub(crate) fn internal_replicas(cluster: &ValidatedCluster, partition: &PartitionView) -> Option<usize> {
+pub(crate) fn internal_replicas(cluster: &ApprovedSpec, partition: &PartitionView) -> Option<usize> {
     let (_, key) = INTERNAL_TOPICS.iter().find(|(topic, _)| *topic == partition.topic)?;
     let set = cluster.config.get(*key).and_then(|value| value.trim().parse().ok());
     usize::try_from(set.unwrap_or(REPLICATION_FACTOR.min(cluster.brokers))).ok()
+}
+
+/// Returns true if `step` is a repair, which needs no approval. Adding a voter counts as a repair if exactly one voter is
+/// missing. Such a step either restores a lost voter, or finishes a quorum change that has already started.
+pub(crate) fn is_repair(step: &Step, cluster: &ApprovedSpec, view: &ClusterView) -> bool {
+    match step {
+        Step::RemoveVoter { id, directory } => {
+            view.observers.get(id).is_some_and(|new| new.directory != *directory)
+        }
+        Step::AddVoter(_) => view.voters.len() > 1 && view.voters.len() + 1 == cluster.voters().len(),
+        Step::SetMinInSync(desired) => view.min_in_sync.is_none_or(|count| count < *desired),
+        Step::Unthrottle(_) => true,
+        Step::Move(_) | Step::Cordon { .. } | Step::Unregister(_) => false,
+    }
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
-use super::roll::is_running;
+use crate::cluster::objects::pod::is_running;
+use crate::cluster::objects::{CONFIG_ANNOTATION, CONTAINER, Kind, hash_of};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::resources::config::{server_properties, stored_properties};
-use crate::cluster::resources::{CONFIG_ANNOTATION, CONTAINER, Kind, hash_of};
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::template::config::{server_properties, stored_properties};
+use crate::cluster::validate::Spec;
 use crate::names::{ClusterKey, Role};
 
 /// The annotation with the [`ServedRecord`].
@@ -161,7 +161,7 @@ impl ServedRecord {
     }
 
     /// Returns true if `cluster` has other listeners than the existing ConfigMap.
-    pub(crate) fn is_changed_by(&self, cluster: &ValidatedCluster) -> bool {
+    pub(super) fn is_changed_by(&self, cluster: &Spec) -> bool {
         self.stored
             .as_ref()
             .is_some_and(|stored| *stored != Served::parse(&server_properties(cluster, Role::Broker)))

@@ -2,18 +2,20 @@
 
 use milena_protocol::NodeId;
 
-use super::roll::PodView;
+use super::nodes::RunningSpec;
+use super::restart::pods::PodView;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::{BrokerView, ClusterView, MetadataReplica, PartitionView};
 use crate::cluster::validate::layout::Layout;
-use crate::cluster::validate::{ValidatedCluster, validate};
+use crate::cluster::validate::{Spec, validate};
 use crate::crd::KafkaCluster;
 use crate::names::Role;
 
-pub(super) fn cluster(spec: &str) -> ValidatedCluster {
+pub(super) fn cluster(spec: &str) -> ApprovedSpec {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
     let mut cluster = KafkaCluster::new("demo", spec);
     cluster.metadata.namespace = Some("ns".to_owned());
-    validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
+    validate(&cluster, "uid", "image", Layout::FIRST).unwrap().into()
 }
 
 pub(crate) fn nodes(ids: &[i32]) -> Vec<NodeId> {
@@ -43,14 +45,20 @@ pub(crate) fn in_sync(topic: &str, index: i32, replicas: &[i32]) -> PartitionVie
 }
 
 /// Returns the pod of a broker that is ready and has the newest revision.
-pub(super) fn ready_pod(id: i32) -> PodView {
+pub(crate) fn ready_pod(id: i32) -> PodView {
     PodView {
         id: NodeId(id),
         role: Role::Broker,
         name: format!("demo-broker-{id}"),
-        outdated: false,
+        reason: None,
         ready: true,
         running: true,
         stopping: false,
+    }
+}
+
+impl From<Spec> for RunningSpec {
+    fn from(spec: Spec) -> Self {
+        Self(spec)
     }
 }

@@ -10,69 +10,9 @@
 //! Nodes in adjacent stages can communicate. Each stage is applied with a normal rolling restart, and the next stage starts once
 //! every pod has the current one. A pod annotation records the stage.
 
-use std::collections::BTreeMap;
-
-use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
-
-use super::roll::PodView;
+use super::restart::pods::PodView;
 use crate::cluster::observe::ObservedCluster;
-
-/// Pod annotation with the pod's stage. It is absent for the plain stage.
-pub(crate) const ENCRYPTION_ANNOTATION: &str = "kafka.milena.dev/encryption";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) enum Encryption {
-    #[default]
-    Plain,
-    Offered,
-    Spoken,
-    Required,
-}
-
-impl Encryption {
-    const ALL: [Self; 4] = [Self::Plain, Self::Offered, Self::Spoken, Self::Required];
-
-    /// Returns the value of the pod annotation.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Plain => "plain",
-            Self::Offered => "offered",
-            Self::Spoken => "spoken",
-            Self::Required => "required",
-        }
-    }
-
-    fn from_annotations(annotations: Option<&BTreeMap<String, String>>) -> Self {
-        let name = annotations.and_then(|all| all.get(ENCRYPTION_ANNOTATION));
-        Self::ALL.into_iter().find(|stage| name.is_some_and(|name| name == stage.name())).unwrap_or_default()
-    }
-
-    pub(crate) fn from_pod(pod: &Pod) -> Self {
-        Self::from_annotations(Some(pod.annotations()))
-    }
-
-    /// Whether nodes have certificates.
-    pub(crate) fn has_certificates(self) -> bool {
-        self != Self::Plain
-    }
-
-    /// Returns true if nodes connect to each other with TLS. The operator does the same, because all nodes accept TLS in these
-    /// stages.
-    pub(crate) fn connects_with_tls(self) -> bool {
-        self >= Self::Spoken
-    }
-
-    /// Returns the next stage in the direction of `target`.
-    fn toward(self, target: Self) -> Self {
-        let at = Self::ALL.iter().position(|stage| *stage == self).unwrap_or_default();
-        match self.cmp(&target) {
-            std::cmp::Ordering::Less => Self::ALL[at + 1],
-            std::cmp::Ordering::Equal => self,
-            std::cmp::Ordering::Greater => Self::ALL[at - 1],
-        }
-    }
-}
+use crate::cluster::validate::encryption::Encryption;
 
 /// Returns the stage that the pods should have now. `pods` is `None` until Kubernetes has observed the newest StatefulSets.
 pub(crate) fn desired_stage(
@@ -103,7 +43,7 @@ pub(crate) fn desired_stage(
     let all_pods_updated = !observed.stateful_sets.is_empty()
         && observed.nodes() == count
         && pod_stages.into_iter().all(|stage| stage == current);
-    let is_settled = pods.is_some_and(|pods| pods.iter().all(|pod| !pod.outdated && pod.ready));
+    let is_settled = pods.is_some_and(|pods| pods.iter().all(|pod| !pod.is_outdated() && pod.ready));
     if all_pods_updated && is_settled { current.toward(target) } else { current }
 }
 
@@ -115,7 +55,9 @@ mod tests {
 
     use super::Encryption::{Offered, Plain, Required, Spoken};
     use super::*;
+    use crate::cluster::plan::restart::pods::PodView;
     use crate::cluster::plan::tests::ready_pod;
+    use crate::cluster::validate::encryption::{ENCRYPTION_ANNOTATION, Encryption};
     use crate::names::Role;
 
     /// Returns a cluster with the given stages for its pod template and its pods.

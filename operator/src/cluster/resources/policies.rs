@@ -4,7 +4,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use serde_json::{Value, json};
 
 use super::BuildContext;
-use crate::cluster::validate::ValidatedCluster;
+use crate::cluster::validate::Spec;
 use crate::crd::{Console, Listener};
 use crate::names::{COMPONENT_LABEL, CONSOLE_PORT, ClusterKey, HTTP_PORT, REPLICATION_PORT, Role};
 
@@ -16,7 +16,7 @@ type Peers = Option<Vec<Value>>;
 
 /// Builds the NetworkPolicy of a role. The ports for replication and controllers are open only to the cluster's pods and the operator.
 /// Other ports are also open to their [`Peers`]. With `enabled: false`, the policy allows all traffic.
-pub(super) fn network(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Value {
+pub(super) fn network(cluster: &Spec, role: Role, context: &BuildContext<'_>) -> Value {
     let ingress = match cluster.network_policy.enabled {
         true => ingress(cluster, role, context),
         false => vec![json!({})],
@@ -28,7 +28,7 @@ pub(super) fn network(cluster: &ValidatedCluster, role: Role, context: BuildCont
     }})
 }
 
-fn ingress(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Vec<Value> {
+fn ingress(cluster: &Spec, role: Role, context: &BuildContext<'_>) -> Vec<Value> {
     let nodes = Role::ALL.map(|role| json!({"podSelector": {"matchLabels": cluster.key.selector(role)}}));
     let operator = json!({
         "namespaceSelector": {"matchLabels": {NAMESPACE_LABEL: context.operator_namespace}},
@@ -73,7 +73,7 @@ fn as_stored(value: Value) -> Value {
     }
 }
 
-fn peers_by_port(cluster: &ValidatedCluster, role: Role, context: BuildContext<'_>) -> Vec<(i32, Peers)> {
+fn peers_by_port(cluster: &Spec, role: Role, context: &BuildContext<'_>) -> Vec<(i32, Peers)> {
     let listeners = if role == Role::Broker { &*cluster.listeners } else { &[] };
     let mut ports = Vec::from_iter(listeners.iter().map(|it| (it.port, listener_peers(cluster, it))));
     for listener in listeners {
@@ -93,7 +93,7 @@ fn named(peers: &[NetworkPolicyPeer]) -> Peers {
 
 /// Returns the named peers of a listener. Without any, an internal listener that has no authentication admits the cluster's
 /// namespace and its allowed namespaces.
-pub(crate) fn listener_peers(cluster: &ValidatedCluster, listener: &Listener) -> Peers {
+pub(crate) fn listener_peers(cluster: &Spec, listener: &Listener) -> Peers {
     let is_restricted = !listener.is_external() && listener.authentication.is_none();
     named(&listener.network_policy_peers).or_else(|| {
         let allowed = cluster.allowed_namespaces.iter().filter_map(|name| namespace_peer(name));

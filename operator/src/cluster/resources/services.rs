@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::Kind;
-use super::stateful_set::set;
+use crate::cluster::objects::{Kind, set};
+use crate::cluster::plan::nodes::RunningSpec;
 use crate::cluster::plan::routing::{ACCESS_ANNOTATION, Backend, Routing, access_hash};
-use crate::cluster::validate::ValidatedCluster;
 use crate::crd::{Gateway, Listener};
 use crate::names::{POD_NAME_LABEL, REPLICATION_PORT, Role};
 
 /// Builds the headless Service for peer discovery. It includes unready pods, because the quorum must form before any pod is
 /// ready.
-pub(super) fn headless(cluster: &ValidatedCluster, role: Role) -> Value {
+pub(super) fn headless(cluster: &RunningSpec, role: Role) -> Value {
     let mut ports = vec![port("controller", cluster.layout.controller_port.into())];
     if role == Role::Broker {
         ports.insert(0, port("replication", REPLICATION_PORT));
@@ -31,7 +30,7 @@ pub(super) fn headless(cluster: &ValidatedCluster, role: Role) -> Value {
 /// Each broker has a Service that gives it a stable address. While the broker is not ready, clients get "connection refused"
 /// immediately. A connection to the address of a deleted pod would instead hang until the client's timeout, long after the broker
 /// is back.
-pub(super) fn for_clients(cluster: &ValidatedCluster, routing: &Routing) -> Vec<(Kind, String, Value)> {
+pub(super) fn for_clients(cluster: &RunningSpec, routing: &Routing) -> Vec<(Kind, String, Value)> {
     let key = &cluster.key;
     let brokers = || cluster.ids(Role::Broker).map(Backend::Broker);
     let mut objects = Vec::from_iter(
@@ -53,14 +52,14 @@ pub(super) fn for_clients(cluster: &ValidatedCluster, routing: &Routing) -> Vec<
     objects
 }
 
-fn internal(cluster: &ValidatedCluster, routing: &Routing, backend: Backend) -> Value {
+fn internal(cluster: &RunningSpec, routing: &Routing, backend: Backend) -> Value {
     let targets = routing.internal(backend, &cluster.listeners);
     let ports: Vec<_> = targets.ports.iter().map(|(name, number)| port(name, *number)).collect();
     json!({"spec": {"type": "ClusterIP", "selector": selector(cluster, backend, targets.label), "ports": ports}})
 }
 
 fn selector(
-    cluster: &ValidatedCluster,
+    cluster: &RunningSpec,
     backend: Backend,
     label: Option<(String, String)>,
 ) -> BTreeMap<String, String> {
@@ -74,7 +73,7 @@ fn selector(
 
 /// Builds the Service that gives a controller a stable address. It includes an unready pod, because the quorum must form before
 /// any pod is ready.
-pub(super) fn quorum(cluster: &ValidatedCluster, role: Role, id: i32) -> Value {
+pub(super) fn quorum(cluster: &RunningSpec, role: Role, id: i32) -> Value {
     json!({"spec": {
         "type": "ClusterIP",
         "publishNotReadyAddresses": true,
@@ -84,7 +83,7 @@ pub(super) fn quorum(cluster: &ValidatedCluster, role: Role, id: i32) -> Value {
 }
 
 /// Builds a Service through which external clients reach one listener.
-fn external(cluster: &ValidatedCluster, routing: &Routing, backend: Backend, listener: &Listener) -> Value {
+fn external(cluster: &RunningSpec, routing: &Routing, backend: Backend, listener: &Listener) -> Value {
     let options = &listener.service;
     let bootstrap = options.bootstrap.as_ref().filter(|_| backend == Backend::All);
     let broker = options.brokers.iter().find(|it| backend == Backend::Broker(it.broker));
@@ -130,7 +129,7 @@ fn route(service: &str, backend: Backend, listener: &Listener, gateway: &Gateway
     }})
 }
 
-pub(super) fn pod_selector(cluster: &ValidatedCluster, role: Role, id: i32) -> BTreeMap<String, String> {
+pub(super) fn pod_selector(cluster: &RunningSpec, role: Role, id: i32) -> BTreeMap<String, String> {
     let mut selector = cluster.key.selector(role);
     selector.insert(POD_NAME_LABEL.to_owned(), cluster.key.pod(role, id));
     selector

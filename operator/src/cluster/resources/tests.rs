@@ -1,51 +1,58 @@
 //! Tests for the contents of the generated objects.
 
 use super::*;
+use crate::cluster::objects::{Kind, hash_of};
 use crate::cluster::observe::ObservedCluster;
+use crate::cluster::plan::nodes::RunningSpec;
+use crate::cluster::plan::restart::Budget;
 use crate::cluster::validate::layout::Layout;
-use crate::cluster::validate::validate;
+use crate::cluster::validate::{Spec, validate};
+use crate::cluster::volumes::templates;
 use crate::crd::KafkaCluster;
 
 mod object_storage;
 mod security;
 mod surface;
 
-fn cluster(spec: &str) -> ValidatedCluster {
+fn cluster(spec: &str) -> RunningSpec {
     cluster_of(spec, Layout::for_new_cluster(&[]))
 }
 
-fn cluster_of(spec: &str, layout: Layout) -> ValidatedCluster {
+fn cluster_of(spec: &str, layout: Layout) -> RunningSpec {
     let brokers = if spec.contains("brokers:") { "" } else { "brokers: 1," };
     let spec = serde_saphyr::from_str(&format!("{{{brokers} storage: {{size: 1Gi}}, {spec}}}")).unwrap();
     let mut cluster = KafkaCluster::new("demo", spec);
     cluster.metadata.namespace = Some("ns".to_owned());
-    validate(&cluster, "uid", "image:1", layout).unwrap()
+    Spec::clone(&validate(&cluster, "uid", "image:1", layout).unwrap()).into()
 }
 
-fn cluster_with(storage: &str) -> ValidatedCluster {
+fn cluster_with(storage: &str) -> RunningSpec {
     let spec = serde_saphyr::from_str(&format!("{{brokers: 1, storage: {storage}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "", "image:1", Layout::for_new_cluster(&[])).unwrap()
+    Spec::clone(
+        &validate(&KafkaCluster::new("demo", spec), "", "image:1", Layout::for_new_cluster(&[])).unwrap(),
+    )
+    .into()
 }
 
 fn built(spec: &str) -> Vec<Manifest> {
     build_alone(&cluster(spec))
 }
 
-fn build_alone(cluster: &ValidatedCluster) -> Vec<Manifest> {
+fn build_alone(cluster: &RunningSpec) -> Vec<Manifest> {
     let observed = ObservedCluster::default();
     let context = BuildContext {
         cluster_id: "cluster-id",
         first_voters: &observed.first_voters(cluster, None),
-        templates: &observed.templates(cluster),
+        templates: &templates::choose(cluster, &observed),
         addresses: &Addresses::new(cluster, &observed),
         budget: Budget { brokers: 1, controllers: 1 },
         console_broker: 0,
         routing: &Routing::default(),
         records: &BTreeMap::new(),
         operator_namespace: "milena-system",
-        pull_secrets: &[],
+        pull_secrets: Vec::new(),
     };
-    build(cluster, context)
+    build(cluster, &context)
 }
 
 /// Returns the PVC templates of an existing broker StatefulSet.
@@ -235,12 +242,12 @@ fn initial_voters_are_cleared_without_restarting_pods() {
         routing: &Routing::default(),
         records: &BTreeMap::new(),
         operator_namespace: "milena-system",
-        pull_secrets: &[],
+        pull_secrets: Vec::new(),
     };
-    let built = build(&grown, context);
+    let built = build(&grown, &context);
     assert_eq!(first_voters(&built, "demo-broker").unwrap(), "0@demo-broker-0-quorum.ns.svc:9090");
     let set = find(&built, Kind::StatefulSet, "demo-broker");
-    let formed = build(&grown, BuildContext { first_voters: &[], ..context });
+    let formed = build(&grown, &BuildContext { first_voters: &[], ..context.clone() });
     assert_eq!(first_voters(&formed, "demo-broker").unwrap(), "");
     assert_eq!(find(&formed, Kind::StatefulSet, "demo-broker"), set);
     let named = |built: &[Manifest]| config::first_voters(&find(built, Kind::ConfigMap, "demo-broker"));
@@ -391,9 +398,9 @@ fn pvc_template_keeps_its_size() {
         routing: &Routing::default(),
         records: &BTreeMap::new(),
         operator_namespace: "milena-system",
-        pull_secrets: &[],
+        pull_secrets: Vec::new(),
     };
-    let set = find(&build(&cluster, context), Kind::StatefulSet, "demo-broker");
+    let set = find(&build(&cluster, &context), Kind::StatefulSet, "demo-broker");
     let pvc = &set["spec"]["volumeClaimTemplates"][0];
     assert_eq!(pvc["spec"]["resources"]["requests"]["storage"], "512Mi");
 }

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use super::FAILURES_MAX;
-use crate::cluster::observe::Node;
+use crate::cluster::objects::Node;
 use crate::cluster::observe::object_storage::{BackupReport, RestoreState};
 use crate::conditions;
 use crate::crd::{KafkaCluster, ObjectStorage, ObjectStorageStatus};

@@ -4,16 +4,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use milena_protocol::NodeId;
 
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::ClusterView;
-use crate::cluster::plan::nodes::CurrentNodes;
+use crate::cluster::observe::nodes::CurrentNodes;
 use crate::cluster::plan::scale_down;
-use crate::cluster::validate::ValidatedCluster;
 use crate::crd::Leaving;
 
 /// Returns the progress of the scale-down. `before` is the previous status, whose start time is used to estimate the remaining
 /// time.
 pub(crate) fn status(
-    cluster: &ValidatedCluster,
+    cluster: &ApprovedSpec,
     view: &ClusterView,
     current: CurrentNodes,
     before: Option<&Leaving>,
@@ -27,7 +27,7 @@ pub(crate) fn status(
     if leaving.is_empty() {
         return None;
     }
-    // If a running scale-down becomes blocked, keep the status, because it records which brokers are cordoned.
+    // If a running scale-down becomes blocked, keep the status.
     if scale_down::blocker(cluster, view, &leaving).is_some() {
         return before.cloned();
     }
@@ -86,7 +86,7 @@ mod tests {
         let cluster = |brokers: i32| {
             let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
             let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-            validate(&cluster, "uid", "image", Layout::for_new_cluster(&[])).unwrap()
+            validate(&cluster, "uid", "image", Layout::for_new_cluster(&[])).unwrap().into()
         };
         let at = |second| Timestamp::from_second(second).unwrap();
         let first = status(&cluster(1), &view(8), PRESENT, None, at(100)).unwrap();

@@ -1,7 +1,7 @@
 //! Decides whether a cluster has a console, and which listener authenticates the console's users.
 
 use super::ValidationError;
-use crate::cluster::validate::layout::Layout;
+use super::layout::Layout;
 use crate::crd::{AuthenticationType, Console, Listener};
 use crate::names::CONSOLE_PORT;
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::ValidationError;
-use crate::cluster::plan::tls_migration::Encryption;
-use crate::cluster::validate::layout::Layout;
+use super::encryption::Encryption;
+use super::layout::Layout;
 use crate::crd::{Console, KafkaClusterSpec, Listener, NetworkAccess};
 use crate::names::{CONSOLE_PORT, HTTP_PORT};
 

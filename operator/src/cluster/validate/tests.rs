@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn check(spec: &str) -> Result<ValidatedCluster, ValidationError> {
+fn check(spec: &str) -> Result<DesiredSpec, ValidationError> {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
     validate(&KafkaCluster::new("demo", spec), "uid", "default-image", Layout::for_new_cluster(&[]))
 }

@@ -32,12 +32,12 @@ fn acls(acls: &str) -> String {
 }
 
 /// Parses the short form of an ACL, such as `allow topic literal orders * read`, into Kafka's codes.
-fn parse_acl(text: &str) -> AccessRule {
+fn parse_acl(text: &str) -> AclBinding {
     let words: Vec<_> = text.split(' ').collect();
     let number = |at: usize, names: &[(&str, i8)]| {
         names.iter().find(|(name, _)| *name == words[at]).unwrap_or_else(|| panic!("{text}")).1
     };
-    AccessRule {
+    AclBinding {
         principal: "User:alice".into(),
         permission: number(0, &[("allow", 3), ("deny", 2)]),
         resource: number(1, &[("topic", 2), ("group", 3), ("cluster", 4), ("transaction", 5)]),

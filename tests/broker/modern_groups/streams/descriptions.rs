@@ -5,7 +5,6 @@ use milena_protocol::messages::streams_group_topology_description_update::{
     TopologyDescriptionGlobalStore as GlobalStore, TopologyDescriptionNode as Node,
     TopologyDescriptionSubtopology,
 };
-use milena_protocol::{ExtendedErrorCode, Message as _};
 
 use super::*;
 
@@ -45,8 +44,7 @@ fn store_and_describe(flavor: Flavor) -> Vec<String> {
     fixture.broker.restart_with(&SETTINGS).unwrap();
     fixture.reconnect();
     fixture.await_coordinator();
-    let request =
-        kafka_4_4::StreamsGroupHeartbeatRequest::from_bytes(join("two", Vec::new()).to_bytes(0), 0).unwrap();
+    let request = join("two", Vec::new());
     for version in [0, 1] {
         let response = fixture.call_at(version, &request);
         let status = response.status.iter().flatten().find(|it| it.status_code == MISSING_CLIENT_TAGS);
@@ -69,7 +67,7 @@ fn store_and_describe(flavor: Flavor) -> Vec<String> {
         seen.push(format!("{response:?}"));
     }
     for (include_topology_description, expected) in [(false, (0, None)), (true, (3, Some(3)))] {
-        let request = kafka_4_4::StreamsGroupDescribeRequest {
+        let request = StreamsGroupDescribeRequest {
             group_ids: vec![GROUP.into()],
             include_topology_description,
             ..Default::default()
@@ -83,7 +81,7 @@ fn store_and_describe(flavor: Flavor) -> Vec<String> {
     if matches!(flavor, Flavor::Milena) {
         let mut oversized = update([1, 2, 3]);
         oversized.topology_description.subtopologies[0].nodes[1].stores = vec!["s".repeat(1024).into(); 1024];
-        let failed = ExtendedErrorCode::StreamsTopologyDescriptionUpdateFailed;
+        let failed = ErrorCode::StreamsTopologyDescriptionUpdateFailed;
         assert_eq!(fixture.call(&oversized).error_code, failed.code());
     }
     seen

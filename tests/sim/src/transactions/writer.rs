@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use milena_client::{Admin, Connection};
 use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
-use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+use milena_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};

@@ -8,9 +8,10 @@ use std::io::Read as _;
 use std::path::Path;
 use std::{env, fs, io};
 
+use encoding_rs::UTF_8;
 use percent_encoding::percent_decode_str;
 
-use super::{Sections, SyntaxError, read_sections};
+use super::{JaasError, Sections, sections};
 use crate::security::SecurityError;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -21,10 +22,8 @@ enum FileError {
     Read(#[from] io::Error),
     #[error("the file is larger than {max} bytes", max = FILE_BYTES_MAX)]
     TooLarge,
-    #[error("the file is in UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`")]
-    Utf16,
     #[error(transparent)]
-    Syntax(#[from] SyntaxError),
+    Syntax(#[from] JaasError),
     #[error("the system property {0} is not set: add -D{0}=VALUE to KAFKA_OPTS")]
     UnknownProperty(String),
     #[error("the system property in the option {0} is empty")]
@@ -79,11 +78,12 @@ impl SystemProperties {
         if fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
             return Err(FileError::TooLarge);
         }
-        decode(&bytes)
+        // As in Java, invalid bytes become U+FFFD.
+        Ok(UTF_8.decode(&bytes).0.into_owned())
     }
 
     fn expand_sections(&self, text: &str) -> Result<Sections, FileError> {
-        let mut sections = read_sections(text)?;
+        let mut sections = sections(text)?;
         let options = sections.values_mut().flatten().flat_map(|module| &mut module.options);
         for (name, value) in options.filter(|(_, value)| !value.is_empty()) {
             *value = self.expand(value)?;
@@ -128,14 +128,6 @@ impl SystemProperties {
     }
 }
 
-/// As in Java, bytes that are not UTF-8 become U+FFFD.
-fn decode(bytes: &[u8]) -> Result<String, FileError> {
-    match bytes {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err(FileError::Utf16),
-        _ => Ok(String::from_utf8_lossy(bytes).into_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,9 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn utf16_is_named_as_the_cause() {
-        assert!(matches!(decode(b"\xff\xfeK\0"), Err(FileError::Utf16)));
-        assert_eq!(decode(b"// \xfc").unwrap(), "// \u{fffd}");
+    fn byte_order_mark_selects_the_encoding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            fs::write(&file, bytes).unwrap();
+            SystemProperties::parse("").read_file(file.path().to_str().unwrap()).unwrap()
+        };
+        assert_eq!([read(b"\xff\xfeK\0"), read(b"\xef\xbb\xbfK")], ["K", "K"]);
+        assert_eq!(read(b"// \xfc"), "// \u{fffd}");
     }
 
     #[test]

@@ -202,7 +202,7 @@ fn documents_without_usable_keys_are_rejected() {
         (r#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#, "none of its keys"),
         (&many, "more than"),
     ] {
-        let error = KeySet::parse(document.as_bytes()).unwrap_err();
+        let error = KeySet::parse(document.as_bytes()).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -146,7 +146,7 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
             Some(base.eq_ignore_ascii_case(name) || contains_host(base, name.rsplit_once('@')?.1)?)
         }
         (GeneralName::URI(base), GeneralName::URI(name)) => {
-            contains_host(base, name.parse::<hyper::Uri>().ok()?.host()?)
+            contains_host(base, name.parse::<::http::Uri>().ok()?.host()?)
         }
         _ => None,
     }

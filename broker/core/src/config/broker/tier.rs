@@ -37,8 +37,8 @@ keys! {
     OBJECT_STORAGE_CREDENTIALS "object.storage.credentials" String = Some("environment"), Valid::OneOf(&["environment", "instance"]), ReadOnly, Medium internal;
     /// HTTP or HTTPS URL of a server that replaces the provider's. Requests to it have the bucket's name in the path.
     OBJECT_STORAGE_ENDPOINT "object.storage.endpoint" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
-    /// Format of the names of new chunks. A new cluster sets it to 2. Set 2 only if no node will run a version without this key.
-    OBJECT_STORAGE_FORMAT_VERSION "object.storage.format.version" String = Some("1"), Valid::OneOf(&["1", "2"]), ClusterWide, Medium internal;
+    /// Accepted for clusters that set it. New chunks always have format 2.
+    OBJECT_STORAGE_FORMAT_VERSION "object.storage.format.version" String = Some("2"), Valid::OneOf(&["1", "2"]), ClusterWide, Medium internal;
     /// Region of the bucket; the provider's default if not set.
     OBJECT_STORAGE_REGION "object.storage.region" String = None, Valid::NonEmpty, ReadOnly, Medium internal;
     /// Location of the cluster's objects, the same on all nodes: `s3://bucket/prefix`, `gs://...`, `az://...` or `file:///path`.

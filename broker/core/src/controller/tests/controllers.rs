@@ -37,7 +37,7 @@ fn rejected_unregistration_writes_nothing() {
     for (level, id, code) in [
         (UNREGISTER_CONTROLLER_LEVEL - 1, 1, ErrorCode::InvalidRequest),
         (UNREGISTER_CONTROLLER_LEVEL - 1, 2, ErrorCode::UnsupportedVersion),
-        (UNREGISTER_CONTROLLER_LEVEL, 3, ErrorCode::UnknownControllerId),
+        (UNREGISTER_CONTROLLER_LEVEL, 3, ErrorCode::ControllerIdNotRegistered),
     ] {
         let (records, reply) = unregister(&mut at_level(level), id);
         let ControllerReply::Done(Err(rejection)) = reply else { panic!("{reply:?}") };

@@ -11,7 +11,8 @@ use super::{Partitions, TopicPartition};
 const ROUNDS_MAX: usize = 16;
 
 /// A server-side assignment strategy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Assignor {
     /// Gives members equal numbers of partitions, and moves as few partitions as possible.
     Uniform,
@@ -37,12 +38,8 @@ struct Pool {
 
 impl Assignor {
     /// Returns the name that clients use to select the assignor.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Uniform => "uniform",
-            Self::Range => "range",
-            Self::Simple => "simple",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Returns the target assignment of each member, in the order of `members`.

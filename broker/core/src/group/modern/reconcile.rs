@@ -21,8 +21,9 @@ use super::{ModernGroup, ModernType, Partitions, TopicPartition};
 pub(super) type PartitionEpochs = BTreeMap<TopicPartition, i32>;
 
 /// The reconciliation state of a member. The values are the codes in the records of consumer groups and share groups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::group) enum MemberState {
+    #[default]
     Stable = 0,
     Unrevoked = 1,
     Unreleased = 2,

@@ -288,9 +288,7 @@ fn add_previous_member(tasks: &mut [Task], member: usize, assigned: &Tasks, offs
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
-        StreamsGroupHeartbeatRequest, TaskOffset,
-    };
+    use milena_protocol::messages::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, TaskOffset};
     use proptest::prelude::*;
 
     use super::*;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use milena_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::group_records::streams_group_topology::{Subtopology, TopicInfo};
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::Status;
+use milena_protocol::messages::streams_group_heartbeat::Status;
 
 use super::request::StreamsStatus;
 use super::topology::{Topology, copartitioned_topics, in_kafka_order, input_topics, invalid};
@@ -66,15 +66,11 @@ pub(super) fn configure(topology: &Topology, image: &MetadataImage) -> Result<Co
     }
 }
 
+#[derive(derive_more::From)]
 enum Failure {
     NotReady(Status),
+    #[from]
     Invalid(Rejection),
-}
-
-impl From<Rejection> for Failure {
-    fn from(rejection: Rejection) -> Self {
-        Self::Invalid(rejection)
-    }
 }
 
 /// Partition counts by topic name.

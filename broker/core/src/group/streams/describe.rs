@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::streams_group_describe::{
+use milena_protocol::messages::streams_group_describe::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member as DescribedMember, TaskIds, TaskOffset,
 };
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use milena_protocol::messages::kafka_4_4::streams_group_describe::{
+use milena_protocol::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeResponse as Response, TopologyDescription,
     TopologyDescriptionGlobalStore as GlobalStore, TopologyDescriptionNode as Node,
     TopologyDescriptionSubtopology as Subtopology,

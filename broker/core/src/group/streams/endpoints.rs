@@ -1,6 +1,6 @@
 //! The partitions that each member serves at its endpoint. Clients use them to route interactive queries.
 
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     EndpointToPartitions, ResponseEndpoint, TopicPartition,
 };
 

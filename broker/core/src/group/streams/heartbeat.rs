@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     RequestTaskIds, ResponseTaskIds, Status, StreamsGroupHeartbeatRequest as Request,
     StreamsGroupHeartbeatResponse as Response,
 };

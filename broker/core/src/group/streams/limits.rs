@@ -5,12 +5,10 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
-    self as wire, StreamsGroupHeartbeatRequest,
-};
 use milena_protocol::messages::streams_group_describe::{
     DescribedGroup, KeyValue, Member, Subtopology, TopicInfo,
 };
+use milena_protocol::messages::streams_group_heartbeat::{self as wire, StreamsGroupHeartbeatRequest};
 
 use super::FIRST_EPOCH;
 use super::topology::Topology;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::StreamsGroupHeartbeatRequest as Request;
+use milena_protocol::messages::StreamsGroupHeartbeatRequest as Request;
 
 use super::pending_changes::PendingChanges;
 use super::reconcile::CurrentAssignment;

@@ -27,7 +27,7 @@ const UNREVOKED: i8 = 2;
 const UNRELEASED: i8 = 3;
 
 /// The current assignment of a member.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
@@ -36,19 +36,6 @@ pub(super) struct CurrentAssignment {
     pub(super) revoking: Tasks,
     /// The assignment epoch of each active task in `assigned` and `revoking`.
     pub(super) active_since: BTreeMap<TaskId, i32>,
-}
-
-impl Default for CurrentAssignment {
-    fn default() -> Self {
-        Self {
-            epoch: 0,
-            previous_epoch: 0,
-            state: MemberState::Stable,
-            assigned: Tasks::default(),
-            revoking: Tasks::default(),
-            active_since: BTreeMap::new(),
-        }
-    }
 }
 
 impl CurrentAssignment {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use milena_protocol::messages::group_records::StreamsGroupMetadataValue as MetadataValue;
 use milena_protocol::messages::group_records::{
     StreamsGroupCurrentMemberAssignmentKey as CurrentKey, StreamsGroupMemberMetadataKey as MemberKey,
     StreamsGroupMemberMetadataValue as MemberMetadataValue, StreamsGroupMetadataKey as EpochKey,
@@ -22,7 +23,6 @@ use milena_protocol::messages::group_records::{
     StreamsGroupTargetAssignmentMetadataKey as TargetEpochKey,
     StreamsGroupTargetAssignmentMetadataValue as TargetEpochValue, StreamsGroupTopologyKey as TopologyKey,
 };
-use milena_protocol::messages::kafka_4_4::StreamsGroupMetadataValue as MetadataValue;
 use milena_protocol::{DecodeError, Decoder, Message, Record, Timestamp};
 
 use super::reconcile::CurrentAssignment;

@@ -3,8 +3,8 @@
 use bytestring::ByteString;
 use milena_protocol::messages::StreamsGroupTopologyDescriptionUpdateRequest;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::messages::kafka_4_4::streams_group_describe::DescribedGroup;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_describe::DescribedGroup;
+use milena_protocol::messages::streams_group_heartbeat::{
     Status, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 

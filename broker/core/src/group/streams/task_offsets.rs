@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use imbl::OrdMap;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest as Request, TaskOffset,
 };
 

@@ -9,9 +9,7 @@ use bytestring::ByteString;
 use milena_protocol::messages::group_records::streams_group_topology::{
     CopartitionGroup, StreamsGroupTopologyValue, Subtopology, TopicConfig, TopicInfo,
 };
-use milena_protocol::messages::kafka_4_4::{
-    streams_group_describe as describe, streams_group_heartbeat as heartbeat,
-};
+use milena_protocol::messages::{streams_group_describe as describe, streams_group_heartbeat as heartbeat};
 use milena_protocol::{ErrorCode, Message};
 
 use super::configure::ConfiguredTopology;

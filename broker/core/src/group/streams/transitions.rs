@@ -16,10 +16,10 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::group_records::streams_group_member_metadata::{
     Endpoint, KeyValue, StreamsGroupMemberMetadataValue as MemberMetadata,
 };
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{self as wire, Status};
-use milena_protocol::messages::kafka_4_4::streams_group_metadata::{
+use milena_protocol::messages::group_records::streams_group_metadata::{
     LastAssignmentConfig, StreamsGroupMetadataValue as GroupMetadata,
 };
+use milena_protocol::messages::streams_group_heartbeat::{self as wire, Status};
 
 use super::Member;
 use super::assignor::assign;

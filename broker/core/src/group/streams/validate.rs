@@ -3,7 +3,7 @@
 
 use bytestring::ByteString;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     RequestTaskIds, StreamsGroupHeartbeatRequest as Request,
 };
 

@@ -1,7 +1,7 @@
 //! Tests of conversions and removals of consumer groups and streams groups whose records reached the log only in part.
 //! `Fixture::apply` checks that no record of such a group follows a classic record.
 
-use milena_protocol::messages::kafka_4_4::StreamsGroupHeartbeatRequest;
+use milena_protocol::messages::StreamsGroupHeartbeatRequest;
 
 use super::streams::{assert_converted, check_retention, deleted, join_error, join_streams, modern_join};
 use super::streams_records::{LogRecord, MEMBER, empty_group, listed, loaded, stable_group};

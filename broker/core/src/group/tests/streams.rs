@@ -1,7 +1,7 @@
 //! Tests of the offsets of streams groups, their deletion, and changes of the group type.
 
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, Subtopology, Topology,
 };
 

@@ -1,13 +1,13 @@
 //! Tests of the heartbeats of streams group members, and the client that sends them.
 
-use milena_protocol::messages::kafka_4_4::StreamsGroupMetadataValue;
-use milena_protocol::messages::kafka_4_4::streams_group_describe::DescribedGroup;
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::{
+use milena_protocol::messages::group_records::StreamsGroupMetadataValue;
+use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::messages::streams_group_describe::DescribedGroup;
+use milena_protocol::messages::streams_group_heartbeat::{
     KeyValue, RequestEndpoint, RequestTaskIds, ResponseTaskIds,
     StreamsGroupHeartbeatRequest as HeartbeatRequest, StreamsGroupHeartbeatResponse as HeartbeatResponse,
     Subtopology, TopicInfo, Topology,
 };
-use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
 
 use super::*;
 use crate::config::Properties;

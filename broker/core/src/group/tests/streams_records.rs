@@ -5,7 +5,7 @@ use milena_protocol::messages::group_records::{
     streams_group_member_metadata as metadata, streams_group_target_assignment_member as target,
     streams_group_topology as topology,
 };
-use milena_protocol::messages::kafka_4_4::streams_group_describe as describe;
+use milena_protocol::messages::streams_group_describe as describe;
 
 use super::*;
 use crate::controller::Rejection;

@@ -19,6 +19,10 @@ pub struct StreamsGroupMetadataValue {
     pub validated_topology_epoch: i32,
     #[field(nullable, tag = 1)]
     pub last_assignment_configs: Option<Vec<LastAssignmentConfig>>,
+    #[field(tag = 2, default = -1)]
+    pub stored_description_topology_epoch: i32,
+    #[field(tag = 3, default = -1)]
+    pub failed_description_topology_epoch: i32,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]

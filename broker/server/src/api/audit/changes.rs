@@ -103,7 +103,7 @@ changing! {
         Some(chosen) => topics(chosen.iter().map(|topic| &topic.topic)),
         None => vec!["Topic:*".to_owned()],
     };
-    kafka_4_4::DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
+    DeleteGroupsRequest: |it| it.groups_names.iter().map(|group| format!("Group:{group}")).collect();
     AlterShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     DeleteShareGroupOffsetsRequest: |it| vec![format!("Group:{}", it.group_id)];
     OffsetDeleteRequest: |it| vec![format!("Group:{}", it.group_id)];
@@ -165,7 +165,7 @@ fn topics<'a>(names: impl Iterator<Item = &'a ByteString>) -> Vec<String> {
 
 /// Formats a resource and its configuration keys. The values are omitted because they may be secret.
 fn config<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &'a ByteString>) -> String {
-    let kind = ResourceType::from_code(kind).map_or(CLUSTER.to_owned(), |kind| format!("{kind:?}:{name}"));
+    let kind = ResourceType::from_repr(kind).map_or(CLUSTER.to_owned(), |kind| format!("{kind:?}:{name}"));
     let keys: Vec<&str> = keys.map(|key| &**key).collect();
     format!("{kind} {}", keys.join(","))
 }

@@ -3,6 +3,7 @@
 use milena_core::acl::{CLUSTER, Kind, Operation};
 use milena_core::check_logs::{CheckLogsRequest, CheckLogsResponse};
 use milena_core::mirror::verify::{GROUPS, VerifyMirrorRequest, VerifyMirrorResponse};
+use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::alter_client_quotas::{ResponseEntityData, ResponseEntryData};
 use milena_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -11,7 +12,6 @@ use milena_protocol::messages::alter_user_scram_credentials::AlterUserScramCrede
 use milena_protocol::messages::create_acls::AclCreationResult;
 use milena_protocol::messages::delete_acls::DeleteAclsFilterResult;
 use milena_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
-use milena_protocol::messages::kafka_4_4::ApiVersionsRequest;
 use milena_protocol::messages::*;
 
 use super::{Access, CLUSTER_DENIED, Guard, GuardOutcome, message};

@@ -15,7 +15,7 @@ use super::{
 
 /// Returns the authorization error code if the operation on the resource is denied.
 fn denial_code(access: &Access, operation: Operation, kind: i8, name: &ByteString) -> Option<i16> {
-    let (is_allowed, code) = match ResourceType::from_code(kind) {
+    let (is_allowed, code) = match ResourceType::from_repr(kind) {
         Some(ResourceType::Topic) => (access.authorize_topic(operation, name), TOPIC_DENIED),
         Some(ResourceType::Group) => (access.authorize_group(operation, name), GROUP_DENIED),
         _ => (access.authorize_cluster(operation), CLUSTER_DENIED),

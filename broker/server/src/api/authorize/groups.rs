@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use milena_core::acl::{CLUSTER, Kind, Operation};
-use milena_protocol::messages::describe_groups::DescribedGroup;
-use milena_protocol::messages::find_coordinator::Coordinator;
-use milena_protocol::messages::kafka_4_4::delete_groups::{
+use milena_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
+use milena_protocol::messages::describe_groups::DescribedGroup;
+use milena_protocol::messages::find_coordinator::Coordinator;
 use milena_protocol::messages::offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use milena_protocol::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use milena_protocol::messages::offset_fetch::{

@@ -3,8 +3,8 @@
 
 use bytestring::ByteString;
 use milena_core::acl::{Kind, Operation};
-use milena_protocol::messages::kafka_4_4::streams_group_describe::DescribedGroup;
-use milena_protocol::messages::kafka_4_4::{
+use milena_protocol::messages::streams_group_describe::DescribedGroup;
+use milena_protocol::messages::{
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 use milena_protocol::messages::{

@@ -81,12 +81,12 @@ fn unknown_topic_id_does_not_reach_offset_commit() {
 #[test]
 fn unknown_topic_id_does_not_reach_txn_offset_commit() {
     let partitions = vec![Default::default()];
-    let topic = kafka_4_4::txn_offset_commit::TxnOffsetCommitRequestTopic {
+    let topic = txn_offset_commit::TxnOffsetCommitRequestTopic {
         topic_id: UNKNOWN,
         partitions,
         ..Default::default()
     };
-    let mut request = kafka_4_4::TxnOffsetCommitRequest {
+    let mut request = TxnOffsetCommitRequest {
         transactional_id: "writer".into(),
         group_id: "readers".into(),
         topics: vec![topic],

@@ -7,7 +7,7 @@ use milena_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
 };
 use milena_protocol::messages::describe_transactions::TransactionState;
-use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
+use milena_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };

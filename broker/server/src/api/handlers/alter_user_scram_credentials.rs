@@ -48,7 +48,7 @@ pub(crate) async fn handle(
 
 /// Builds the metadata record of a credential. An unknown mechanism produces empty keys, and the controller rejects the record.
 fn record(upsertion: ScramCredentialUpsertion) -> UserScramCredentialRecord {
-    let hash = Hash::from_code(upsertion.mechanism);
+    let hash = Hash::from_repr(upsertion.mechanism);
     let (stored_key, server_key) = hash.map(|hash| hash.keys(&upsertion.salted_password)).unwrap_or_default();
     UserScramCredentialRecord {
         name: upsertion.name,

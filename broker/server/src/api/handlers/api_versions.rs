@@ -20,7 +20,7 @@ use bytestring::ByteString;
 use milena_core::metadata::features::{KRAFT_VERSION, SUPPORTED, is_supported};
 use milena_core::migrate::CHECK_SOFTWARE_NAME;
 use milena_protocol::messages::DescribeMirrorsRequest;
-use milena_protocol::messages::kafka_4_4::api_versions::{
+use milena_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use milena_protocol::{ErrorCode, NodeId, Request};

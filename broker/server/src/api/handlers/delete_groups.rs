@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use milena_core::group::DeleteGroups;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::delete_groups::{
+use milena_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 

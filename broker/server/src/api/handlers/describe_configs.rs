@@ -70,7 +70,7 @@ pub(crate) async fn handle(
             configs,
         }
     };
-    if request.resources.iter().any(|resource| ResourceType::from_code(resource.resource_type).is_none()) {
+    if request.resources.iter().any(|resource| ResourceType::from_repr(resource.resource_type).is_none()) {
         return reject_all(&request);
     }
     // Ignore duplicate entries, because a small request could otherwise cause a very large response.
@@ -149,7 +149,7 @@ fn describe(
 ) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     let name = &requested.resource_name;
     let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
-    let Some(kind) = ResourceType::from_code(requested.resource_type) else {
+    let Some(kind) = ResourceType::from_repr(requested.resource_type) else {
         return invalid(format!("Unsupported resource type: {}", requested.resource_type));
     };
     let resource = ConfigResource::new(kind, name.clone());

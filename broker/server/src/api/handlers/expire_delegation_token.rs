@@ -5,11 +5,9 @@
 use std::sync::Arc;
 
 use milena_core::controller::ExpireToken;
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
-use super::renew_delegation_token::{NO_EXPIRY_TIMESTAMP, find};
-use crate::api::forward::forward;
+use super::renew_delegation_token::change_expiry;
 use crate::broker::Broker;
 use crate::request::RequestContext;
 
@@ -18,27 +16,12 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: ExpireDelegationTokenRequest,
 ) -> ExpireDelegationTokenResponse {
-    let reject = |code: ErrorCode| ExpireDelegationTokenResponse {
-        error_code: code.code(),
-        expiry_timestamp_ms: NO_EXPIRY_TIMESTAMP,
-        ..Default::default()
+    let period_ms = request.expiry_time_period_ms;
+    let change = |token_id, requester| ExpireToken { token_id, requester, period_ms };
+    let respond = |error_code, expiry_timestamp_ms| ExpireDelegationTokenResponse {
+        error_code,
+        expiry_timestamp_ms,
+        throttle_time_ms: 0,
     };
-    if !context.may_use_tokens() {
-        return reject(ErrorCode::DelegationTokenRequestNotAllowed);
-    }
-    if let Some(response) = forward(broker, context, &request).await {
-        return response;
-    }
-    let (token_id, period_ms) = match find(broker, request.hmac).await {
-        Ok(id) => (id, request.expiry_time_period_ms),
-        Err(code) => return reject(code),
-    };
-    let requester = context.principal.to_string().into();
-    let expired = broker.quorum.submit(ExpireToken { token_id, requester, period_ms }).await;
-    match expired.and_then(|expires_at| expires_at) {
-        Ok(expiry_timestamp_ms) => {
-            ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }
-        }
-        Err(rejection) => reject(rejection.code),
-    }
+    change_expiry(broker, context, (&request, &request.hmac), change, respond).await
 }

@@ -8,47 +8,56 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use milena_core::controller::{DeleteAcls, RenewToken};
-use milena_protocol::ErrorCode;
+use milena_core::controller::{Controller, DeleteAcls, Rejection, RenewToken};
+use milena_core::machine::TypedRequest;
 use milena_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
+use milena_protocol::{ErrorCode, Request};
 
 use crate::api::forward::forward;
 use crate::broker::Broker;
 use crate::request::RequestContext;
-
-/// The expiry timestamp in an error response.
-pub(super) const NO_EXPIRY_TIMESTAMP: i64 = -1;
 
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {
-    let reject = |code: ErrorCode| RenewDelegationTokenResponse {
-        error_code: code.code(),
-        expiry_timestamp_ms: NO_EXPIRY_TIMESTAMP,
-        ..Default::default()
+    let period_ms = request.renew_period_ms;
+    let change = |token_id, requester| RenewToken { token_id, requester, period_ms };
+    let respond = |error_code, expiry_timestamp_ms| RenewDelegationTokenResponse {
+        error_code,
+        expiry_timestamp_ms,
+        throttle_time_ms: 0,
     };
+    change_expiry(broker, context, (&request, &request.hmac), change, respond).await
+}
+
+/// Submits the `change` of the token with `secret`. `respond` takes an error code and the new expiry time, which is -1 after an error.
+pub(super) async fn change_expiry<
+    R: Request,
+    Q: TypedRequest<Controller, Response = Result<i64, Rejection>>,
+>(
+    broker: &Broker,
+    context: &RequestContext,
+    (request, secret): (&R, &Bytes),
+    change: impl FnOnce(ByteString, ByteString) -> Q,
+    respond: impl Fn(i16, i64) -> R::Response,
+) -> R::Response {
     if !context.may_use_tokens() {
-        return reject(ErrorCode::DelegationTokenRequestNotAllowed);
+        return respond(ErrorCode::DelegationTokenRequestNotAllowed.code(), -1);
     }
-    if let Some(response) = forward(broker, context, &request).await {
+    if let Some(response) = forward(broker, context, request).await {
         return response;
     }
-    let (token_id, period_ms) = match find(broker, request.hmac).await {
-        Ok(id) => (id, request.renew_period_ms),
-        Err(code) => return reject(code),
+    let changed = match find(broker, secret).await {
+        Ok(id) => broker.quorum.submit(change(id, context.principal.to_string().into())).await.flatten(),
+        Err(code) => Err(code.into()),
     };
-    let requester = context.principal.to_string().into();
-    let renewed = broker.quorum.submit(RenewToken { token_id, requester, period_ms }).await;
-    match renewed.and_then(|expires_at| expires_at) {
-        Ok(expiry_timestamp_ms) => RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() },
-        Err(rejection) => reject(rejection.code),
-    }
+    changed.map_or_else(|rejection| respond(rejection.code.code(), -1), |expiry_ms| respond(0, expiry_ms))
 }
 
 /// Returns the id of the token with this secret.
-pub(super) async fn find(broker: &Broker, secret: Bytes) -> Result<ByteString, ErrorCode> {
+async fn find(broker: &Broker, secret: &Bytes) -> Result<ByteString, ErrorCode> {
     let secrets = broker.config.security.tokens().ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     let find = || secrets.find(secret.clone(), broker.quorum.committed());
     if let Some(id) = find().await {

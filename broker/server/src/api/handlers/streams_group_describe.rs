@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use milena_core::controller::Rejection;
 use milena_core::group::DescribeStreams;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::kafka_4_4::streams_group_describe::{
+use milena_protocol::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest as Request, StreamsGroupDescribeResponse as Response,
 };
 

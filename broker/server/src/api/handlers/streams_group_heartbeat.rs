@@ -21,7 +21,7 @@ use milena_core::group::{StreamsHeartbeat, StreamsMembership, StreamsStatus};
 use milena_core::mirror::is_mirror_key;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics::CreatableTopic;
-use milena_protocol::messages::kafka_4_4::{
+use milena_protocol::messages::{
     StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response,
 };
 use tokio::time::Instant;

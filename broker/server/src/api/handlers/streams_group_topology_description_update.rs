@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use milena_core::controller::Rejection;
 use milena_core::group::StoreDescription;
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request,
     StreamsGroupTopologyDescriptionUpdateResponse as Response,
 };
-use milena_protocol::{ErrorCode, ExtendedErrorCode};
 
 use crate::api::handlers::modern_groups::{call_coordinator, check_streams_enabled, rejected};
 use crate::broker::Broker;
@@ -22,7 +22,7 @@ pub(crate) async fn handle(broker: &Arc<Broker>, context: &RequestContext, reque
     match store(broker, context, request).await {
         Ok(()) => Response::default(),
         Err(rejection) if rejection.code == ErrorCode::PolicyViolation => Response {
-            error_code: ExtendedErrorCode::StreamsTopologyDescriptionUpdateFailed.code(),
+            error_code: ErrorCode::StreamsTopologyDescriptionUpdateFailed.code(),
             ..rejected!(Response, rejection)
         },
         Err(rejection) => rejected!(Response, rejection),

@@ -17,12 +17,12 @@ use std::sync::Arc;
 use milena_core::config::broker::coordinators as keys;
 use milena_core::group::{Caller, CommitOffsets, TopicCommit, TopicErrors, TransactionPart};
 use milena_core::transaction::Producer;
-use milena_protocol::messages::kafka_4_4::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
-    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
 use milena_protocol::messages::offset_commit::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponseTopic,
+};
+use milena_protocol::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use milena_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use milena_core::controller::UnregisterController;
+use milena_protocol::NodeId;
 use milena_protocol::messages::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
 };
-use milena_protocol::{ErrorCode, ExtendedErrorCode, NodeId};
 
 use crate::broker::Broker;
 use crate::request::RequestContext;
@@ -24,10 +24,7 @@ pub(crate) async fn handle(
     match broker.quorum.submit(unregister).await.flatten() {
         Ok(()) => UnregisterControllerResponse::default(),
         Err(rejection) => UnregisterControllerResponse {
-            error_code: match rejection.code {
-                ErrorCode::UnknownControllerId => ExtendedErrorCode::ControllerIdNotRegistered.code(),
-                code => code.code(),
-            },
+            error_code: rejection.code.code(),
             error_message: Some(rejection.text()),
             ..Default::default()
         },

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 
 use milena_core::config::budget::{ENTRY_BYTES, UNLIMITED};
+use strum::VariantArray as _;
 
 use super::state::number;
 use crate::broker::Broker;
@@ -25,7 +26,7 @@ const RESPONSES: Family =
 
 pub(super) fn write(broker: Option<&Broker>, page: &mut Page<'_>) -> fmt::Result {
     let memory = broker.map(|broker| broker.memory.clone()).unwrap_or_default();
-    let pools = Purpose::ALL.map(|(purpose, name)| (name, memory.pool(purpose)));
+    let pools = Vec::from_iter(Purpose::VARIANTS.iter().map(|it| (it.name(), memory.pool(*it))));
     let series = |(name, bytes)| ([("purpose", name)], number(bytes));
     page.gauge(LIMIT, number(memory.budget().limit().unwrap_or_default()))?;
     let limits = pools.iter().map(|(name, pool)| (*name, pool.limit));

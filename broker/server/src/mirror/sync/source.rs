@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures::FutureExt as _;
 use futures::future::join_all;
-use milena_client::admin::AccessRule;
+use milena_client::admin::AclBinding;
 use milena_client::{ClientError, Connection, Options, Refused};
 use milena_core::metadata::ResourceType;
 use milena_core::mirror::promotion::SourceEnds;
@@ -95,7 +95,7 @@ impl Source {
     }
 
     pub(super) async fn acls(&self) -> Result<Vec<DescribeAclsResource>, ClientError> {
-        let request = AccessRule::describe_all_request();
+        let request = AclBinding::describe_all_request();
         let response = self.any.send(&request).await?;
         Refused::check(response.error_code, None)?;
         Ok(response.resources)

@@ -101,12 +101,8 @@ async fn read_members(
         response.groups.into_iter().for_each(|group| groups.add_share(group));
     }
     let group_ids = ids(&active, |it| has_type(it, "streams"));
-    // An older Milena lists streams groups but cannot describe them. Their topics then stay unknown.
-    if !group_ids.is_empty()
-        && let Some(version) = broker.versions().highest(StreamsGroupDescribeRequest::KEY, 0..=0)
-    {
-        let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
-        let response = broker.send_at(version, &request).await?;
+    if !group_ids.is_empty() {
+        let response = broker.send(&StreamsGroupDescribeRequest { group_ids, ..Default::default() }).await?;
         response.groups.into_iter().for_each(|group| groups.add_streams(group));
     }
     Ok(())

@@ -35,6 +35,7 @@ use crate::object_storage::RemoteStorage;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::StagedLog;
 use crate::replica::registry::{Partitions, Seed, SeededLog};
+use crate::runtime::backoff::Backoff;
 use crate::runtime::task;
 
 mod coordinators;
@@ -52,7 +53,7 @@ pub(crate) async fn seed(
     quorum: &QuorumHandle,
     mut image: Arc<MetadataImage>,
 ) -> anyhow::Result<Arc<MetadataImage>> {
-    let mut delay = RETRY_DELAY_MIN;
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     loop {
         let seeds = find_seeds(partitions, &image).await?;
         if seeds.is_empty() {
@@ -73,8 +74,7 @@ pub(crate) async fn seed(
         }
         tracing::warn!(%error, "cannot restore logs from the backup; retrying (restore.partial=true on this broker skips damage)");
         remote.report_journal(Err(&error));
-        tokio::time::sleep(delay).await;
-        delay = (delay * 2).min(RETRY_DELAY_MAX);
+        tokio::time::sleep(backoff.advance()).await;
         // Retry with the current metadata, because an administrator may have deleted the topic whose backup is damaged.
         image = quorum.committed();
     }

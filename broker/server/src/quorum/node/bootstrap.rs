@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 use milena_core::config::broker::log::MIN_INSYNC_REPLICAS;
-use milena_core::remote::format_record;
 use milena_protocol::{LeaderEpoch, MetadataRecord, Timestamp};
 
 use super::{Action, Node};
@@ -45,9 +44,8 @@ impl Node {
         now: Timestamp,
         restored: Option<Vec<MetadataRecord>>,
     ) -> anyhow::Result<()> {
-        let mut new =
+        let new =
             format::first_records(&*self.disk, &self.dir, self.config.properties.int(&MIN_INSYNC_REPLICAS))?;
-        new.extend(format_record(&self.config.properties));
         let Some(restored) = restored else { return self.append(&new, now) };
         let is_clone = self.config.restore_settings()?.from.is_some();
         // One at a time, because the restored `metadata.version` selects the format of the later records.

@@ -4,7 +4,6 @@
 //! the WAL are synced directly by other threads, so that they do not delay the next commit. A partition has at most one
 //! request as leader and one for each fetch in flight.
 
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -34,6 +33,8 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_micros(500);
 const MAINTENANCE_BACKOFF_MS: i64 = 10_000;
 
 /// The WAL of a log directory, and the requests that wait for it.
+#[derive(derive_more::Debug)]
+#[debug("Flusher")]
 pub(crate) struct Flusher {
     pub(crate) wal: Wal,
     /// `None` unless a thread is committing.
@@ -80,12 +81,6 @@ impl Flusher {
         let group = waiting.take().filter(|group| !group.is_empty())?;
         *waiting = Some(Vec::new());
         Some(group)
-    }
-}
-
-impl fmt::Debug for Flusher {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Flusher").finish_non_exhaustive()
     }
 }
 

@@ -1,16 +1,74 @@
 //! Deletes records at the start of a partition (retention and DeleteRecords) and removes the files of deleted segments.
+//! [`retention::decide`] chooses the segments that expire.
 
-use milena_core::config::effective::TopicConfig;
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use milena_storage::{Log, Retention};
+use milena_core::retention::{self, DiskState, Expiry, Limits, LogState, RemoteRecords};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
+use milena_storage::Log;
 
-use super::retention_limit::is_nearly_full;
 use super::tier::{RemotePart, remote_part};
 use super::{DeferredProducers, Failure, Partition};
 use crate::runtime::clock::now;
 
-/// Retention by time pauses this long after a restore, so that the records of an old backup do not expire at once.
-const RESTORE_PAUSE_MS: i64 = 24 * 60 * 60 * 1_000;
+/// Applies the decisions of [`retention::decide`] to a partition.
+pub(super) struct Retention<'a>(pub(super) &'a Partition);
+
+impl Retention<'_> {
+    fn delete_expired(&self, limits: Limits, kept_from: Offset) -> Result<usize, Failure> {
+        let (log, limit) = (self.state(self.0.high_watermark().min(kept_from)), self.0.retention_limit());
+        let Some(expiry) = self.expiry(limits, LogState { uploads: limit.uploads(), ..log })? else {
+            return Ok(0);
+        };
+        limit.record_deletion(expiry);
+        let segments = self.0.change_log(|log| log.delete_below(expiry.end))?;
+        if segments > 0 {
+            let start = self.0.log().start_offset().0;
+            tracing::info!(topic = %self.0.topic, partition = self.0.index.0, segments, start, reason = ?expiry.reason, "deleted old segments");
+        }
+        Ok(segments)
+    }
+
+    /// Returns the facts by which segments can be deleted without a listing of the bucket. Blocks.
+    fn state(&self, deletable_end: Offset) -> LogState {
+        let (config, log) = (self.0.config.load(), self.0.log());
+        let remote = (!remote_part(&log).is_empty()).then(|| RemoteRecords {
+            timestamp: self
+                .0
+                .progress()
+                .is_leader
+                .then(|| self.0.read_log(Log::remote_timestamp).ok()?)
+                .flatten(),
+            are_tiered: config.remote_storage_enable,
+        });
+        let needs_disk = config.restored_at.is_some() || self.0.retention_limit().is_enabled();
+        let disk = if needs_disk { self.disk_state() } else { DiskState::HasSpace };
+        LogState { start: log.start_offset(), deletable_end, remote, uploads: None, disk }
+    }
+
+    /// Blocks.
+    pub(super) fn disk_state(&self) -> DiskState {
+        if self.0.dir().health.is_full() {
+            return DiskState::Full;
+        }
+        self.0
+            .log()
+            .space()
+            .map_or(DiskState::HasSpace, |it| DiskState::from_space(it.usable_bytes, it.total_bytes))
+    }
+
+    /// The caller holds the directory lock, so that the log is not truncated.
+    pub(super) fn expiry(&self, limits: Limits, state: LogState) -> Result<Option<Expiry>, Failure> {
+        let now = now();
+        let segments = self.0.change_log(|log| log.inspect_segments(limits.cutoff(now), limits.bytes_max))?;
+        Ok(retention::decide(now, &segments, limits, state))
+    }
+
+    /// Rolls if all records have expired, because the active segment cannot be deleted. The caller holds the directory lock.
+    pub(super) fn roll_if_expired(&self, limits: Limits, state: LogState) -> Result<(), Failure> {
+        let Some(Expiry { end, .. }) = self.expiry(limits, state)? else { return Ok(()) };
+        let _writes = self.0.lock_writes();
+        self.0.change_log(|log| log.roll_at(end, now(), &DeferredProducers::new(self.0)))
+    }
+}
 
 impl Partition {
     /// Deletes the segments that the topic's retention no longer keeps, and returns their number.
@@ -20,49 +78,18 @@ impl Partition {
         }
         let deleted = self.with_dir_lock(|| {
             RemotePart(self).discard_unless_tiered()?;
-            let (config, now) = (self.config.load(), now());
+            let config = self.config.load();
             if !config.cleanup_delete {
                 return Ok(0);
             }
-            let retention = self.segment_retention(&config, now);
-            let rolled = self.roll_if_expired(now, retention, self.high_watermark());
+            let (retention, limits) = (Retention(self), Limits::total(&config));
+            let rolled = retention.roll_if_expired(limits, retention.state(self.high_watermark()));
             let (kept_from, flushed) = self.prepare_deletion(|| self.flush_if_old());
-            let limit = self.retention_limit().deletable_end(now, retention);
-            let deleted = limit.and_then(|limit| {
-                self.change_log(|log| log.delete_old(now, retention, limit.min(kept_from)))
-            });
+            let deleted = retention.delete_expired(limits, kept_from);
             self.publish(&self.lock());
             rolled.and(flushed).and(deleted)
         })?;
         Ok(deleted.unwrap_or(0))
-    }
-
-    /// Returns the limits by which local segments can be deleted without a listing of the bucket. Blocks.
-    fn segment_retention(&self, config: &TopicConfig, now: Timestamp) -> Retention {
-        let (dir, has_remote) = (self.dir(), !remote_part(&self.log()).is_empty());
-        // All restored records have expired `retention.ms` after the restore. Only tiering adds newer ones to the remote part.
-        let has_expired = config.restored_at.is_some_and(|at| now.ms_since(at) > config.retention_ms)
-            && !(has_remote && config.remote_storage_enable);
-        // Deleting a segment also discards the remote part, whose timestamps can be later.
-        let is_old = |at| config.retention_ms >= 0 && now.ms_since(at) > config.retention_ms;
-        let has_old_remote = || {
-            self.progress().is_leader
-                && self.read_log(Log::remote_timestamp).is_ok_and(|it| it.is_some_and(is_old))
-        };
-        let waits = has_remote && !has_old_remote() || is_paused(config, now);
-        let ignores_age = waits && !(has_expired && (dir.health.is_full() || is_nearly_full(&self.log())));
-        retention_of(if ignores_age { -1 } else { config.retention_ms }, config.retention_bytes)
-    }
-
-    /// Rolls if the log ends at or below `limit`, and all its records have expired. The caller holds the directory lock.
-    pub(super) fn roll_if_expired(
-        &self,
-        now: Timestamp,
-        retention: Retention,
-        limit: Offset,
-    ) -> Result<(), Failure> {
-        let _writes = self.lock_writes();
-        self.change_log(|log| log.roll_if_expired(now, retention, limit, &DeferredProducers::new(self)))
     }
 
     /// Runs `flush` to sync the producer snapshots, which keep the producer state of deleted batches. Returns the offset below
@@ -141,17 +168,4 @@ impl Partition {
         });
         changed?.ok_or(ErrorCode::NotLeaderOrFollower)
     }
-}
-
-fn is_paused(config: &TopicConfig, now: Timestamp) -> bool {
-    config.restored_at.is_some_and(|at| now.ms_since(at) < RESTORE_PAUSE_MS)
-}
-
-pub(super) fn total_retention(config: &TopicConfig, now: Timestamp) -> Retention {
-    retention_of(if is_paused(config, now) { -1 } else { config.retention_ms }, config.retention_bytes)
-}
-
-/// Converts the values of two retention keys. A negative value means no limit.
-pub(super) fn retention_of(ms: i64, bytes: i64) -> Retention {
-    Retention { age_ms_max: (ms >= 0).then_some(ms), bytes_max: u64::try_from(bytes).ok() }
 }

@@ -1,16 +1,14 @@
 //! The retention limit of a log: retention and the cleaner change only the records below it.
 //!
 //! If they want to pass the limit, they mark it as *reached*. The backup then lists the bucket, and raises the limit to the end
-//! of the uploaded records. They ignore the limit if the disk is full, or if it is nearly full and the limit was already reached.
+//! of the uploaded records. [`Uploads`] says when they cannot wait for that.
 
-use milena_protocol::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use milena_storage::{Log, Retention};
+use milena_core::retention::{Expiry, Uploads};
+use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_sync::MutexGuard;
 
-use super::{Failure, Partition};
-
-/// If more than this percentage of a disk is used, retention and the cleaner do not wait for uploads.
-const DISK_PERCENT_MAX: u64 = 90;
+use super::Partition;
+use super::retention::Retention;
 
 /// The retention limit of one log. Its lock is never held during a disk call, or while another lock is taken.
 #[derive(Debug, Default)]
@@ -81,34 +79,34 @@ impl RetentionLimit<'_> {
         self.lock().map(|limit| limit.cleanings).unwrap_or_default()
     }
 
-    /// Returns the offset below which `retention` may delete. The caller holds the directory lock.
-    pub(super) fn deletable_end(&self, now: Timestamp, retention: Retention) -> Result<Offset, Failure> {
-        let committed = self.0.high_watermark();
-        let Some(unreadable) = self.lock().map(|limit| limit.unreadable) else { return Ok(committed) };
-        let wanted = self.0.change_log(|log| log.expired_end(now, retention, committed))?;
-        // Ignore the limit if that deletes unreadable records, because uploads cannot continue until they are deleted.
-        let frees_uploads = !self.0.damage().is_being_repaired()
-            && unreadable.is_some_and(|at| (self.0.local_start_offset()..wanted).contains(&at));
-        let end = if frees_uploads { wanted } else { self.permitted_end(wanted) };
-        self.report_overrun(end);
-        Ok(end.min(committed))
+    /// Returns `None` if the log has no limit.
+    pub(super) fn uploads(&self) -> Option<Uploads> {
+        let (offset, are_awaited, unreadable) =
+            self.lock().map(|it| (it.offset, it.is_reached, it.unreadable))?;
+        let start = self.0.local_start_offset();
+        let stuck_at = unreadable.filter(|at| *at >= start && !self.0.damage().is_being_repaired());
+        Some(Uploads { end: offset.max(start), are_awaited, stuck_at })
     }
 
-    /// Returns the offset below which records may be discarded, at most `wanted`. Marks a lower limit as reached. Blocks.
-    pub(super) fn permitted_end(&self, wanted: Offset) -> Offset {
-        let start = self.0.local_start_offset();
-        let Some(mut limit) = self.lock() else { return wanted };
-        let offset = limit.offset.max(start);
-        if wanted <= offset {
-            return wanted;
+    /// Records the decision of retention. Call it before the segments are deleted.
+    pub(super) fn record_deletion(&self, expiry: Expiry) {
+        if expiry.awaits_upload {
+            self.mark_reached();
         }
-        limit.offset = offset;
-        let was_reached = std::mem::replace(&mut limit.is_reached, true);
-        drop(limit);
-        if self.0.dir().health.is_full() || (was_reached && is_nearly_full(&self.0.log())) {
-            wanted
-        } else {
-            offset
+        self.report_overrun(expiry.end);
+    }
+
+    /// Returns the offset below which the cleaner may change records, at most `wanted`. Marks a lower limit as reached. Blocks.
+    pub(super) fn permitted_end(&self, wanted: Offset) -> Offset {
+        let Some(uploads) = self.uploads().filter(|it| it.end < wanted) else { return wanted };
+        self.mark_reached();
+        uploads.permitted_end(wanted, Retention(self.0).disk_state())
+    }
+
+    fn mark_reached(&self) {
+        let start = self.0.local_start_offset();
+        if let Some(mut limit) = self.lock() {
+            (limit.offset, limit.is_reached) = (limit.offset.max(start), true);
         }
     }
 
@@ -156,9 +154,4 @@ impl RetentionLimit<'_> {
     fn lock(&self) -> Option<MutexGuard<'_, State>> {
         self.0.retention_limit.get().map(|limit| limit.lock())
     }
-}
-
-/// Returns true above [`DISK_PERCENT_MAX`]. Returns false if the volume's size is unknown, so records stay until a write fails.
-pub(super) fn is_nearly_full(log: &Log) -> bool {
-    log.space().is_some_and(|space| space.usable_bytes < space.total_bytes / 100 * (100 - DISK_PERCENT_MAX))
 }

@@ -5,13 +5,13 @@
 
 use std::ops::Range;
 
-use milena_core::remote::{Catalog, Limits};
+use milena_core::remote::Catalog;
+use milena_core::retention::{Limits, LogState};
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
 use milena_storage::Log;
 
-use super::retention::{retention_of, total_retention};
+use super::retention::Retention;
 use super::{Failure, Partition};
-use crate::runtime::clock::now;
 
 /// The remote part of a log, and the topic configuration that applies to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,6 @@ pub(crate) struct TierState {
 impl TierState {
     pub(crate) fn of(partition: &Partition) -> Self {
         let (config, log) = (partition.config(), partition.log());
-        let total = total_retention(&config, now());
         Self {
             remote: remote_part(&log),
             is_confirmed: log.is_start_confirmed(),
@@ -41,10 +40,7 @@ impl TierState {
             copies: config.remote_storage_enable
                 && !config.remote_log_copy_disable
                 && !config.cleanup_compact,
-            limits: Limits {
-                age_ms_max: total.age_ms_max.filter(|_| config.cleanup_delete),
-                bytes_max: total.bytes_max.filter(|_| config.cleanup_delete),
-            },
+            limits: Limits::total(&config),
         }
     }
 
@@ -66,15 +62,19 @@ impl RemotePart<'_> {
             if !self.may_offload() {
                 return Ok(None);
             }
-            let (config, now, stable) = (self.0.config.load(), now(), self.0.progress().last_stable_offset);
-            let retention = retention_of(config.local_retention_ms, config.local_retention_bytes);
+            let (limits, deletable_end) =
+                (Limits::local(&self.0.config.load()), self.0.progress().last_stable_offset);
+            let state = LogState { start: self.0.log().start_offset(), deletable_end, ..LogState::default() };
             // Do not roll a mirrored log. It needs its last batch on disk, to compare it with the mirror's source.
             let rolled =
-                if self.0.is_read_only() { Ok(()) } else { self.0.roll_if_expired(now, retention, stable) };
-            let end = self.0.read_log(|log| log.expired_end(now, retention, stable))?;
+                if self.0.is_read_only() { Ok(()) } else { Retention(self.0).roll_if_expired(limits, state) };
+            let inactive =
+                LogState { deletable_end: deletable_end.min(self.0.log().active_base_offset()), ..state };
             // Ignore a failed roll here, because on a full disk it may succeed only after these segments are deleted.
-            if end > self.0.local_start_offset() {
-                return Ok(Some(end));
+            if let Some(expiry) =
+                Retention(self.0).expiry(limits, inactive)?.filter(|it| it.end > self.0.local_start_offset())
+            {
+                return Ok(Some(expiry.end));
             }
             rolled?;
             Ok(None)

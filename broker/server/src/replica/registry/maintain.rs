@@ -104,11 +104,9 @@ impl Partitions {
 
     pub(super) fn clean_in(&self, dir: &LogDir) {
         self.scan(|partition| {
-            if partition.is_in(dir)
-                && let Ok(segments @ 1..) = partition.clean()
-            {
-                let start = partition.log_start_offset().0;
-                tracing::info!(topic = %partition.topic(), partition = partition.index().0, segments, start, "deleted old segments");
+            if partition.is_in(dir) {
+                // The partition has handled the failure.
+                partition.clean().ok();
             }
         });
     }

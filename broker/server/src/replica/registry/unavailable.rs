@@ -17,7 +17,8 @@ pub(crate) struct UnavailableReplica {
 }
 
 /// The reason why a replica is unavailable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum Reason {
     /// The log was closed after a failure and has not been reopened yet.
     Closed,
@@ -40,16 +41,7 @@ pub(crate) enum Reason {
 impl Reason {
     /// Returns the value of the metric label `reason`.
     pub(crate) fn label(self) -> &'static str {
-        match self {
-            Self::Closed => "closed",
-            Self::CannotOpen => "cannot_open",
-            Self::CannotAppend => "cannot_append",
-            Self::Incomplete => "incomplete",
-            Self::Missing => "missing",
-            Self::DirectoryFailed => "directory_failed",
-            Self::DirectoryFull => "directory_full",
-            Self::DirectoryStalled => "directory_stalled",
-        }
+        self.into()
     }
 
     fn for_open(partition: &Partition, is_reported_closed: bool) -> Option<Self> {

@@ -27,6 +27,7 @@ use crate::object_storage::RemoteStorage;
 use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
+use crate::runtime::backoff::Backoff;
 use crate::runtime::clock::now;
 
 mod resume;
@@ -175,35 +176,33 @@ impl FetcherTask {
     }
 
     async fn connect_and_fetch(&self, links: &Links, partitions: &Partitions, stop: &CancellationToken) {
-        let mut pause = PAUSE_MIN;
-        let pause_max = clamp::millis(self.settings.backoff_ms);
+        let mut backoff = Backoff::new(PAUSE_MIN, clamp::millis(self.settings.backoff_ms).max(PAUSE_MIN));
         while !self.is_over() {
             let attempt = async {
                 let link = links.connect(self.leader).await?;
                 tracing::debug!(leader = self.leader.0, "connected to a leader");
-                self.fetch_over(&link, links, partitions, &mut pause).await
+                self.fetch_over(&link, links, partitions, &mut backoff).await
             };
             let Some(ended) = stop.run_until_cancelled(attempt).await else { return };
             self.state.lock().fetcher.on_lost();
             if let Err(error) = ended {
                 links.lost(self.leader, &error);
                 tracing::warn!(leader = self.leader.0, %error, "cannot fetch from a leader, trying again");
-                if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+                if stop.run_until_cancelled(tokio::time::sleep(backoff.advance())).await.is_none() {
                     return;
                 }
-                pause = (pause * 2).min(pause_max.max(PAUSE_MIN));
             }
         }
     }
 
-    /// Fetches over one connection until it fails or a fetch is cancelled. Only a response resets the reconnect `pause`, because
+    /// Fetches over one connection until it fails or a fetch is cancelled. Only a response resets the reconnect `backoff`, because
     /// a leader can accept connections and still fail every fetch.
     async fn fetch_over(
         &self,
         link: &Link,
         links: &Links,
         partitions: &Partitions,
-        pause: &mut Duration,
+        backoff: &mut Backoff,
     ) -> Result<(), ClientError> {
         let wait_max = clamp::millis(self.settings.wait_ms_max);
         let opened = Instant::now();
@@ -221,7 +220,7 @@ impl FetcherTask {
                 response = link.fetch(&request) => response?,
                 () = self.is_interrupted(opened + wait_max) => return Ok(()),
             };
-            *pause = PAUSE_MIN;
+            backoff.reset(Duration::ZERO);
             let steps = self.state.lock().fetcher.on_response(now(), response);
             self.do_steps(steps).await;
         }

@@ -203,7 +203,7 @@ impl Check<'_> {
 
     async fn acls(&self) -> Report {
         let (mut report, cluster) = (self.new_report(), self.cluster);
-        let acls = match cluster.retry(|| cluster.admin.describe_access_rules()).await {
+        let acls = match cluster.retry(|| cluster.admin.describe_acls()).await {
             Err(ClientError::Refused(it)) if it.code == ErrorCode::SecurityDisabled => return report,
             acls => report.observed("hosts of ACLs", acls).unwrap_or_default(),
         };

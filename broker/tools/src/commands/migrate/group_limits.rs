@@ -28,7 +28,7 @@ pub(super) async fn check(
             let group = connection.send(&request).await?.groups.pop().ok_or_else(requests::omitted)?;
             Refused::check(group.error_code, None).map(|()| report.check_consumer_group(&group))
         } else if listed.group_type.eq_ignore_ascii_case("streams") {
-            let request = StreamsGroupDescribeRequest { group_ids, include_authorized_operations: false };
+            let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
             let group = connection.send(&request).await?.groups.pop().ok_or_else(requests::omitted)?;
             Refused::check(group.error_code, None)
                 .map(|()| report.check_streams_group(&group, &partition_counts))

@@ -18,8 +18,6 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ErrorCode, Message as _, NodeId, Request as _};
 
-use crate::connect::api_versions;
-
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// DescribeMirrors and DescribeHistory, which Apache Kafka does not have.
 const OWN_API_KEYS: [i16; 2] = [20_000, 20_001];
@@ -60,7 +58,10 @@ pub(super) async fn hidden_topics(
 }
 
 pub(super) async fn levels(connection: &Connection) -> Result<Levels, ClientError> {
-    let request = ApiVersionsRequest { client_software_name: CHECK_SOFTWARE_NAME.into(), ..api_versions() };
+    let request = ApiVersionsRequest {
+        client_software_name: CHECK_SOFTWARE_NAME.into(),
+        ..milena_client::api_versions_request()
+    };
     let response = connection.send(&request).await?;
     Refused::check(response.error_code, None)?;
     let enabled = response.finalized_features.into_iter().filter(|feature| feature.max_version_level > 0);

@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use bytestring::ByteString;
 use milena_client::{ClientError, Refused};
-use milena_protocol::messages::kafka_4_4::streams_group_describe::{
+use milena_protocol::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, TopologyDescription, TopologyDescriptionNode,
 };
 

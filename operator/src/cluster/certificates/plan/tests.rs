@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use milena_client::security::TlsSettings;
 
-use super::super::reports::Report;
 use super::bundle::{FORMER_UNTIL, GENERATION};
 use super::*;
+use crate::cluster::certificates::reports::Report;
 
 const DAY: i64 = 86_400;
 

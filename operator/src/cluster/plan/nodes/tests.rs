@@ -3,6 +3,7 @@
 use milena_protocol::NodeId;
 
 use super::*;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::{MetadataReplica, PartitionView};
 use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
@@ -14,9 +15,9 @@ const THREE: CurrentNodes =
     CurrentNodes { pods: 3, volumes: 3, controllers: 0, combined: true, leaving_from: None };
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
 
-fn cluster(spec: &str) -> ValidatedCluster {
+fn cluster(spec: &str) -> ApprovedSpec {
     let spec = serde_saphyr::from_str(&format!("{{storage: {{size: 1Gi}}, {spec}}}")).unwrap();
-    validate(&KafkaCluster::new("demo", spec), "uid", "image", Layout::FIRST).unwrap()
+    validate(&KafkaCluster::new("demo", spec), "uid", "image", Layout::FIRST).unwrap().into()
 }
 
 /// Returns a view with the given voters and one partition with the given replicas.

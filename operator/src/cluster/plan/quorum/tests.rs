@@ -1,6 +1,7 @@
 //! Table tests: the current and desired voters determine the next step.
 
 use super::*;
+use crate::cluster::plan::restart::pods::{PodView, Reason};
 use crate::cluster::plan::tests::{cluster, directory, ready_pod, view as view_with_brokers};
 
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
@@ -99,7 +100,7 @@ fn voters_move_from_brokers_to_dedicated_controllers_and_back() {
 
     let back = view(&[1000, 1001, 1002], &[0, 1, 2]);
     assert_eq!(added("brokers: 3", &back), 0);
-    let old = PodView { outdated: true, ..ready_pod(0) };
+    let old = PodView { reason: Some(Reason::Spec), ..ready_pod(0) };
     let waiting = next(&cluster("brokers: 3"), &back, &[old], PRESENT).unwrap();
     assert_eq!(waiting.step, None, "the pod still runs without the controller role");
     assert_eq!(

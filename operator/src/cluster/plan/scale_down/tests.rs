@@ -3,8 +3,10 @@
 use serde_json::json;
 
 use super::*;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::{BrokerView, MetadataReplica};
 use crate::cluster::observe::log_dirs::Disk;
+use crate::cluster::plan::restart::pods::PodView;
 use crate::cluster::plan::tests::{in_sync, nodes, ready_pod};
 use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
@@ -13,10 +15,10 @@ use crate::crd::KafkaCluster;
 const FIVE: CurrentNodes =
     CurrentNodes { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
 
-fn cluster(brokers: i32) -> ValidatedCluster {
+fn cluster(brokers: i32) -> ApprovedSpec {
     let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
     let cluster = KafkaCluster::new("demo", serde_json::from_value(spec).unwrap());
-    validate(&cluster, "uid", "image", Layout::FIRST).unwrap()
+    validate(&cluster, "uid", "image", Layout::FIRST).unwrap().into()
 }
 
 fn partition(topic: &str, replicas: &[i32]) -> PartitionView {

@@ -2,11 +2,14 @@
 
 use milena_protocol::PartitionIndex;
 
-use super::{plan as plan_beside, *};
+use super::plan as plan_beside;
+use super::*;
+use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::MetadataReplica;
+use crate::cluster::plan::restart::pods::{PodView, Reason};
 use crate::cluster::plan::tests::{cluster, in_sync, ready_pod, view};
 
-fn plan(cluster: &ValidatedCluster, view: &ClusterView) -> ScalingPlan {
+fn plan(cluster: &ApprovedSpec, view: &ClusterView) -> ScalingPlan {
     plan_beside(cluster, view, &[], CurrentNodes::default())
 }
 
@@ -40,7 +43,7 @@ fn voters_are_repaired_during_a_scale_down() {
 fn outdated_pod_becomes_the_third_voter() {
     let pods = [0, 1, 2].map(|id| PodView {
         name: format!("p-{id}"),
-        outdated: true,
+        reason: Some(Reason::Spec),
         ready: id != 1,
         ..ready_pod(id)
     });

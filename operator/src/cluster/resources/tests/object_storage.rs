@@ -1,6 +1,8 @@
 //! Tests for the objects of a cluster with a bucket.
 
 use super::*;
+use crate::cluster::objects::Kind;
+use crate::cluster::template::pod_template;
 
 #[test]
 fn brokers_and_controllers_get_the_keys_and_credentials() {

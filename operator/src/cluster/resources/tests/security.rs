@@ -1,10 +1,13 @@
 //! Tests for TLS, authentication, authorization, externally provided certificates, and the migration from plaintext to TLS.
 
 use super::*;
-use crate::cluster::plan::tls_migration::Encryption;
+use crate::cluster::objects::Kind;
+use crate::cluster::plan::nodes::RunningSpec;
+use crate::cluster::validate::Spec;
+use crate::cluster::validate::encryption::Encryption;
 
 /// Returns the security-related lines of a broker's `server.properties`.
-fn keys(cluster: &ValidatedCluster) -> Vec<String> {
+fn keys(cluster: &RunningSpec) -> Vec<String> {
     let properties = properties(&build_alone(cluster));
     let is_security = |line: &&str| {
         ["ssl", "sasl", "security", "super", "authorizer", "tls"].iter().any(|word| line.contains(word))
@@ -50,7 +53,7 @@ fn spec_enables_tls_authentication_and_authorization() {
 fn tls_migration_stages_are_compatible() {
     let stage = |encryption| {
         let spec = cluster("authorization: {type: simple}");
-        let keys = keys(&ValidatedCluster { encryption, ..spec });
+        let keys = keys(&Spec { encryption, ..Spec::clone(&spec) }.into());
         let find =
             |name: &str| keys.iter().find_map(|line| line.strip_prefix(name)).unwrap_or_default().to_owned();
         (

@@ -67,9 +67,6 @@ impl Cluster {
                 keys.remove("backup.retention.ms");
             }
         }
-        if let Some(tier) = shape.tier.as_mut().filter(|_| random.one_in(3)) {
-            tier.keys.insert("object.storage.format.version", "1".to_owned());
-        }
         let (model, background) = (Model::new(history.clone()), BackgroundWork::default());
         Self::new(&shape, seed, Workload { features, topics: Vec::new(), model, background }, history)
     }

@@ -1,7 +1,7 @@
 //! Tests of derived partition counts and statuses. `topology::tests::request` explains the notation of topologies.
 
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::KeyValue;
 use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::messages::streams_group_heartbeat::KeyValue;
 use uuid::Uuid;
 
 use super::*;

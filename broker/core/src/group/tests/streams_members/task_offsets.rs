@@ -1,6 +1,6 @@
 //! Tests of the task offsets that members of streams groups report.
 
-use milena_protocol::messages::kafka_4_4::streams_group_heartbeat::TaskOffset;
+use milena_protocol::messages::streams_group_heartbeat::TaskOffset;
 
 use super::*;
 use crate::group::settings::{TASK_OFFSETS_MAX, TASKS_MAX};

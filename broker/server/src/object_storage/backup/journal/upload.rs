@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::Retryable as _;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
 use milena_bucket::{Bucket, BucketError};
+use milena_client::backoff;
 use milena_protocol::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::sleep;
@@ -139,12 +141,8 @@ impl Store {
 
     /// Repeats `attempt` until it succeeds, and reports each error.
     pub(super) async fn retry<F: Future<Output = Result<(), BucketError>>>(&self, attempt: impl Fn() -> F) {
-        let mut pause = RETRY_PAUSE_MIN;
-        while let Err(error) = attempt().await {
-            self.failed(&error);
-            sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
-        }
+        let attempts = attempt.retry(backoff(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX)).sleep(sleep);
+        attempts.notify(|error, _| self.failed(error)).await.expect("the attempts have no limit");
     }
 
     fn stored(&self, ends_tick: Option<Timestamp>, covered: Option<Timestamp>) {

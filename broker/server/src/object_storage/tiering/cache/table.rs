@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_bucket::BucketError;
+use milena_client::backoff_delay;
 use milena_core::fetcher::Key;
 use milena_core::remote::Chunk;
 use milena_storage::pack::ChunkFooter;
@@ -177,8 +178,7 @@ impl Table {
                     if entry.failures == 0 {
                         new_error = Some(error.clone());
                     }
-                    let retry_at = now
-                        + BACKOFF_MIN.saturating_mul(2u32.saturating_pow(entry.failures)).min(BACKOFF_MAX);
+                    let retry_at = now + backoff_delay(BACKOFF_MIN, BACKOFF_MAX, entry.failures);
                     let (content, failures) =
                         (Content::Failed { error, retry_at }, entry.failures.saturating_add(1));
                     Entry { content, failures, evictable_at: Some(retry_at), ..entry }

@@ -74,8 +74,7 @@ fn parse(path: &Path) -> io::Result<Vec<Value>> {
     if input.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it has more than {} MiB", FILE_BYTES_MAX >> 20)));
     }
-    let text =
-        String::from_utf8(bytes).or_else(|error| file::decode(error.as_bytes())).map_err(io::Error::other)?;
+    let text = file::decode(&bytes).map_err(io::Error::other)?;
     // Kubernetes reads 0440 as an octal number. An error shows no part of the file, which can have Secrets.
     let options = serde_saphyr::options! {
         legacy_octal_numbers: true,

@@ -1,0 +1,77 @@
+//! Reads the state of a pod.
+
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use kube::ResourceExt;
+
+use super::CONTAINER;
+
+/// The init container that Velero adds to a restored pod.
+pub(crate) const RESTORE_CONTAINER: &str = "restore-wait";
+/// Container waiting reasons that usually do not resolve by themselves.
+pub(crate) const FAILURE_REASONS: [&str; 6] = [
+    "CrashLoopBackOff",
+    "CreateContainerConfigError",
+    "CreateContainerError",
+    "ErrImagePull",
+    "ImagePullBackOff",
+    "InvalidImageName",
+];
+
+pub(crate) fn is_ready(pod: &Pod) -> bool {
+    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
+    conditions.is_some_and(|all| {
+        all.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    })
+}
+
+/// Returns true if the broker container is running, regardless of sidecars. A ready pod always counts as running.
+pub(crate) fn is_running(pod: &Pod) -> bool {
+    let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
+    let runs = statuses.is_some_and(|all| {
+        let broker = all.iter().find(|container| container.name == CONTAINER);
+        broker.and_then(|container| container.state.as_ref()).is_some_and(|state| state.running.is_some())
+    });
+    runs || is_ready(pod)
+}
+
+/// Returns an environment variable of the broker container.
+pub(crate) fn variable(pod: &PodSpec, name: &str) -> Option<String> {
+    let container = pod.containers.iter().find(|container| container.name == CONTAINER)?;
+    container.env.iter().flatten().find(|variable| variable.name == name)?.value.clone()
+}
+
+/// Returns the Kubernetes reason and message that explain why a pod cannot become ready.
+pub(crate) fn pod_failure(pod: &Pod) -> Option<(String, String)> {
+    if is_ready(pod) {
+        return None;
+    }
+    let status = pod.status.as_ref()?;
+    for container in status.container_statuses.iter().flatten() {
+        let Some(waiting) = container.state.as_ref().and_then(|state| state.waiting.as_ref()) else {
+            continue;
+        };
+        let reason = waiting.reason.clone().unwrap_or_default();
+        if FAILURE_REASONS.contains(&reason.as_str()) {
+            let message = waiting.message.clone().unwrap_or_default();
+            return Some((reason, format!("{}: {message}", pod.name_any())));
+        }
+    }
+    let scheduled = status.conditions.iter().flatten().find(|condition| condition.type_ == "PodScheduled")?;
+    if scheduled.status == "False" {
+        let message = scheduled.message.clone().unwrap_or_default();
+        return Some(("Unschedulable".to_owned(), format!("{}: {message}", pod.name_any())));
+    }
+    None
+}
+
+pub(crate) fn host_of(pod: &Pod) -> Option<&str> {
+    pod.spec.as_ref()?.node_name.as_deref()
+}
+
+/// Returns true if the pod waits for Velero's File System Backup. Its successor would start with a part of the files.
+pub(crate) fn is_being_restored(pod: &Pod) -> bool {
+    let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    containers.any(|it| it.name == RESTORE_CONTAINER)
+        && !conditions.any(|it| it.type_ == "Initialized" && it.status == "True")
+}
