@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use milena_client::admin::{ConfigChange, ResourceType, ConfigResource, NewTopic};
+use milena_client::admin::{ConfigChange, ConfigResource, NewTopic, ResourceType};
 use milena_client::{AcknowledgeType, Acquired, Admin, ShareConsumer};
 use milena_protocol::{PartitionIndex, Uuid};
 use milena_sim_runtime::Random;

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use milena_client::{Admin, ClientError};
+use milena_protocol::messages::streams_group_describe::{DescribedGroup, StreamsGroupDescribeRequest};
 use milena_protocol::messages::streams_group_heartbeat::{
     RequestEndpoint, RequestTaskIds, ResponseTaskIds, StreamsGroupHeartbeatRequest as Heartbeat,
     StreamsGroupHeartbeatResponse as Response, Subtopology, TaskOffset, TopicInfo, Topology,
 };
-use milena_protocol::messages::streams_group_describe::{DescribedGroup, StreamsGroupDescribeRequest};
 use milena_protocol::{ByteString, ErrorCode, Request};
 use milena_sim_runtime::Random;
 use tokio::time::{Instant, sleep};

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use milena_client::{Admin, Connection};
 use milena_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
+use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest,
     InitProducerIdRequest, OffsetFetchRequest, ProduceRequest,
