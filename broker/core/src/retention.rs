@@ -52,9 +52,16 @@ impl Limits {
         Self { age_ms_max: (ms >= 0).then_some(ms), bytes_max: u64::try_from(bytes).ok(), restored_at: None }
     }
 
-    /// Returns the time before which a record is too old.
-    pub fn cutoff(&self, now: Timestamp) -> Option<Timestamp> {
-        self.age_ms_max.map(|ms| now.plus_ms(-ms))
+    /// Returns the time before which a record is too old, or `None` while the age of the segments must not delete them.
+    pub fn cutoff(&self, now: Timestamp, log: LogState) -> Option<Timestamp> {
+        let cutoff = now.plus_ms(-self.age_ms_max?);
+        let is_paused = self.restored_at.is_some_and(|at| now.ms_since(at) < RESTORE_PAUSE_MS);
+        let may_have_newer = log.remote.is_some_and(|it| it.timestamp.is_none_or(|time| time >= cutoff));
+        // A restored record is older than the restore.
+        let all_have_expired =
+            self.restored_at.is_some_and(|at| at < cutoff) && !log.remote.is_some_and(|it| it.are_tiered);
+        (!is_paused && !may_have_newer || all_have_expired && log.disk != DiskState::HasSpace)
+            .then_some(cutoff)
     }
 }
 
@@ -146,7 +153,7 @@ pub struct Expiry {
 
 /// Returns the expired ones among `segments`, which are in ascending order, or `None` if the first one stays.
 pub fn decide(now: Timestamp, segments: &[SegmentInfo], limits: Limits, log: LogState) -> Option<Expiry> {
-    let cutoff = limits.cutoff(now).filter(|cutoff| counts_age(now, *cutoff, limits.restored_at, log));
+    let cutoff = limits.cutoff(now, log);
     let mut later_bytes: u128 = segments.iter().map(|it| u128::from(it.size_bytes)).sum();
     let mut last = None;
     for (index, segment) in
@@ -168,16 +175,6 @@ pub fn decide(now: Timestamp, segments: &[SegmentInfo], limits: Limits, log: Log
     let end = uploads.map_or(wanted, |it| it.permitted_end(wanted, log.disk));
     assert!(end <= log.deletable_end, "retention deletes only committed records");
     Some(Expiry { end, reason, awaits_upload: uploads.is_some() })
-}
-
-/// Returns false while the age of the segments must not delete them.
-fn counts_age(now: Timestamp, cutoff: Timestamp, restored_at: Option<Timestamp>, log: LogState) -> bool {
-    let is_paused = restored_at.is_some_and(|at| now.ms_since(at) < RESTORE_PAUSE_MS);
-    let may_have_newer = log.remote.is_some_and(|it| it.timestamp.is_none_or(|time| time >= cutoff));
-    // A restored record is older than the restore.
-    let all_have_expired =
-        restored_at.is_some_and(|at| at < cutoff) && !log.remote.is_some_and(|it| it.are_tiered);
-    !is_paused && !may_have_newer || all_have_expired && log.disk != DiskState::HasSpace
 }
 
 #[cfg(test)]

@@ -205,8 +205,10 @@ fn offset_reset(key: &Key, text: &str) -> Result<(), ConfigError> {
 
 /// Parses an ISO 8601 duration that is not negative into milliseconds. Like Java, it accepts only `PnDTnHnMn.nS`.
 pub fn duration_ms(text: &str) -> Option<i64> {
-    let span =
-        SpanParser::new().parse_span(text).ok().filter(|it| it.get_weeks() == 0 && !it.is_negative())?;
+    let span = SpanParser::new()
+        .parse_span(text)
+        .ok()
+        .filter(|it| !text.contains(['Y', 'y', 'W', 'w']) && !it.is_negative())?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     i64::try_from(duration.as_millis())
         .ok()

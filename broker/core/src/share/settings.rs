@@ -42,8 +42,9 @@ impl From<&GroupConfig<'_>> for ShareSettings {
             reads_committed: config.text(&keys::SHARE_ISOLATION_LEVEL) == "read_committed",
             reset: match reset.strip_prefix("by_duration:").and_then(duration_ms) {
                 Some(ms) => OffsetReset::ByDuration(ms),
-                None if reset == "earliest" => OffsetReset::Earliest,
-                None => OffsetReset::Latest,
+                None if reset == "latest" => OffsetReset::Latest,
+                // A stored duration of many thousand years does not parse.
+                None => OffsetReset::Earliest,
             },
         }
     }

@@ -38,8 +38,8 @@ impl Expire for Log {
         limits: Limits,
         deletable_end: Offset,
     ) -> Result<Offset, StorageError> {
-        let segments = self.inspect_segments(limits.cutoff(now), limits.bytes_max)?;
         let log = LogState { start: self.start_offset(), deletable_end, ..LogState::default() };
+        let segments = self.inspect_segments(limits.cutoff(now, log), limits.bytes_max)?;
         Ok(decide(now, &segments, limits, log).map_or(segments[0].offsets.start, |it| it.end))
     }
 

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
-use csv::{Position, ReaderBuilder, Trim};
-use encoding_rs::UTF_8;
+use csv::{ReaderBuilder, Trim};
 use jiff::{Timestamp as Time, civil::DateTime, tz::TimeZone};
 use milena_client::ClientError;
 use milena_client::admin::{FoundOffset, OffsetSpec, TopicPartition};
-use milena_core::config::duration_ms;
+use milena_core::config::{duration_ms, file};
 use milena_protocol::{ErrorCode, PartitionIndex, Timestamp};
 
 use super::{java_failure, partitions, selected_groups};
@@ -242,27 +241,33 @@ fn time(options: &Options, target: &str) -> Result<Timestamp, Failure> {
 
 /// Reads a CSV file with lines of `topic,partition,offset` (for one group) or `group,topic,partition,offset`.
 pub(super) fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>, Failure> {
-    let file = std::fs::read(path).map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
+    let failure = |error: &dyn std::fmt::Display| Failure::Usage(format!("{path}: {error}"));
+    let bytes = std::fs::read(path).map_err(|error| failure(&error))?;
     let only_group = groups.first().filter(|_| groups.len() == 1).map(String::as_str);
-    parse_plan(&UTF_8.decode(&file).0, only_group)
-        .map_err(|number| Failure::Usage(format!("{path}: line {number} is not topic,partition,offset")))
+    parse_plan(&file::decode(&bytes).map_err(|error| failure(&error))?, only_group)
+        .map_err(|error| failure(&error))
 }
 
-/// Returns the offsets of each group, or the number of the first invalid line.
-fn parse_plan(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>, u64> {
-    let mut reader =
-        ReaderBuilder::new().has_headers(false).flexible(true).trim(Trim::All).from_reader(text.as_bytes());
+/// Returns the offsets of each group, or names the first invalid line.
+fn parse_plan(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>, String> {
     let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
-    for row in reader.records() {
-        let row = row.expect("the text is in memory, and rows can have any length");
-        let number = row.position().map_or(0, Position::line);
+    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+        let invalid = || format!("line {number} is not topic,partition,offset: {line}");
+        let mut reader = ReaderBuilder::new().has_headers(false).trim(Trim::All).from_reader(line.as_bytes());
+        let row = reader
+            .records()
+            .flatten()
+            .next()
+            .filter(|_| line.matches('"').count() % 2 == 0)
+            .ok_or_else(invalid)?;
         let (group, topic, index, offset) = match Vec::from_iter(&row)[..] {
-            [""] => continue,
-            [topic, index, offset] => (only_group.ok_or(number)?, topic, index, offset),
+            [topic, index, offset] => (only_group.ok_or_else(invalid)?, topic, index, offset),
             [group, topic, index, offset] => (group, topic, index, offset),
-            _ => return Err(number),
+            _ => return Err(invalid()),
         };
-        let (index, offset) = index.parse().ok().zip(offset.parse().ok()).ok_or(number)?;
+        let is_whole = line.trim_end().trim_end_matches('"').trim_end().ends_with(offset);
+        let (index, offset) =
+            index.parse().ok().zip(offset.parse().ok()).filter(|_| is_whole).ok_or_else(invalid)?;
         plan.entry(group.to_owned()).or_default().insert((topic.to_owned(), PartitionIndex(index)), offset);
     }
     Ok(plan)
@@ -326,8 +331,9 @@ mod tests {
         assert_eq!(parse_plan("\"t\", 0,\"5\" \r\n \r\n", Some("g")), plan("g"));
         assert_eq!(parse_plan("a,t,0,5", None), plan("a"));
         assert_eq!(parse_plan(r#""a,""b""",t,0,5"#, None), plan(r#"a,"b""#));
-        for line in [r#"t,0,"1,500""#, "g,t,0,1,500", "t,0"] {
-            assert_eq!(parse_plan(&format!("t,0,1\n{line}"), Some("g")), Err(2), "{line}");
+        for line in [r#"t,0,"1,500""#, "g,t,0,1,500", "t,0", r#"t,0,"5"0"#, r#"t,0,"5"#] {
+            let expected = format!("line 3 is not topic,partition,offset: {line}");
+            assert_eq!(parse_plan(&format!("t,0,1\r\n\r\n{line}"), Some("g")), Err(expected));
         }
     }
 }

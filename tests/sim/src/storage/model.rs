@@ -149,7 +149,7 @@ impl Model {
     }
 
     /// Checks the log start offset that a replica has reported.
-    pub(super) fn log_starts(&self, topic: &Topic, id: TopicId, node: i32, start: i64) {
+    pub(crate) fn log_starts(&self, topic: &Topic, id: TopicId, node: i32, start: i64) {
         let mut state = self.state.borrow_mut();
         let log = state.log(topic, id);
         let passed = log.start..start.max(log.start);

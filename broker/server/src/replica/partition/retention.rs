@@ -58,7 +58,8 @@ impl Retention<'_> {
     /// The caller holds the directory lock, so that the log is not truncated.
     pub(super) fn expiry(&self, limits: Limits, state: LogState) -> Result<Option<Expiry>, Failure> {
         let now = now();
-        let segments = self.0.change_log(|log| log.inspect_segments(limits.cutoff(now), limits.bytes_max))?;
+        let segments =
+            self.0.change_log(|log| log.inspect_segments(limits.cutoff(now, state), limits.bytes_max))?;
         Ok(retention::decide(now, &segments, limits, state))
     }
 

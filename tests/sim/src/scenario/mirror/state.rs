@@ -71,14 +71,17 @@ impl Mirror {
     }
 
     /// Returns true if `text` blocks the promotion of `topic` because its copy starts too late. A compacted copy can delete a segment
-    /// at its size limit, and then shrink below that limit.
-    pub(super) fn has_shrunk(&self, topic: &str, text: &str) -> bool {
-        text.contains(&format!("{topic}-0 has deleted records that the source keeps"))
-            && self
-                .workload
-                .topics
-                .iter()
-                .any(|it| it.name == topic && it.compacts && it.retention_bytes.is_some())
+    /// at its size limit, and then shrink below that limit. The model checks that the limit allowed the deletion.
+    pub(super) fn has_shrunk(&self, name: &str, text: &str) -> bool {
+        let is_blocked = text.contains(&format!("{name}-0 has deleted records that the source keeps"));
+        let topic = self
+            .workload
+            .topics
+            .iter()
+            .find(|it| it.name == name && it.compacts && it.retention_bytes.is_some());
+        let Some((topic, copy)) = topic.zip(self.copy(name)).filter(|_| is_blocked) else { return false };
+        let start = self.target.borrow().extent(copy.id, PartitionIndex(0)).log_start;
+        copy.mirrored.source_id.map(|id| self.workload.model.log_starts(topic, id, -1, start.0)).is_some()
     }
 
     /// Returns true if `text` names a copy that has followed a log start which the source's next leader does not have.
