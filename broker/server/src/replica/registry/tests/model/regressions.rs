@@ -448,6 +448,32 @@ fn damage_truncates_the_record_that_replaced_a_compacted_one() {
     assert!(run.has_lost_replacement(), "the damage no longer hits the intended files");
 }
 
+#[test]
+fn padding_of_the_active_index_is_repaired_after_a_truncation() {
+    let damage = |file, kind| {
+        Operation::Damage(Damage { file, kind, position: 0, stop: None, has_all_records: false })
+    };
+    let operations = [
+        produce(&[Kind::Plain; 3]),
+        fetch(&[Kind::Plain], 0),
+        DeleteRecords(0),
+        Read,
+        Retry(0),
+        restart(Stop::Clean),
+        Retry(0),
+        produce(&[IN_TRANSACTION]),
+        Operation::Promote { is_delayed: false },
+        damage(42, FileDamage::Padded),
+        Read,
+        Truncate(1),
+        damage(0, FileDamage::Flipped),
+    ];
+    let topic = Topic { segment_bytes: 700, has_retention_ms: false, mirror_gap: Some(0), ..DELETED };
+    let mut case = case(Topic { removes_files_at_once: false, ..topic }, operations);
+    case.steps[8].disturbance = Some(Disturbance::FailFrom { call: 0, errno: Errno::IO });
+    run(&case);
+}
+
 /// A failed sync of the whole file system leaves the replica online, but the next start must recover it.
 #[test]
 fn shutdown_follows_a_failed_sync_of_the_topic_ids() {

@@ -60,6 +60,8 @@ pub(super) struct State {
     may_report_loss: Cell<bool>,
     /// True once a producer snapshot or the leader epochs may be damaged.
     lacks_stored_state: Cell<bool>,
+    /// While an index has buffered entries, a scrub takes its padding for a running write, and finds it only later.
+    has_padded_index: Cell<bool>,
     /// A rewrite may have left out the batches below this offset, with their epochs.
     rewritten_start: Cell<i64>,
     /// True if a disk call of the current step has failed with ENOSPC.
@@ -93,6 +95,7 @@ impl Run {
             has_failed: Cell::default(),
             may_report_loss: Cell::default(),
             lacks_stored_state: Cell::default(),
+            has_padded_index: Cell::default(),
             rewritten_start: Cell::default(),
             was_full: Cell::default(),
             is_nested: Cell::default(),

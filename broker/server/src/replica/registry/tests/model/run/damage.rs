@@ -6,6 +6,7 @@ use std::path::Path;
 use futures::FutureExt as _;
 use milena_protocol::Offset;
 use milena_protocol::records::RecordBatch;
+use milena_storage::disk::FileDamage;
 use milena_storage::{Disk as _, dir};
 
 use super::Run;
@@ -57,7 +58,9 @@ impl Run {
         self.scrub().unwrap();
         // Otherwise a power loss could destroy a second file.
         self.node.borrow().memory.sync_all(&self.log_dir.borrow()).unwrap();
-        assert_eq!(self.partition().log().damage(), [], "an intact log has no damage");
+        let found = self.partition().log().damage();
+        let is_padding = |reason: &str| self.has_padded_index.get() && reason.contains("the wrong size");
+        assert!(found.iter().all(|it| is_padding(&it.reason)), "an intact log has no damage: {found:?}");
         let (dir, active) =
             (self.partition().log().dir().to_owned(), self.partition().log().active_base_offset().0);
         let segments = self.node.borrow().segments(&self.log_dir.borrow());
@@ -68,6 +71,9 @@ impl Run {
         };
         self.rewritten_start.update(|it| it.max(start));
         self.peer.replace(Some(Peer(batches)));
+        if !found.is_empty() {
+            return;
+        }
         if let Some(stop) = damage.stop {
             assert!(stop != Stop::Clean || self.node.borrow_mut().stop());
             self.crash(stop);
@@ -113,6 +119,8 @@ impl Run {
             self.may_report_loss.set(true);
         }
         self.lacks_stored_state.update(|it| it || !name.ends_with("index") && !name.ends_with(".log"));
+        let is_active_index = name.starts_with(&format!("{active:020}")) && name.ends_with("index");
+        self.has_padded_index.update(|it| it || is_active_index && matches!(damage.kind, FileDamage::Padded));
         println!("damage to {name}");
         memory.damage(&dir.join(name), damage.kind, damage.position);
     }
