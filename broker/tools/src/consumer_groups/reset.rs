@@ -245,29 +245,32 @@ pub(super) fn read_plan(path: &str, groups: &BTreeSet<String>) -> Result<BTreeMa
     let bytes = std::fs::read(path).map_err(|error| failure(&error))?;
     let only_group = groups.first().filter(|_| groups.len() == 1).map(String::as_str);
     parse_plan(&file::decode(&bytes).map_err(|error| failure(&error))?, only_group)
-        .map_err(|error| failure(&error))
+        .map_err(|(number, line)| failure(&format!("line {number} is not topic,partition,offset: {line}")))
 }
 
-/// Returns the offsets of each group, or names the first invalid line.
-fn parse_plan(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>, String> {
+/// Returns the offsets of each group, or the first invalid line with its number.
+fn parse_plan<'a>(
+    text: &'a str,
+    only_group: Option<&str>,
+) -> Result<BTreeMap<String, Offsets>, (u64, &'a str)> {
     let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let invalid = || format!("line {number} is not topic,partition,offset: {line}");
+        let invalid = (number, line);
         let mut reader = ReaderBuilder::new().has_headers(false).trim(Trim::All).from_reader(line.as_bytes());
         let row = reader
             .records()
             .flatten()
             .next()
             .filter(|_| line.matches('"').count() % 2 == 0)
-            .ok_or_else(invalid)?;
+            .ok_or(invalid)?;
         let (group, topic, index, offset) = match Vec::from_iter(&row)[..] {
-            [topic, index, offset] => (only_group.ok_or_else(invalid)?, topic, index, offset),
+            [topic, index, offset] => (only_group.ok_or(invalid)?, topic, index, offset),
             [group, topic, index, offset] => (group, topic, index, offset),
-            _ => return Err(invalid()),
+            _ => return Err(invalid),
         };
         let is_whole = line.trim_end().trim_end_matches('"').trim_end().ends_with(offset);
         let (index, offset) =
-            index.parse().ok().zip(offset.parse().ok()).filter(|_| is_whole).ok_or_else(invalid)?;
+            index.parse().ok().zip(offset.parse().ok()).filter(|_| is_whole).ok_or(invalid)?;
         plan.entry(group.to_owned()).or_default().insert((topic.to_owned(), PartitionIndex(index)), offset);
     }
     Ok(plan)
@@ -332,8 +335,7 @@ mod tests {
         assert_eq!(parse_plan("a,t,0,5", None), plan("a"));
         assert_eq!(parse_plan(r#""a,""b""",t,0,5"#, None), plan(r#"a,"b""#));
         for line in [r#"t,0,"1,500""#, "g,t,0,1,500", "t,0", r#"t,0,"5"0"#, r#"t,0,"5"#] {
-            let expected = format!("line 3 is not topic,partition,offset: {line}");
-            assert_eq!(parse_plan(&format!("t,0,1\r\n\r\n{line}"), Some("g")), Err(expected));
+            assert_eq!(parse_plan(&format!("t,0,1\r\n\r\n{line}"), Some("g")), Err((3, line)));
         }
     }
 }

@@ -453,25 +453,15 @@ fn padding_of_the_active_index_is_repaired_after_a_truncation() {
     let damage = |file, kind| {
         Operation::Damage(Damage { file, kind, position: 0, stop: None, has_all_records: false })
     };
-    let operations = [
-        produce(&[Kind::Plain; 3]),
-        fetch(&[Kind::Plain], 0),
-        DeleteRecords(0),
-        Read,
-        Retry(0),
-        restart(Stop::Clean),
-        Retry(0),
-        produce(&[IN_TRANSACTION]),
-        Operation::Promote { is_delayed: false },
-        damage(42, FileDamage::Padded),
-        Read,
-        Truncate(1),
-        damage(0, FileDamage::Flipped),
-    ];
     let topic = Topic { segment_bytes: 700, has_retention_ms: false, mirror_gap: Some(0), ..DELETED };
-    let mut case = case(Topic { removes_files_at_once: false, ..topic }, operations);
-    case.steps[8].disturbance = Some(Disturbance::FailFrom { call: 0, errno: Errno::IO });
-    run(&case);
+    let topic = Topic { removes_files_at_once: false, ..topic };
+    let (promote, stop) = (Operation::Promote { is_delayed: false }, restart(Stop::Clean));
+    let (padded, flipped) = (damage(42, FileDamage::Padded), damage(0, FileDamage::Flipped));
+    let mut first = case(topic, [produce(&[Kind::Plain; 3]), fetch(&[Kind::Plain], 0), DeleteRecords(0)]);
+    first.steps.extend(case(topic, [Read, Retry(0), stop, Retry(0), produce(&[IN_TRANSACTION])]).steps);
+    first.steps.extend(case(topic, [promote, padded, Read, Truncate(1), flipped]).steps);
+    first.steps[8].disturbance = Some(Disturbance::FailFrom { call: 0, errno: Errno::IO });
+    run(&first);
 }
 
 /// A failed sync of the whole file system leaves the replica online, but the next start must recover it.
