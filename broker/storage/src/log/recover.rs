@@ -167,19 +167,27 @@ impl<'a> Recovery<'a> {
     /// Reads the epochs of the batches that precede the first known epoch.
     pub(super) fn collect_epochs(&mut self) -> Result<(), StorageError> {
         let known = std::mem::take(&mut self.epochs.starts);
+        let mut result = self.read_epochs_before(known.first());
+        // A read error can be transient, and the unread batches would count for the epoch before them.
+        if result.as_ref().is_err_and(StorageError::is_unreadable) {
+            self.epochs.starts.clear();
+            result = self.read_epochs_before(known.first());
+        }
+        result.or_else(|error| if error.is_damage() && !known.is_empty() { Ok(()) } else { Err(error) })?;
+        self.epochs.starts.retain(|it| known.first().is_none_or(|first| it.epoch <= first.epoch));
+        known.iter().for_each(|it| epochs::add(&mut self.epochs.starts, it.epoch, it.start_offset));
+        Ok(())
+    }
+
+    fn read_epochs_before(&mut self, known: Option<&epochs::EpochStart>) -> Result<(), StorageError> {
         for found in self.segments.iter().flat_map(|it| it.walk(0, it.end().position).with_large_reads()) {
-            let header = match found {
-                Err(error) if error.is_damage() && !known.is_empty() => break,
-                found => found?.1,
-            };
-            if known.first().is_some_and(|first| first.start_offset <= header.base_offset) {
+            let (_, header) = found?;
+            if known.is_some_and(|first| first.start_offset <= header.base_offset) {
                 break;
             }
             self.epochs.add(header.leader_epoch, header.base_offset);
             self.scanned_bytes += header.size_bytes() as u64;
         }
-        self.epochs.starts.retain(|it| known.first().is_none_or(|first| it.epoch <= first.epoch));
-        known.iter().for_each(|it| epochs::add(&mut self.epochs.starts, it.epoch, it.start_offset));
         Ok(())
     }
 

@@ -10,6 +10,8 @@ use super::steps::Operation::{
 };
 use super::steps::{Case, Damage, Disturbance, Kind, NewBatch, Operation, Recreate, Step, Stop, Topic};
 
+mod slow;
+
 /// A topic with one batch in each segment.
 const DELETED: Topic = Topic {
     compact: false,
@@ -471,23 +473,12 @@ fn shutdown_follows_a_failed_sync_of_the_topic_ids() {
     at_every_call(&case, 0, |call| Disturbance::Fail { call, errno: Errno::IO });
 }
 
-mod slow {
-    use super::*;
-
-    #[test]
-    fn wal_records_survive_a_power_loss_at_every_call_of_other_operations() {
-        let topic = Topic { segment_bytes: 700, commits_appends: true, ..COMPACTED };
-        let (appends, stop) = (|count| produce(&vec![Kind::Plain; count]), Stop::PowerLoss(0));
-        let others =
-            [Truncate(2), Compact, Move, Operation::Recreate, DeleteRecords(1), KILL, restart(Stop::Clean)];
-        for other in others {
-            // The first count ends inside a segment in the WAL, and the second one just after it.
-            for count in [7, 10] {
-                let case = case(topic, [appends(count), other.clone(), appends(5), restart(stop)]);
-                for index in 1..4 {
-                    at_every_call(&case, index, |call| Disturbance::Crash { call, stop });
-                }
-            }
-        }
-    }
+#[test]
+fn epochs_below_a_lost_log_start_survive_one_failed_read() {
+    let topic = Topic { segment_bytes: 700, has_retention_ms: false, mirror_gap: Some(0), ..DELETED };
+    let miss = Operation::Miss { count: 1, has_own_retention: false };
+    let promote = Operation::Promote { is_delayed: false };
+    let operations = [fetch(&[Kind::Plain], 0), miss, promote, produce(&[Kind::Plain]), KILL];
+    let case = case(Topic { removes_files_at_once: false, ..topic }, operations);
+    at_every_call(&case, 4, |call| Disturbance::Fail { call, errno: Errno::IO });
 }
