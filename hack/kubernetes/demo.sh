@@ -207,6 +207,22 @@ share_the_work() {
   workers | sed 's/$/  works/' | indent
 }
 
+# Prints how many partitions of the topic each broker leads, from Kafka's metadata.
+leaders() {
+  k exec demo-broker-0 -- kafka-topics --bootstrap-server localhost:9092 --describe --topic truck_gps |
+    grep -o 'Leader: [0-9]*' | sort | uniq -c | awk '{ print $1 }' | sort | xargs
+}
+leaders_are() { [[ $(leaders) == "$1" ]]; }
+
+add_a_broker() {
+  section "A fourth broker: replicas and leaders move to it"
+  shown k exec demo-broker-0 -- milena balance
+  shown k scale kafkacluster/demo --replicas=4
+  wait_until 120 "four brokers share the leaders" leaders_are "2 2 3 3"
+  k wait --for=condition=Balanced kafkacluster/demo --timeout=120s >/dev/null
+  shown k exec demo-broker-0 -- milena balance
+}
+
 refuse_decrease() {
   section "Partitions never shrink"
   local message
@@ -251,6 +267,7 @@ show_picture 12 "more members than partitions, two are idle"
 first_member_read_on "$first_member"
 delete_an_owner
 share_the_work
+add_a_broker
 refuse_decrease
 go_on
 printf '\nThe demo passed in %d s.\n' $((SECONDS - started))

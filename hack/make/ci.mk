@@ -37,4 +37,4 @@ ci-processes:
 .PHONY: ci-full
 ci-full: s3-server setup ## everything: ci, Apache Kafka servers, the ecosystem, Streams under kills, and longer random runs
 	$(call lanes,setup) 'binaries test-programs released-programs' 'test-tools kafka-3.9 kafka-4.1'
-	SEEDS=500 CASES=10000 $(call lanes,setup kafka binaries) +ci-processes 'sim test-sim-searches' model
+	SEEDS=500 CASES=10000 $(call lanes,setup kafka binaries) +ci-processes 'sim test-sim-searches' 'model balance-model'

@@ -18,7 +18,7 @@ use kube::{CustomResourceExt, ResourceExt};
 
 pub(crate) use cluster::{
     Approval, AuditLog, ClusterStatus, Controllers, KafkaCluster, KafkaClusterSpec, Leaving, ListenerStatus,
-    NetworkAccess, Plan, PodTemplate, Storage, TopicDeletion, TopicNames,
+    Moves, NetworkAccess, Plan, PodTemplate, Storage, TopicDeletion, TopicNames,
 };
 pub(crate) use console::Console;
 pub(crate) use listener::{Gateway, Listener, ListenerType, NodeAddressType};
@@ -55,7 +55,7 @@ impl KafkaCluster {
     /// removed may still have replicas.
     pub(crate) fn brokers(&self) -> i32 {
         let existing = self.status.as_ref().map_or(0, |status| status.brokers);
-        self.spec.brokers.max(existing)
+        self.spec.brokers().max(existing)
     }
 
     /// Whether the spec enables the continuous backup.

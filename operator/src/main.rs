@@ -41,7 +41,6 @@ mod names;
 mod operator;
 mod ownership;
 mod queue;
-mod replicas;
 mod report;
 mod run;
 mod shutdown;

@@ -16,7 +16,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use crate::conditions::{self, Health, find};
-use crate::crd::{ClusterStatus, KafkaCluster, KafkaUser, MirrorStatus, TopicStatus, UserStatus};
+use crate::crd::{ClusterStatus, KafkaUser, MirrorStatus, TopicStatus, UserStatus};
 use crate::names::MANAGER;
 use crate::operator::Operator;
 
@@ -184,16 +184,6 @@ where
     }
     tracing::warn!(kind = %K::kind(&()), name = resource.meta().name, reason, message, "resource is degraded");
     publish(operator, resource, EventType::Warning, reason, message).await;
-}
-
-/// Publishes an Event when a rebalance first becomes possible.
-pub(crate) async fn offer(operator: &Operator, cluster: &KafkaCluster, message: Option<String>) {
-    const REASON: &str = "RebalanceOffered";
-    let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
-    let is_reported = conditions.into_iter().any(|condition| condition.reason == REASON);
-    if let Some(message) = message.filter(|_| !is_reported) {
-        publish(operator, cluster, EventType::Normal, REASON, &message).await;
-    }
 }
 
 /// Publishes an Event for a topic that stays in Kafka although its resource is deleted.

@@ -36,7 +36,6 @@ use crate::names::ClusterKey;
 use crate::operator::{Operator, is_paused, run_all, run_concurrently};
 use crate::ownership::OwnershipStore;
 use crate::queue::Requeue;
-use crate::replicas::{MOVING_MAX, Spread};
 use crate::report::{self, ReportError};
 
 /// Requeue delay while replicas are being reassigned.
@@ -242,7 +241,7 @@ impl Reconciler<'_> {
         }
         let interval = operator.options.drift_interval;
         let mut requeue =
-            Requeue::After(if reassignments.len() > 0 { interval.min(POLL_INTERVAL) } else { interval });
+            Requeue::After(if reassignments.are_pending() { interval.min(POLL_INTERVAL) } else { interval });
         let mut assessed = Vec::with_capacity(self.owners.len());
         for owner in &mut self.owners {
             let attempt =
@@ -396,8 +395,6 @@ fn plan_all(
     observed: &observe::Topics,
     reassignments: &Reassignments,
 ) -> (Batch, BTreeMap<String, Rejection>) {
-    let partitions = || observed.values().flatten().flatten().flat_map(|topic| &topic.partitions);
-    let mut spread = reassignments.brokers.as_ref().map(|brokers| Spread::new(brokers, partitions()));
     let mut batch = Batch::default();
     let mut rejections = BTreeMap::new();
     for owner in owners {
@@ -420,7 +417,7 @@ fn plan_all(
         let planned = owner
             .desired
             .clone()
-            .and_then(|desired| plan::plan(&desired, present.as_ref(), &applied, spread.as_mut()))
+            .and_then(|desired| plan::plan(&desired, present.as_ref(), &applied, reassignments.brokers))
             .and_then(|actions| match present {
                 Some(existing) => approval::check(&owner.resource, existing, &actions).map(|()| actions),
                 None => Ok(actions),
@@ -430,7 +427,6 @@ fn plan_all(
             Err(rejection) => drop(rejections.insert(owner.name.clone(), rejection)),
         }
     }
-    batch.limit_moves(MOVING_MAX.saturating_sub(reassignments.len()));
     (batch, rejections)
 }
 

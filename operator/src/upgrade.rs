@@ -1,7 +1,7 @@
 //! The command `upgrade-check`, which the chart runs before Helm changes anything.
 //!
 //! It compares each cluster's existing NetworkPolicy with the one that this operator would write. The operator cannot know the
-//! clients of a port, so every port that would no longer admit all sources stops the upgrade.
+//! clients of a port, so every port that would no longer admit all sources stops the upgrade. So does a running scale-down.
 
 use anyhow::{Context, ensure};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -29,6 +29,9 @@ pub(crate) async fn check(scope: &Scope) -> anyhow::Result<()> {
             // The operator does not change a cluster that it cannot read.
             let Ok(cluster) = object.try_parse::<KafkaCluster>() else { continue };
             let key = cluster.key();
+            // Version 0.3.0 cordons the leaving brokers, and only its operator removes those cordons.
+            let is_shrinking = cluster.status.as_ref().is_some_and(|it| it.leaving.is_some());
+            ensure!(!is_shrinking, "KafkaCluster {key} is scaling down; let that finish, or cancel it");
             let api: Api<NetworkPolicy> = Api::namespaced(client.clone(), &key.namespace);
             let policy = api.get_opt(&key.brokers()).await;
             let policy = policy.with_context(|| format!("cannot read the NetworkPolicy of {key}"))?;

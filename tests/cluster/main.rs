@@ -6,6 +6,7 @@ use std::time::Duration;
 
 mod authentication;
 mod backup;
+mod balance;
 mod damage;
 mod dead_letters;
 mod decided;

@@ -2,6 +2,7 @@
 
 use milena_protocol::records::Compression;
 use milena_protocol::{NodeId, PartitionIndex};
+use milena_tests::request;
 use serde_json::json;
 
 use crate::fixture::{Fixture, WRITES, column, record};
@@ -60,4 +61,20 @@ async fn statistics_reassignments_and_failures_of_other_brokers_are_shown() {
     fixture.cluster.kill(2);
     console.wait_for_data("", |page| page["problems"][0]["what"] == "No active controller responds.");
     assert_eq!(console.data("topics?search=ORD")["count"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn balance_page_shows_the_plan_and_starts_it() {
+    let fixture = Fixture::open(3, &[WRITES]);
+    let topic = request::assigned_topic("orders", &[&[1], &[1], &[1]], &[]);
+    fixture.cluster.node(1).send(7, &request::create_topics([topic], 30_000)).unwrap();
+    let console = &fixture.console;
+    let page = console.wait_for_data("moves", |page| page["balance"]["state"] == "off");
+    assert_eq!(column(&page["balance"]["plan"], "/reason"), ["replicas"; 2]);
+    assert_eq!(console.post("moves?action=rate", &json!({"rate": "fast"})).status, 400);
+    console.change("moves?action=start", &json!({}));
+    console.wait_for_data("topic?name=orders", |page| {
+        let leaders = column(&page["partitions"], "/leader");
+        (1..=3).all(|id| leaders.contains(&json!(id)))
+    });
 }

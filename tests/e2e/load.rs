@@ -50,7 +50,7 @@ pub(crate) fn under_load(kafka: &Kafka, topic: &str, steps: impl FnOnce() -> Res
     eventually(LIMIT, "all leaders serve the topic", || kafka.consume_all(topic).map(Some))?;
     let (done, progress) = (AtomicBool::new(false), Mutex::new(ConsumerProgress::new()));
     // `-E`: do not exit when all connections are briefly down.
-    let read = ["-E", "-G", "throughout", topic, "-q", "-u", "-X", "auto.offset.reset=earliest"];
+    let read = ["-E", "-G", topic, topic, "-q", "-u", "-X", "auto.offset.reset=earliest"];
     let mut consumer = KillOnDrop(kafka.spawn(&read)?);
     let mut producer =
         KillOnDrop(kafka.spawn(&["-E", "-P", "-t", topic, "-X", "enable.idempotence=true"])?);

@@ -14,6 +14,7 @@ mod mirror;
 mod object_storage;
 mod operator;
 mod replicated;
+mod scaling;
 mod security;
 mod strimzi;
 

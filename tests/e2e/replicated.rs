@@ -2,16 +2,13 @@
 //! drain. The operator is killed during each step. The tests run on one or several Kubernetes nodes; `NODES=3 make kubernetes`
 //! creates three in three zones.
 
-use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use milena_tests::{manual, paths};
-use serde_json::Value;
 
-use crate::fixture::{self, BROKERS, CLUSTER, Fixture, LIMIT, NEXT_IMAGE};
-use crate::kafka::Kafka;
+use crate::fixture::{CLUSTER, Fixture, LIMIT, NEXT_IMAGE};
 use crate::kubernetes::{eventually, run};
 use crate::load::under_load;
 use crate::operator;
@@ -37,24 +34,6 @@ pub(crate) fn roll(fixture: &Fixture, spec: &str) -> Result<()> {
     await_rolled(fixture, &before)
 }
 
-/// Returns the zones of the replicas of each partition of the topic.
-fn zones(fixture: &Fixture, kafka: &Kafka) -> Result<Vec<BTreeSet<String>>> {
-    let template =
-        "--output=jsonpath={range .items[*]}{.metadata.labels['topology\\.kubernetes\\.io/zone']} {end}";
-    let listing =
-        fixture.namespace.kubectl(&["get", "pods", BROKERS, "--sort-by=.metadata.name", template])?;
-    let zone_of: Vec<&str> = listing.split_whitespace().collect();
-    let metadata = kafka.metadata()?;
-    let topics = metadata["topics"].as_array().context("topics")?;
-    let topic = topics.iter().find(|topic| topic["topic"] == TOPIC).context("the topic is not there")?;
-    let zones = |partition: &Value| {
-        let replicas = partition["replicas"].as_array().into_iter().flatten();
-        let ids = replicas.filter_map(|replica| usize::try_from(replica["id"].as_u64()?).ok());
-        ids.filter_map(|id| zone_of.get(id).map(|zone| (*zone).to_owned())).collect()
-    };
-    Ok(topic["partitions"].as_array().context("partitions")?.iter().map(zones).collect())
-}
-
 fn await_brokers(fixture: &Fixture) -> Result<()> {
     eventually(LIMIT, "three brokers are ready again", || {
         let ready = fixture.ready_brokers()?.len();
@@ -75,7 +54,7 @@ fn await_rolled(fixture: &Fixture, before: &[(String, String)]) -> Result<()> {
     await_ready(fixture)
 }
 
-fn await_ready(fixture: &Fixture) -> Result<()> {
+pub(crate) fn await_ready(fixture: &Fixture) -> Result<()> {
     fixture.await_observed(CLUSTER)?;
     fixture.namespace.wait(CLUSTER, "Ready", LIMIT)
 }
@@ -124,16 +103,17 @@ fn one_broker_scales_up_to_three() -> Result<()> {
         fixture.topic(TOPIC, 3)?;
         kafka.produce(TOPIC, "before", 200)?;
         let started_at = Instant::now();
-        fixture.apply_cluster_with("brokers: 3, deleteClaims: true, rebalance: true")?;
+        fixture.apply_cluster_with(SPEC)?;
         await_brokers(fixture)?;
         println!("one broker -> three: {:.1} s", started_at.elapsed().as_secs_f64());
-        fixture.topic_with(TOPIC, "partitions: 3, replicationFactor: 3")?;
+        await_balance(fixture)?;
+        crate::scaling::check_spread(fixture, &kafka, &[(TOPIC, 3)])?;
         kafka.has_exactly(TOPIC, &[("before", 200)])
     })
 }
 
 /// Applies `spec`, and waits until the cluster is ready and balanced.
-fn become_ready(fixture: &Fixture, spec: &str, brokers: usize) -> Result<()> {
+pub(crate) fn become_ready(fixture: &Fixture, spec: &str, brokers: usize) -> Result<()> {
     fixture.apply_cluster_with(spec)?;
     await_ready(fixture)?;
     let ready = fixture.ready_brokers()?.len();
@@ -174,9 +154,7 @@ fn broker_of_a_drained_node_returns_after_uncordon() -> Result<()> {
         println!("three brokers applied -> Ready: {:.1} s (goal 10 s)", started_at.elapsed().as_secs_f64());
         fixture.topic(TOPIC, 6)?;
         let kafka = fixture.kafka()?;
-        let zones = zones(fixture, &kafka)?;
-        let everywhere = zones.iter().all(|zones| zones.len() == 3);
-        ensure!(fixture::nodes()? < 3 || (zones.len() == 6 && everywhere), "not in three zones: {zones:?}");
+        crate::scaling::check_spread(fixture, &kafka, &[(TOPIC, 3)])?;
         under_load(&kafka, TOPIC, || {
             with_operator_killed("node drained and back", Duration::from_secs(8), || {
                 drain_and_uncordon(fixture, || Ok(()))
@@ -254,8 +232,7 @@ mod slow {
                     if brokers == 1 {
                         fixture.topic_with(TOPIC, "partitions: 6, replicationFactor: 1")?;
                     }
-                    let spec =
-                        format!("brokers: {brokers}, rebalance: true, moveRate: 100Mi, deleteClaims: true");
+                    let spec = format!("brokers: {brokers}, moveRate: 100Mi, deleteClaims: true");
                     with_operator_killed(&format!("{brokers} brokers"), Duration::from_secs(8), || {
                         become_ready(fixture, &spec, brokers)
                     })?;

@@ -216,7 +216,9 @@ async fn internal_topics_get_more_replicas_and_brokers_are_rebalanced() -> Resul
     .await;
 
     let _operator = fixture.operator_at(&address)?;
-    fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
+    let mut manual = with("brokers", json!(3));
+    manual["spec"]["rebalance"] = json!(false);
+    fixture.apply("KafkaCluster", "demo", manual).await?;
     pretend_all_ready(&fixture).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Balanced", "False", "RebalanceOffered")).await;
     fixture.await_ready("KafkaCluster", "demo").await;
@@ -224,14 +226,12 @@ async fn internal_topics_get_more_replicas_and_brokers_are_rebalanced() -> Resul
     let topic = kafka.describe_topics(std::slice::from_ref(&offsets)).await?.remove(&offsets).expect("it")?;
     assert!(topic.partitions.iter().all(|it| it.isr.len() == 3), "{topic:?}");
 
-    let mut rebalanced = with("brokers", json!(3));
-    rebalanced["spec"]["rebalance"] = json!(true);
-    fixture.apply("KafkaCluster", "demo", rebalanced).await?;
+    fixture.apply("KafkaCluster", "demo", with("brokers", json!(3))).await?;
     fixture.await_condition("KafkaCluster", "demo", ("Balanced", "True", "Even")).await;
     let topic = kafka.describe_topics(std::slice::from_ref(&load)).await?.remove(&load).expect("it")?;
     for id in 0..3 {
         let count = topic.partitions.iter().filter(|it| it.replicas == [NodeId(id)]).count();
-        assert!((9..=11).contains(&count), "broker {id} has {count} of 30");
+        assert_eq!(count, 10, "broker {id}");
     }
     Ok(())
 }

@@ -31,7 +31,12 @@ fn every_key_is_described_as_kafka_describes_it() {
             key_verdicts.kind,
             key_verdicts.name,
             key_verdicts.value_type,
-            key_verdicts.default,
+            // A deliberate difference.
+            if key_verdicts.name == "follower.fetch.last.tiered.offset.enable" {
+                "true"
+            } else {
+                key_verdicts.default
+            },
             key_verdicts.update,
         ];
         theirs.push(described.map(str::to_owned));

@@ -9,7 +9,7 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 28] = [
+const ORDER: [&str; 29] = [
     "runtime",
     "logging",
     "metrics",
@@ -25,6 +25,7 @@ const ORDER: [&str; 28] = [
     "object_storage",
     "membership",
     "replication",
+    "balance",
     "repair",
     "mirror",
     "share",

@@ -33,7 +33,7 @@ const MENU: [(&str, &[Section]); 4] = [
         "Cluster",
         &[
             section("Graphs", "graphs", "M2 2v12h12M5 10l3-4 2 2 4-4"),
-            section("Reassignments", "moves", "M2 5h12l-3-3M14 11H2l3 3"),
+            section("Balance", "moves", "M2 5h12l-3-3M14 11H2l3 3"),
             section("Mirrors", "mirrors", "M6 6h8v8H6zM10 6V2H2v8h4"),
             section("Configuration", "configuration", "M2 5h12M2 11h12M6 3v4M10 9v4"),
         ],

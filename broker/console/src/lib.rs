@@ -130,7 +130,7 @@ fn router(console: Arc<Console>) -> Router {
         .route("/delete-group", form(group::show, group::delete))
         .route("/reset", search(reset::preview, "id").merge(change(reset::preview, reset::apply)))
         .route("/transactions", page(transactions::show))
-        .route("/moves", page(moves::show))
+        .route("/moves", form(moves::show, moves::balance::change))
         .route("/mirrors", page(mirrors::show))
         .route("/mirror", page(mirror::show))
         .route("/configuration", form(configuration::show, configuration::set))

@@ -1,18 +1,24 @@
-//! The page that lists partition reassignments and their progress.
+//! The page that shows the balance of the brokers, and lists partition reassignments with their progress.
 
 use maud::{Markup, html};
 use milena_core::acl::Operation;
 use milena_protocol::NodeId;
 use serde::Serialize;
 
+use self::balance::Balance;
 use crate::failure::Failure;
 use crate::form::Forms;
 use crate::page::{Page, Pagination, number, table, topic_link};
 use crate::text::{list, size};
 use crate::user::ConsoleUser;
 
+pub(crate) mod balance;
+
 #[derive(Debug, Serialize)]
 pub(crate) struct Moves {
+    balance: Option<Balance>,
+    /// The reason why `balance` is missing.
+    balance_error: Option<String>,
     #[serde(flatten)]
     part: Pagination,
     moves: Vec<Row>,
@@ -51,12 +57,19 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Moves, Failure> {
             size_bytes: size_at(&partition.leader),
         }
     });
-    Ok(Moves { part, moves: rows.collect() })
+    let moves = rows.collect();
+    let balance = Balance::read(&user).await;
+    Ok(Moves {
+        balance_error: balance.as_ref().err().map(ToString::to_string),
+        balance: balance.ok(),
+        part,
+        moves,
+    })
 }
 
 impl Page for Moves {
     fn title(&self) -> String {
-        "Reassignments".to_owned()
+        "Balance".to_owned()
     }
 
     fn body(&self, forms: &Forms) -> Markup {
@@ -73,6 +86,12 @@ impl Page for Moves {
             }
         };
         let columns = ["Topic", "#Partition", "From brokers", "To brokers", "#Copied", "#Size"];
-        html! { (table("Partition reassignments", &columns, &rows)) (self.part.links(forms)) }
+        html! {
+            @if let Some(error) = &self.balance_error { p role="alert" class="notice bad" { "The balance is unknown: " (error) } }
+            @if let Some(balance) = &self.balance { (balance.brokers()) }
+            (table("Partition reassignments", &columns, &rows))
+            (self.part.links(forms))
+            @if let Some(balance) = &self.balance { (balance.plan(forms)) }
+        }
     }
 }

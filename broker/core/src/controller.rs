@@ -20,6 +20,7 @@
 //! | UnregisterBroker | PartitionChangeRecord, UnregisterBrokerRecord |
 //! | AlterPartition, AssignReplicasToDirs | PartitionChangeRecord |
 //! | AlterPartitionReassignments, ElectLeaders | PartitionChangeRecord |
+//! | Balance, MoveReplicas, the end of a move | ConfigRecord of the wish and the throttles, PartitionChangeRecord |
 //! | Any change of the brokers, their files or a replication factor | ConfigRecord of `min.insync.replicas` |
 //! | CreateAcls, DeleteAcls | AccessControlEntryRecord, RemoveAccessControlEntryRecord |
 //! | AlterUserScramCredentials | UserScramCredentialRecord, RemoveUserScramCredentialRecord |
@@ -42,6 +43,7 @@ use crate::metadata::MetadataImage;
 
 use self::election::ElectionSchedule;
 use self::min_isr::Outdated;
+use self::moves::Throttles;
 use self::mutations::Mutations;
 use self::sessions::Sessions;
 use self::view::View;
@@ -61,6 +63,7 @@ mod features;
 mod heartbeat;
 mod min_isr;
 mod mirrors;
+mod moves;
 mod mutations;
 mod partitions;
 mod producer_ids;
@@ -79,13 +82,14 @@ mod view;
 pub use acls::AclFilter;
 pub use activation::{bootstrap_records, feature_records};
 pub use configs::{altered_values, check_config_operations};
+pub use moves::MoveStep;
 pub use request::{
     AllocateProducerIds, AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, BrokerRegistration,
     Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,
     CreatedTopic, CredentialRemoval, DeleteAcls, DeleteTopics, DeletedTopic, DirectoryResults, ElectLeaders,
-    ExpireToken, FinishImport, ForClient, Heartbeat, IncrementalAlterConfigs, ProcessGone, RecordTimeline,
-    Rejection, RenewToken, ReplaceTimeline, TopicIdResults, TopicReference, TopicResults, UnregisterBroker,
-    UnregisterController, UpdateFeatures,
+    ExpireToken, FinishImport, ForClient, Heartbeat, IncrementalAlterConfigs, MoveReplicas, ProcessGone,
+    RecordTimeline, Rejection, RenewToken, ReplaceTimeline, TopicIdResults, TopicReference, TopicResults,
+    UnregisterBroker, UnregisterController, UpdateFeatures,
 };
 pub use settings::Settings;
 pub use topic_names::TopicNames;
@@ -110,6 +114,7 @@ pub struct Controller {
     rounds: ElectionSchedule,
     mutations: Mutations,
     outdated_min_isr: Outdated,
+    throttles: Throttles,
     /// Brokers that have registered but are still fenced. Some of them may still be in an ISR.
     returning: BTreeSet<NodeId>,
     /// See [`Controller::set_observers`].
@@ -132,6 +137,7 @@ impl Controller {
         let mutations = Mutations::new(&settings);
         let tokens_swept_next = now;
         Self {
+            throttles: Throttles::new(&image),
             settings,
             image,
             sessions,
@@ -292,6 +298,8 @@ impl Controller {
             ControllerRequest::ExpireToken(request) => self.expire_token(now, &request),
             ControllerRequest::RecordTimeline(RecordTimeline { proposed }) => self.record_timeline(proposed),
             ControllerRequest::ReplaceTimeline(request) => self.replace_timeline(request),
+            ControllerRequest::Balance(request) => self.change_wish(&request),
+            ControllerRequest::MoveReplicas(request) => self.move_replicas(request),
             ControllerRequest::FinishImport(FinishImport) => tier::finish_import(),
         }
     }
@@ -318,6 +326,7 @@ impl Machine for Controller {
         self.image.replay(offset, record).expect("the controller's own records are valid");
         self.sessions.replay(offset, record);
         self.outdated_min_isr.replay(&self.image, record);
+        self.throttles.replay(&self.image, record);
         if matches!(record, MetadataRecord::ClientQuotaRecord(_)) {
             self.mutations.invalidate_limits();
         }
@@ -329,7 +338,8 @@ impl Machine for Controller {
             self.sessions.next_expiry(),
             self.next_no_op(),
             self.next_token_sweep(),
-            (self.outdated_min_isr != Outdated::NONE).then_some(self.last_write_at),
+            (self.outdated_min_isr != Outdated::NONE || self.throttles.are_outdated)
+                .then_some(self.last_write_at),
         ];
         due.into_iter().flatten().min()
     }
@@ -346,6 +356,9 @@ impl Machine for Controller {
         }
         if records.is_empty() {
             records = self.update_min_isr();
+        }
+        if records.is_empty() {
+            records = self.update_throttles();
         }
         for round in [Self::balance, Self::elect_unclean, Self::sweep_tokens] {
             if records.is_empty() {

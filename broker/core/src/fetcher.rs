@@ -13,6 +13,7 @@
 //! | fetching | OFFSET_OUT_OF_RANGE | resetting, which requests the leader's log start and end offsets |
 //! | resetting | [`Fetcher::on_leader_offsets`] | truncate or restart with an empty log, then fetching |
 //! | fetching | OFFSET_MOVED_TO_TIERED_STORAGE (KIP-405) | moved, which requests the leader's tiered offsets |
+//! | fetching | [`Fetcher::skip_tiered`], or one of its attempts failed (KIP-1023) | moved |
 //! | moved | [`Fetcher::pause_if_moved`] | paused |
 //! | fetching, resetting | FENCED_LEADER_EPOCH for the current epoch | failed |
 //! | fetching, resetting | another error, or a corrupt batch | retry after a backoff that starts at [`DELAY_MS_MIN`] and doubles |
@@ -44,6 +45,8 @@ use truncation::{EpochEnd, Reset, reset};
 /// The initial backoff of a partition after an error. It is short, because a new leader often returns errors only until it has
 /// read its own election from the metadata log.
 pub const DELAY_MS_MIN: i64 = 20;
+/// The attempts of an empty log to skip the tiered records. With their backoffs, they outlast a leader's first listing.
+pub const SKIP_ATTEMPTS: u8 = 8;
 /// The size of the largest session that is given up to fetch added partitions sooner.
 const CANCELLED_PARTITIONS_MAX: usize = 1_000;
 
@@ -113,6 +116,8 @@ struct FollowedPartition {
     leader_high_watermark: Option<Offset>,
     /// The sequence number of the last request that returned records for this partition.
     last_served: u64,
+    /// The remaining attempts of [`Fetcher::skip_tiered`].
+    skips_left: u8,
 }
 
 impl FollowedPartition {
@@ -185,12 +190,24 @@ impl Fetcher {
             errors: 0,
             leader_high_watermark: None,
             last_served: 0,
+            skips_left: 0,
         };
         if self.session.requested(key).is_some_and(|it| it.current_leader_epoch == leader_epoch.0) {
             self.unapplied.insert(key);
         }
         self.partitions.insert(key, followed);
         self.changed.insert(key);
+    }
+
+    /// Lets the empty log of a followed partition start after the records in the bucket, although the leader may still have them.
+    /// After `attempts` failures, it copies them from the leader.
+    pub fn skip_tiered(&mut self, key: Key, attempts: u8) {
+        let Some(followed) = self.partitions.get_mut(&key) else { return };
+        followed.skips_left = attempts.saturating_sub(1);
+        if attempts > 0 {
+            followed.state = FetchState::Moved;
+            self.resetting.insert(key);
+        }
     }
 
     /// Stops fetching a partition that is followed in `leader_epoch`, until [`Fetcher::on_position`] reports its new position.
@@ -361,12 +378,14 @@ impl Fetcher {
         match position {
             Ok(position) => {
                 followed.position = position;
-                (followed.delayed_until, followed.errors) = (None, 0);
+                (followed.delayed_until, followed.errors, followed.skips_left) = (None, 0, 0);
             }
             Err(StepError::Rejected(position)) => {
                 followed.position = position;
                 self.unapplied.insert(key);
                 self.delayed.insert((followed.delay(now, backoff_ms), key));
+                let attempts = followed.skips_left;
+                self.skip_tiered(key, attempts);
             }
             Err(StepError::Failed) => followed.state = FetchState::Failed,
         }

@@ -2,6 +2,7 @@
 //! global randomness. Time and random numbers are arguments, and durable state changes only by replaying records.
 
 pub mod acl;
+pub mod balance;
 pub mod check_logs;
 pub mod clamp;
 pub mod config;

@@ -102,6 +102,9 @@ pub struct Leadership {
     pub replicas: Vec<NodeId>,
     /// The replicas in sync, this one included.
     pub isr: Vec<NodeId>,
+    /// The new replicas that still copy the log. They do not count for `min.insync.replicas`. A replica that has been in sync does,
+    /// because the controller can elect it from the ELR.
+    pub copying: Vec<NodeId>,
 }
 
 /// The replication settings of a partition.
@@ -428,7 +431,7 @@ impl Replica {
 
     /// Returns true if this replica is the leader and some replica is not in the ISR.
     pub fn is_under_replicated(&self) -> bool {
-        self.leadership.as_ref().is_some_and(|leadership| leadership.isr.len() < leadership.replicas.len())
+        self.leadership.as_ref().is_some_and(|leadership| leadership.isr.len() < leadership.factor())
     }
 
     /// Returns true if this replica is the leader and the ISR is smaller than `min.insync.replicas`.
@@ -447,7 +450,7 @@ impl Replica {
     }
 
     fn min_isr(&self, leadership: &Leadership) -> usize {
-        self.settings.min_insync_replicas.min(leadership.replicas.len())
+        self.settings.min_insync_replicas.min(leadership.factor())
     }
 
     /// Removes the producers that have been idle for at least the given time.
@@ -463,14 +466,7 @@ impl Replica {
         }
         let mut reached = self.synced_end();
         for follower in &self.followers {
-            let is_about_to_join = || {
-                follower.is_caught_up(self.log_end, now, self.settings.lag_ms_max)
-                    && !follower.has_restarted
-                    && follower.may_be_in_sync()
-            };
-            if follower.log_end < reached
-                && (self.is_in_maximal_isr(leadership, follower.node) || is_about_to_join())
-            {
+            if follower.log_end < reached && self.awaits(leadership, follower, now) {
                 reached = follower.log_end;
             }
         }

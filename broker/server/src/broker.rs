@@ -16,6 +16,7 @@ use milena_storage::LogDirLock;
 use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::balance::Balance;
 use crate::config::{Config, Listener, LiveProperties};
 use crate::coordinator::Coordinators;
 use crate::disk_io::DiskIo;
@@ -74,6 +75,7 @@ pub(crate) struct Broker {
     pub(crate) marker_channel: BrokerChannel,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) failure_detector: FailureDetector,
+    pub(crate) balance: Balance,
     /// Closes the connections that controller listeners have accepted before the metadata was loaded. `None` afterwards.
     pub(crate) early_connections: Mutex<Option<tokio_util::sync::CancellationToken>>,
     pub(crate) leader_liveness: Arc<LeaderLiveness>,

@@ -7,6 +7,7 @@
 #![warn(clippy::print_stderr)]
 
 mod api;
+mod balance;
 mod broker;
 mod command;
 mod config;

@@ -25,7 +25,7 @@ pub(crate) use histogram::Histogram;
 pub(crate) use object_storage::{BucketOperation, ObjectStorageMetrics};
 pub(crate) use requests::{Requests, Timing};
 pub(crate) use storage::StorageMetrics;
-pub(crate) use traffic::{Traffic, TrafficByTopic};
+pub(crate) use traffic::{Traffic, TrafficByTopic, UnreportedBytes};
 pub(crate) use usage::{Usage, UsageGuard};
 
 pub(crate) use page::{Family, Page, family};

@@ -12,6 +12,7 @@ use crate::ready;
 
 mod acl;
 mod backup;
+mod balance;
 mod check;
 mod cluster;
 mod confirm;
@@ -72,6 +73,8 @@ enum Command {
     Acl(acl::Command),
     /// List the brokers
     Cluster,
+    /// Show how even the brokers are, and move replicas
+    Balance(balance::Arguments),
     /// Show the replicas of the metadata quorum
     Quorum,
     /// Read logs to find damage, and wait for its repair
@@ -124,6 +127,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Command::User(command) => user::run(&cluster()?, command, output, out).await,
         Command::Acl(command) => acl::run(&cluster()?, command, output, out).await,
         Command::Cluster => cluster::brokers(&cluster()?, output, out).await,
+        Command::Balance(arguments) => balance::run(&cluster()?, arguments, output, out).await,
         Command::Quorum => cluster::quorum(&cluster()?, output, out).await,
         Command::Check(arguments) => check::run(&cluster()?, arguments, output, out).await,
         Command::Migrate(command) => {

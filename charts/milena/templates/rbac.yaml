@@ -10,6 +10,9 @@
   resources: [kafkaclusters/status, kafkatopics/status, kafkausers/status, kafkamirrors/status]
   verbs: [patch]
 - apiGroups: [kafka.milena.dev]
+  resources: [kafkaclusters/scale]   # to fill in a missing spec.brokers
+  verbs: [patch]
+- apiGroups: [kafka.milena.dev]
   resources: [kafkaclusters/finalizers]   # to set blockOwnerDeletion, if admission checks it
   verbs: [update]
 # The objects of a cluster. Kubernetes deletes them with their owner.

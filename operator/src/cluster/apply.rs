@@ -103,7 +103,10 @@ pub(crate) async fn apply(
     let scaling = plan.scaling.as_ref().filter(|_| !are_pods_pending && plan.is_step_approved);
     let step = scaling.and_then(|it| it.step_during(delay.as_ref().unwrap_or(&plan.restart.roll)));
     let admin = operator.admin(&cluster.key, cluster.brokers.max(inputs.current.pods));
-    let step_error = admin::execute(&admin, cluster, cluster_id, step).await;
+    // The settings wait for nothing, because new brokers must be spare before they register.
+    let settings = plan.balance.as_ref().and_then(|it| it.request.clone()).map(Step::Move);
+    let settings_error = admin::execute(&admin, cluster, cluster_id, settings.as_ref()).await;
+    let step_error = admin::execute(&admin, cluster, cluster_id, step).await.or(settings_error);
     let failed_to_add_voter = step_error.is_some() && matches!(step, Some(Step::AddVoter(_)));
     Ok(Applied {
         delay,

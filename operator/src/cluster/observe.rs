@@ -1,7 +1,7 @@
 //! The observed state of a cluster's Kubernetes objects, read from the caches.
 
+pub(crate) mod balance;
 pub(crate) mod kafka;
-pub(crate) mod log_dirs;
 pub(crate) mod nodes;
 pub(crate) mod object_storage;
 pub(crate) mod pages;
@@ -95,7 +95,7 @@ fn cached(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> Observe
         .objects
         .extend(services.iter().map(|service| ((Kind::Service, service.name_any()), json!(**service))));
     let controllers = spec.controllers.as_ref().map_or(0, |controllers| controllers.replicas);
-    for (role, desired) in [(Role::Broker, spec.brokers), (Role::Controller, controllers)] {
+    for (role, desired) in [(Role::Broker, spec.brokers()), (Role::Controller, controllers)] {
         let name = key.pods(role);
         observed.add(Kind::ConfigMap, &caches.config_maps, key, name.clone());
         observed.add(Kind::NetworkPolicy, &caches.network_policies, key, name.clone());
@@ -177,6 +177,10 @@ impl ObservedCluster {
             volumes: self.volumes(Role::Broker),
             controllers: self.replicas(Role::Controller),
             combined: config_map.is_some_and(config::is_combined),
+            is_stopping: self.newest_revisions().is_none()
+                || self.pods.iter().any(|((role, _), pod)| {
+                    *role == Role::Broker && pod.metadata.deletion_timestamp.is_some()
+                }),
             // Objects of version 0.3.0 lack the record.
             leaving_from: self
                 .record(key, LEAVING_ANNOTATION)

@@ -1,5 +1,6 @@
 //! Decides all changes of one reconcile, from the approved spec and the observed state.
 
+pub(crate) mod balance;
 pub(crate) mod bucket;
 pub(crate) mod external_access;
 pub(crate) mod features;
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
+use self::balance::{BalancePlan, MOVING};
 use self::external_access::Addresses;
 use self::features::FeaturePlan;
 use self::nodes::RunningSpec;
@@ -65,6 +67,7 @@ pub(crate) struct ClusterPlan {
     pub(crate) pods: Pods,
     pub(crate) restart: RestartPlan,
     pub(crate) scaling: Option<ScalingPlan>,
+    pub(crate) balance: Option<BalancePlan>,
     /// False if the step of `scaling` waits for approval. A repair does not.
     pub(crate) is_step_approved: bool,
     pub(crate) volumes: PvcPlan,
@@ -76,10 +79,15 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
     let (cluster, is_approved) = (&target.cluster, target.pending_approval.is_none());
     let pods = Pods::new(observed, &ServedRecord::observe(&cluster.key, observed)).defer(inputs);
     let scaling = view.map(|view| scale_up::plan(cluster, view, &pods.all, current));
+    let mut unusable = Addresses::new(cluster, observed).unreachable;
+    let brokers = pods.all.iter().filter(|pod| pod.role == Role::Broker).map(|pod| pod.id.0);
+    unusable.extend(brokers.filter(|id| *id >= current.pods));
+    let balance = view.map(|view| balance::plan(cluster, view, current, &unusable, is_approved));
     let restart = restart::plan(inputs, &pods, scaling.as_ref().and_then(ScalingPlan::blocks_roll));
     let is_settled = is_approved
         && restart.roll == Roll::Settled
         && scaling.as_ref().is_some_and(ScalingPlan::is_done)
+        && balance.as_ref().is_none_or(|it| it.reason != MOVING)
         && pods.all.iter().all(|pod| pod.ready && !pod.stopping);
     let volumes = volumes::plan(cluster, observed, view, is_settled);
     let mut first_voters = observed.first_voters(cluster, view);
@@ -110,6 +118,7 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
         pods,
         restart,
         scaling,
+        balance,
         volumes,
     }
 }

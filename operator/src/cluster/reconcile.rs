@@ -1,11 +1,13 @@
 //! Calls the stages for one cluster, writes its status, and chooses the time of the next reconcile.
 
+mod brokers;
 mod invalid;
 mod valid;
 
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
+use kube::runtime::events::EventType;
 
 use super::approve::{Target, compatibility};
 use super::{observe, status, validate};
@@ -25,8 +27,6 @@ struct Outcome {
     health: Health,
     status: ClusterStatus,
     requeue: Requeue,
-    /// The message about a rebalance that is possible.
-    offer: Option<String>,
 }
 
 /// Reconciles the cluster `key` once.
@@ -55,10 +55,13 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         return Ok(Requeue::Never);
     }
     let mut observed = observe::read(operator, &cluster).await.map_err(Box::new)?;
+    if cluster.spec.brokers.is_none() {
+        return Ok(brokers::restore(operator, &cluster, &observed).await.map_err(Box::new)?);
+    }
     let (image, layout) = (&operator.options.broker_image, observed.layout(&cluster.spec.listeners));
     let desired = validate::validate(&cluster, uid, image, layout)
         .map(|it| it.with_mirror_files(mirror::has_files(operator, key)));
-    let Outcome { health, mut status, mut requeue, offer } =
+    let Outcome { health, mut status, mut requeue } =
         match desired.and_then(|it| compatibility::check(&cluster, &it, &observed).map(|()| it)) {
             Err(error) => invalid::reconcile(operator, &error, &cluster, uid, &observed).await,
             Ok(desired) => {
@@ -78,8 +81,11 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
     } else if status.object_storage.is_some() {
         requeue = requeue.within(operator.options.drift_interval);
     }
+    let event = status::moves::event(cluster.status.as_ref(), &status);
     report::status(operator, &*cluster, status, Some(&health)).await?;
-    report::offer(operator, &cluster, offer).await;
+    if let Some((reason, message)) = event {
+        report::publish(operator, &*cluster, EventType::Normal, &reason, &message).await;
+    }
     Ok(requeue)
 }
 

@@ -1,12 +1,11 @@
 //! Computes the status of a cluster from its observed state, the plan and the result of applying it.
 
+pub(crate) mod moves;
 pub(crate) mod object_storage;
-pub(crate) mod scale_down;
 pub(crate) mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use milena_client::ClientError;
@@ -20,16 +19,16 @@ use super::objects::Kind;
 use super::objects::pod::pod_failure;
 use super::observe::kafka::ClusterView;
 use super::observe::{ObservedCluster, kafka_uuid};
+use super::plan::balance::{BalancePlan, EVEN};
 use super::plan::bucket;
 use super::plan::restart::pods::{Pods, describe};
 use super::plan::restart::{ROLL_STOPPED, Roll};
-use super::plan::scale_up::{Balance, ScalingPlan};
+use super::plan::scale_up::ScalingPlan;
 use super::volumes::migration::{self, VolumeMigration};
 use super::volumes::{PvcPlan, size};
 use crate::conditions::{self, Health};
 use crate::crd::{ClusterStatus, KafkaCluster};
 use crate::names::{Role, ZONE_LABEL};
-use crate::replicas::MOVING_MAX;
 
 /// Maximum number of failures that a message lists.
 const FAILURES_MAX: usize = 3;
@@ -77,7 +76,7 @@ pub(super) fn observed_status(
     cluster: &KafkaCluster,
     observed: &ObservedCluster,
     health: &Health,
-    balance: Option<&ScalingPlan>,
+    balance: Option<&BalancePlan>,
     now: Timestamp,
 ) -> ClusterStatus {
     let (before, generation) = (cluster.status.clone().unwrap_or_default(), cluster.metadata.generation);
@@ -85,7 +84,17 @@ pub(super) fn observed_status(
         cluster.key().selector(Role::Broker).into_iter().map(|(label, value)| format!("{label}={value}"));
     let mut conditions = health.conditions(&before.conditions, generation, now);
     match balance {
-        Some(scaling) => conditions.push(balanced(scaling, &before.conditions, generation, now)),
+        Some(BalancePlan { reason, message, .. }) => {
+            conditions.push(conditions::condition(
+                &before.conditions,
+                BALANCED,
+                *reason == EVEN,
+                reason,
+                message,
+                generation,
+                now,
+            ));
+        }
         None => conditions.extend(conditions::find(&before.conditions, BALANCED).cloned()),
     }
     let (object_storage, backup_conditions) =
@@ -275,43 +284,8 @@ fn assess_kafka(cluster: &ApprovedSpec, view: &ClusterView, inputs: &StatusInput
     view.sync_problem().map(|message| Health::progressing("CatchingUp", message))
 }
 
-/// An additional condition for clusters with several brokers. It is true if the replicas are spread evenly.
+/// An additional condition for clusters with several brokers. It is true if nothing moves, and a new plan would be empty.
 pub(crate) const BALANCED: &str = "Balanced";
-
-fn balanced(
-    scaling: &ScalingPlan,
-    before: &[Condition],
-    generation: Option<i64>,
-    now: Timestamp,
-) -> Condition {
-    let (is_even, reason, message) = match &scaling.balance {
-        Balance::Even => (true, "Even", String::new()),
-        Balance::Moving(left) => {
-            (false, "Moving", format!("{} partitions are moving or planned to move", at_least(*left)))
-        }
-        Balance::Offered(count) => (false, "RebalanceOffered", offered(*count)),
-    };
-    conditions::condition(before, BALANCED, is_even, reason, &message, generation, now)
-}
-
-/// Returns the message that is reported once when a rebalance is possible.
-pub(crate) fn offer(scaling: &ScalingPlan) -> Option<String> {
-    match scaling.balance {
-        Balance::Offered(count) => Some(offered(count)),
-        Balance::Even | Balance::Moving(_) => None,
-    }
-}
-
-fn offered(count: usize) -> String {
-    let count = at_least(count);
-    format!("brokers have unequal numbers of replicas: set spec.rebalance to true to move {count} partitions")
-}
-
-/// Formats a count of partitions to move. A count of `MOVING_MAX` gets the prefix "at least", because planning stops at that
-/// limit.
-fn at_least(count: usize) -> String {
-    if count < MOVING_MAX { count.to_string() } else { format!("at least {count}") }
-}
 
 #[cfg(test)]
 mod tests {
@@ -322,7 +296,6 @@ mod tests {
     use super::*;
     use crate::cluster::approve::ApprovedSpec;
     use crate::cluster::observe::kafka::BrokerView;
-    use crate::cluster::plan::scale_up::RollOrder;
     use crate::cluster::validate::layout::Layout;
     use crate::crd::KafkaCluster;
 
@@ -408,21 +381,6 @@ mod tests {
         ));
         let waiting = assessed(VolumeMigration::Waiting("nodes 0 have yet to get volumes".to_owned()));
         assert_eq!(waiting, Health::progressing("ReplacingVolumes", "nodes 0 have yet to get volumes"));
-    }
-
-    #[test]
-    fn move_count_is_a_lower_bound_at_the_limit() {
-        let offer = |count| {
-            offer(&ScalingPlan {
-                step: None,
-                progress: None,
-                blocker: None,
-                balance: Balance::Offered(count),
-                order: RollOrder::Any,
-            })
-        };
-        assert!(offer(7).unwrap().ends_with("to move 7 partitions"));
-        assert!(offer(100).unwrap().ends_with("to move at least 100 partitions"));
     }
 
     #[test]

@@ -290,10 +290,10 @@ pub(crate) fn validate(
     check_nodes(spec)?;
     let key = cluster.key();
     for listener in spec.listeners.iter().filter(|listener| listener.is_external()) {
-        listeners::check_services(&key, spec.brokers, listener)?;
+        listeners::check_services(&key, spec.brokers(), listener)?;
     }
     let listeners = listeners::listeners(&spec.listeners, layout)?;
-    listeners.iter().try_for_each(|it| listeners::check_advertised(spec.brokers, it))?;
+    listeners.iter().try_for_each(|it| listeners::check_advertised(spec.brokers(), it))?;
     let console = console::console(spec.console.as_ref(), &listeners, layout)?;
     let metadata_version = spec.metadata_version.as_deref().map(releases::supported_level).transpose();
     Ok(DesiredSpec(Spec {
@@ -305,8 +305,8 @@ pub(crate) fn validate(
         key,
         uid: uid.to_owned(),
         layout,
-        brokers: spec.brokers,
-        sized_for: spec.brokers,
+        brokers: spec.brokers(),
+        sized_for: spec.brokers(),
         controllers: spec.controllers.clone(),
         controller_nodes: ControllerNodes {
             combined: spec.controllers.is_none(),
@@ -345,8 +345,8 @@ pub(crate) fn validate(
 }
 
 fn check_nodes(spec: &KafkaClusterSpec) -> Result<(), ValidationError> {
-    if !(1..=BROKERS_MAX).contains(&spec.brokers) {
-        return Err(ValidationError::InvalidBrokers { brokers: spec.brokers });
+    if !(1..=BROKERS_MAX).contains(&spec.brokers()) {
+        return Err(ValidationError::InvalidBrokers { brokers: spec.brokers() });
     }
     check_storage(&spec.storage)?;
     if let Some(controllers) = &spec.controllers {

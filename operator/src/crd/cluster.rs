@@ -48,18 +48,19 @@ use super::security::{Authorization, CertificateStatus, ClusterCa};
 )]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct KafkaClusterSpec {
-    /// Number of brokers. It can be raised or lowered. Replicas are moved off a broker before it is removed.
+    /// Number of brokers. It can be raised or lowered. Replicas are moved off a broker before it is removed. If unset, as for
+    /// an autoscaler, the operator fills in the current number, or 3 for a new cluster.
     #[schemars(range(min = 1, max = 1000))]
-    pub(crate) brokers: i32,
+    pub(crate) brokers: Option<i32>,
     /// Whether all nodes are stopped. Their PVCs and Services stay. Not allowed with ephemeral storage.
     pub(crate) stopped: Option<bool>,
     /// Dedicated controller pods. If unset, the first broker forms the metadata quorum, or the first three if there are at least
     /// three. Can be changed while the cluster runs.
     pub(crate) controllers: Option<Controllers>,
-    /// Whether to move replicas to brokers that have few, such as new brokers. This copies records over the network.
-    #[serde(default)]
+    /// Whether replicas and leaders move, so that racks, disks, counts and traffic stay even. This copies records over the network.
+    #[serde(default = "yes")]
     pub(crate) rebalance: bool,
-    /// Limit on each broker's reassignment traffic in bytes per second, such as 50Mi. Unlimited if unset.
+    /// Bytes per second that each broker copies for moves, in addition to new records. Defaults to 50Mi.
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("moveRate must be a positive quantity such as 50Mi"))]
@@ -278,6 +279,13 @@ fn yes() -> bool {
     true
 }
 
+impl KafkaClusterSpec {
+    /// Returns 0 until the operator has filled in a missing number.
+    pub(crate) fn brokers(&self) -> i32 {
+        self.brokers.unwrap_or(0)
+    }
+}
+
 /// Additions to the broker pods.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
@@ -374,6 +382,8 @@ pub(crate) struct ClusterStatus {
     /// The next 100 topics to be deleted. Their KafkaTopics are gone; a new one cancels the deletion.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) topic_deletions: Vec<TopicDeletion>,
+    /// The running and planned moves of partitions. Absent if there are none.
+    pub(crate) moves: Option<Moves>,
     /// Progress of a scale-down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<Option<Leaving>>")]
@@ -415,6 +425,20 @@ pub(crate) struct TopicDeletion {
     pub(crate) time: Time,
 }
 
+/// Progress of the active controller's moves.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Moves {
+    /// Number of partitions that have yet to move.
+    pub(crate) partitions: i64,
+    /// Bytes that have yet to be copied.
+    pub(crate) bytes_left: i64,
+    /// The most bytes that were left since the moves began.
+    pub(crate) bytes_total: i64,
+    /// Estimated time for the copies.
+    pub(crate) seconds_left: i64,
+}
+
 /// Progress of a scale-down.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -423,7 +447,7 @@ pub(crate) struct Leaving {
     pub(crate) from: i32,
     /// Number of partitions that still have replicas on those brokers.
     pub(crate) partitions: i64,
-    /// Total size of those replicas.
+    /// Bytes that have yet to be copied.
     pub(crate) bytes: i64,
     /// Estimated time until all replicas have moved, based on the rate so far.
     #[serde(default, skip_serializing_if = "Option::is_none")]

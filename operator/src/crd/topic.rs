@@ -63,8 +63,8 @@ pub(crate) struct KafkaTopicSpec {
     /// Number of partitions. It can be raised but not lowered.
     #[schemars(range(min = 1, max = 100_000))]
     pub(crate) partitions: i32,
-    /// Number of replicas per partition. If unset, a new topic gets 3, capped at the number of brokers, and an existing topic is
-    /// not changed. Changing it reassigns replicas.
+    /// Number of replicas per partition. If unset, the topic gains replicas with the cluster, up to 3, and never loses any.
+    /// Changing it reassigns replicas.
     #[schemars(range(min = 1, max = 1000))]
     pub(crate) replication_factor: Option<i32>,
     /// Kafka topic configuration. Keys that are not listed keep their current value.

@@ -67,7 +67,7 @@ impl Gauges {
             // The status of a paused cluster is out of date, so the count comes from the StatefulSet.
             let set = caches.stateful_sets.get(&key.namespace, &key.brokers());
             let ready = set.and_then(|set| set.status.as_ref()?.ready_replicas).unwrap_or(0);
-            self.brokers.insert(labels(&key, &[]), cluster.spec.brokers.into());
+            self.brokers.insert(labels(&key, &[]), cluster.spec.brokers().into());
             self.ready_brokers.insert(labels(&key, &[]), ready.into());
             for condition in &status.conditions {
                 let labels = labels(&key, &[("type", &condition.type_), ("reason", &condition.reason)]);

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{ConfigChange, ConfigResource, NewTopic};
 use milena_client::{Admin, ClientError, Refused};
+use milena_core::balance::messages::{BalanceRequest, Factor};
 use milena_core::clamp;
 use milena_core::controller::RECORDS_PER_REQUEST_MAX;
 use milena_protocol::ids::from_base64;
 use milena_protocol::{ErrorCode, TopicId};
 
 use super::plan::Action;
-use crate::replicas::Assignments;
+use crate::cluster::observe::balance;
 
 /// The planned changes to the topics of a cluster, grouped by kind.
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ pub(super) struct Batch {
     create: Vec<NewTopic>,
     add_partitions: BTreeMap<String, i32>,
     configure: Vec<(ConfigResource, BTreeMap<String, ConfigChange>)>,
-    moves: Assignments,
+    factors: Vec<Factor>,
     /// The topics whose spec takes over a config key that was set in another way.
     pub(super) with_unrecorded_keys: Vec<String>,
 }
@@ -35,7 +36,7 @@ impl Batch {
             Action::AddPartitions(partitions) => {
                 self.add_partitions.insert(topic.to_owned(), partitions);
             }
-            Action::Move(moves) => self.moves.extend(moves),
+            Action::Replicate(replicas) => self.factors.push(Factor { topic: topic.into(), replicas }),
             Action::Configure(changes) => self.configure.push((ConfigResource::topic(topic), changes)),
         }
     }
@@ -47,13 +48,6 @@ impl Batch {
     /// Removes the topics to create. `run` does not create them, because their owners must be recorded first.
     pub(super) fn take_new_topics(&mut self) -> Vec<NewTopic> {
         std::mem::take(&mut self.create)
-    }
-
-    /// Drops the moves beyond `limit`. They are planned again when other moves have finished.
-    pub(super) fn limit_moves(&mut self, limit: usize) {
-        while self.moves.len() > limit {
-            self.moves.pop_last();
-        }
     }
 
     /// Sends the requests. A topic with several changes succeeds only if all of them do.
@@ -77,9 +71,10 @@ impl Batch {
             let altered = admin.incremental_alter_configs(&changes, false).await?;
             merge(&mut outcomes, altered.into_iter().map(|(resource, result)| (resource.name, result)), None);
         }
-        if !self.moves.is_empty() {
-            let moved = admin.alter_reassignments(&self.moves).await?;
-            merge(&mut outcomes, moved.into_iter().map(|((topic, _), result)| (topic, result)), None);
+        for factors in split(self.factors, |_| 1) {
+            let request = BalanceRequest { factors, ..BalanceRequest::default() };
+            balance::send(admin, &request).await?;
+            merge(&mut outcomes, request.factors.iter().map(|it| (it.topic.to_string(), Ok(()))), None);
         }
         Ok(outcomes)
     }

@@ -26,7 +26,7 @@ pub(super) fn check(
 ) -> Result<(), Rejection> {
     let steps = Vec::from_iter(actions.iter().filter_map(|action| match action {
         Action::Configure(changes) => config_step(&observed.cleanup, changes),
-        Action::Move(moves) if moves.values().any(|replicas| replicas.len() == 1) => {
+        Action::Replicate(1) if observed.partitions.iter().any(|it| it.replication_factor() > 1) => {
             Some("delete all replicas but one".to_owned())
         }
         _ => None,

@@ -8,12 +8,13 @@ use milena_client::admin::{
 };
 use milena_client::{Admin, ClientError, Refused};
 use milena_core::mirror::{TopicState, keys};
-use milena_protocol::{ErrorCode, NodeId};
+use milena_protocol::ErrorCode;
 
 use super::approval::{CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
-use super::plan::ObservedTopic;
+use super::plan::{Brokers, ObservedTopic};
 use crate::cleanup::{Cleanup, is_limit};
-use crate::cluster::observe::kafka::{BrokerView, PartitionView, min_in_sync};
+use crate::cluster::observe::balance;
+use crate::cluster::observe::kafka::{PartitionView, min_in_sync};
 use crate::cluster::template::config::MIN_IN_SYNC_KEY;
 
 /// The topics by name: `None` if the topic does not exist, or an error if Kafka cannot describe it.
@@ -23,7 +24,9 @@ pub(super) type Topics = BTreeMap<String, Result<Option<ObservedTopic>, Refused>
 #[derive(Debug, Default)]
 pub(super) struct Reassignments {
     /// `None` for a single-broker cluster, whose brokers are not queried.
-    pub(super) brokers: Option<BTreeMap<NodeId, BrokerView>>,
+    pub(super) brokers: Option<Brokers>,
+    /// The replication factors that the controller is working towards.
+    factors: BTreeMap<String, i32>,
     moving: BTreeMap<TopicPartition, Reassignment>,
 }
 
@@ -32,9 +35,13 @@ impl Reassignments {
         if single {
             return Ok(Self::default());
         }
-        let brokers = admin.describe_cluster().await?.brokers.into_iter();
-        let brokers = brokers.map(|it| (it.id, BrokerView::from(it)));
-        Ok(Self { brokers: Some(brokers.collect()), moving: admin.list_reassignments().await? })
+        let registered = admin.describe_cluster().await?.brokers;
+        let assignable = if registered.iter().all(|it| it.fenced) { 0 } else { registered.len() };
+        let report = balance::describe(admin).await?;
+        let factors =
+            report.iter().flat_map(|it| &it.factors).map(|it| (it.topic.to_string(), it.replicas)).collect();
+        let brokers = Some(Brokers { assignable, can_move: report.is_some() });
+        Ok(Self { brokers, factors, moving: admin.list_reassignments().await? })
     }
 
     /// Lists the reassignments again after describing the topics. A reassignment that started after the first listing would
@@ -46,9 +53,9 @@ impl Reassignments {
         Ok(())
     }
 
-    /// Returns the number of partitions being reassigned. Reassignments that another client started count too.
-    pub(super) fn len(&self) -> usize {
-        self.moving.len()
+    /// Returns true if replicas are moving or about to.
+    pub(super) fn are_pending(&self) -> bool {
+        !self.moving.is_empty() || !self.factors.is_empty()
     }
 }
 
@@ -132,6 +139,7 @@ fn observed(topic: &TopicDescription, reassignments: &Reassignments) -> Observed
     ObservedTopic {
         id: topic.id.to_string(),
         partitions: topic.partitions.iter().map(view).collect(),
+        pending_factor: reassignments.factors.get(&topic.name).copied(),
         ..ObservedTopic::default()
     }
 }

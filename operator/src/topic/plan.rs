@@ -8,7 +8,6 @@ use milena_core::config::topic;
 use super::validate::{Rejection, ValidatedTopic};
 use crate::cleanup::Cleanup;
 use crate::cluster::observe::kafka::PartitionView;
-use crate::replicas::{Assignments, Spread};
 
 /// The keys that a mirror does not copy from its source.
 const REPLICATION_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
@@ -26,6 +25,17 @@ pub(crate) struct ObservedTopic {
     /// True if a mirror has created the topic, and the topic is not promoted.
     pub(crate) is_mirrored: bool,
     pub(crate) cleanup: Cleanup,
+    /// The replication factor that the controller is working towards.
+    pub(crate) pending_factor: Option<i32>,
+}
+
+/// The brokers of a cluster that has several.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Brokers {
+    /// Fenced brokers count too, unless all are fenced: a new partition needs a leader.
+    pub(crate) assignable: usize,
+    /// False if the image is too old to move replicas.
+    pub(crate) can_move: bool,
 }
 
 impl ObservedTopic {
@@ -57,21 +67,20 @@ pub(crate) enum Action {
     /// Raises the partition count to this number.
     AddPartitions(i32),
     Configure(BTreeMap<String, ConfigChange>),
-    /// Reassigns partitions to these replicas.
-    Move(Assignments),
+    /// Asks the controller for this replication factor.
+    Replicate(i32),
 }
 
 /// Returns the actions that make the topic match `desired`. `applied` lists the config keys that the resource has set before;
-/// those no longer in its spec are reset. `spread` is the replica distribution across the unfenced brokers, or `None` for a
-/// single-broker cluster.
+/// those no longer in its spec are reset. `brokers` is `None` for a single-broker cluster.
 pub(crate) fn plan(
     desired: &ValidatedTopic,
     observed: Option<&ObservedTopic>,
     applied: &[String],
-    spread: Option<&mut Spread>,
+    brokers: Option<Brokers>,
 ) -> Result<Vec<Action>, Rejection> {
     let Some(observed) = observed else {
-        check_brokers(desired.initial_replication_factor, spread.as_deref())?;
+        check_brokers(desired.initial_replication_factor, brokers)?;
         return Ok(vec![Action::Create(create(desired))]);
     };
     let has = observed.partition_count();
@@ -85,10 +94,7 @@ pub(crate) fn plan(
     {
         return Err(Rejection::Mirrored(field.to_owned()));
     }
-    let moves = match desired.replication_factor {
-        Some(wants) => resize(wants, observed, spread)?,
-        None => Assignments::new(),
-    };
+    let factor = new_factor(desired, observed, brokers)?;
     let mut actions = Vec::new();
     if has < desired.partitions {
         actions.push(Action::AddPartitions(desired.partitions));
@@ -96,40 +102,37 @@ pub(crate) fn plan(
     if !changes.is_empty() {
         actions.push(Action::Configure(changes));
     }
-    if !moves.is_empty() {
-        actions.push(Action::Move(moves));
-    }
+    actions.extend(factor.map(Action::Replicate));
     Ok(actions)
 }
 
-/// Returns new assignments for the partitions with the wrong replica count. Partitions that are already moving are skipped until
-/// they finish.
-fn resize(
-    wants: i32,
+/// Returns the replication factor to ask the controller for, unless it has that one already. Without one in the spec, the topic
+/// gains replicas up to the default, and loses none.
+fn new_factor(
+    desired: &ValidatedTopic,
     observed: &ObservedTopic,
-    spread: Option<&mut Spread>,
-) -> Result<Assignments, Rejection> {
-    let count = usize::try_from(wants).unwrap_or(1);
-    let differs = |it: &&PartitionView| !it.is_moving() && it.replicas.len() != count;
-    let different: Vec<_> = observed.partitions.iter().filter(differs).collect();
-    if different.is_empty() {
-        return Ok(Assignments::new());
-    }
-    let Some(spread) = spread else {
-        return Err(Rejection::ReplicationFactorChange { has: observed.replication_factor(), wants });
+    brokers: Option<Brokers>,
+) -> Result<Option<i32>, Rejection> {
+    let (has, movable) = (observed.replication_factor(), brokers.filter(|it| it.can_move));
+    let count = |replicas: usize| i32::try_from(replicas).unwrap_or(i32::MAX);
+    let implied = || {
+        let default = desired.initial_replication_factor.min(count(movable?.assignable));
+        let most = count(observed.partitions.iter().map(PartitionView::replication_factor).max()?);
+        let is_lowering = observed.pending_factor.is_some_and(|pending| pending < most);
+        (has < default || is_lowering).then_some(default.max(most).min(count(movable?.assignable)))
     };
-    let too_few_brokers = Rejection::WaitingForBrokers { wants, active: spread.active() };
-    let resized = different.into_iter().map(|it| Some((it.key(), spread.resize(it, count)?)));
-    resized.collect::<Option<_>>().ok_or(too_few_brokers)
+    let Some(wants) = desired.replication_factor.or_else(implied) else { return Ok(None) };
+    let differs = observed.partitions.iter().any(|it| count(it.target().len()) != wants);
+    if observed.pending_factor.map_or(!differs, |pending| pending == wants) {
+        return Ok(None);
+    }
+    movable.ok_or(Rejection::ReplicationFactorChange { has, wants })?;
+    check_brokers(wants, brokers).map(|()| Some(wants))
 }
 
-fn check_brokers(wants: i32, spread: Option<&Spread>) -> Result<(), Rejection> {
-    match spread.map(Spread::assignable_brokers) {
-        Some(active) if i32::try_from(active).is_ok_and(|active| active < wants) => {
-            Err(Rejection::WaitingForBrokers { wants, active })
-        }
-        _ => Ok(()),
-    }
+fn check_brokers(wants: i32, brokers: Option<Brokers>) -> Result<(), Rejection> {
+    let too_few = brokers.map(|it| it.assignable).filter(|count| *count < milena_core::clamp::count(wants));
+    too_few.map_or(Ok(()), |active| Err(Rejection::WaitingForBrokers { wants, active }))
 }
 
 fn create(desired: &ValidatedTopic) -> NewTopic {

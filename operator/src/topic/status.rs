@@ -131,7 +131,8 @@ fn progress(owner: &Owner, observed: Option<&ObservedTopic>) -> Health {
         let message = format!("the topic has {has} of {} partitions", desired.partitions);
         return Health::progressing("Growing", message);
     }
-    let wants = desired.replication_factor.and_then(|wants| usize::try_from(wants).ok());
+    let wants =
+        desired.replication_factor.or(existing.pending_factor).and_then(|wants| usize::try_from(wants).ok());
     match wants.filter(|wants| existing.settled(*wants) < existing.partitions.len()) {
         Some(wants) => {
             let (done, all) = (existing.settled(wants), existing.partitions.len());

@@ -32,7 +32,7 @@ const DEFAULT_REPLICATION_FACTOR: i32 = 3;
 pub(crate) struct ValidatedTopic {
     pub(crate) name: String,
     pub(crate) partitions: i32,
-    /// The replication factor in the spec. If `None`, an existing topic keeps its replication factor.
+    /// The replication factor in the spec. If `None`, an existing topic gains replicas up to the initial factor.
     pub(crate) replication_factor: Option<i32>,
     /// The replication factor for creating the topic.
     pub(crate) initial_replication_factor: i32,
@@ -61,7 +61,7 @@ pub(crate) enum Rejection {
     #[error("replicationFactor: {wants} needs that many brokers, but the cluster has {brokers}")]
     NotEnoughBrokers { wants: i32, brokers: i32 },
     #[error(
-        "replicationFactor: the topic has {has}, the spec asks for {wants}; a single broker cannot move replicas"
+        "replicationFactor: the topic has {has}, the spec asks for {wants}; a single broker, or an image before 0.4.0, cannot move replicas"
     )]
     ReplicationFactorChange { has: i32, wants: i32 },
     #[error("replicationFactor: {wants} needs that many brokers, but only {active} are available")]
@@ -157,7 +157,7 @@ pub(super) fn resolve_ownership(
             Some(owner) if owner.metadata.uid != topic.metadata.uid => {
                 Ownership::Denied(already_owned(owner))
             }
-            _ => Ownership::Owner(validate(topic, cluster.brokers())),
+            _ => Ownership::Owner(validate(topic, cluster)),
         },
     };
     topics.iter().map(ownership).collect()
@@ -208,8 +208,8 @@ fn already_owned(owner: &KafkaTopic) -> Rejection {
     Rejection::TopicClaimed { topic: owner.topic(), owner: name }
 }
 
-fn validate(topic: &KafkaTopic, brokers: i32) -> Result<ValidatedTopic, Rejection> {
-    let spec = &topic.spec;
+fn validate(topic: &KafkaTopic, cluster: &KafkaCluster) -> Result<ValidatedTopic, Rejection> {
+    let (spec, brokers) = (&topic.spec, cluster.brokers());
     if let Some(wants) = spec.replication_factor.filter(|wants| *wants > brokers) {
         return Err(Rejection::NotEnoughBrokers { wants, brokers });
     }
@@ -227,7 +227,7 @@ fn validate(topic: &KafkaTopic, brokers: i32) -> Result<ValidatedTopic, Rejectio
         replication_factor: spec.replication_factor,
         initial_replication_factor: spec
             .replication_factor
-            .unwrap_or(DEFAULT_REPLICATION_FACTOR.min(brokers)),
+            .unwrap_or(DEFAULT_REPLICATION_FACTOR.min(cluster.spec.brokers.unwrap_or(brokers))),
         config: spec.config.iter().map(text).collect::<Result<_, _>>()?,
     })
 }

@@ -63,6 +63,8 @@ pub(crate) enum Feature {
     Tiering,
     /// A cluster that started from the backup passed all checks.
     Backup,
+    /// The controller moved replicas or leaders for balance.
+    Balance,
 }
 
 impl Feature {
@@ -88,6 +90,8 @@ impl Feature {
             Self::OldMetadata => 1,
             // A tiered topic does not test the retention of local logs.
             Self::Tiering => 1,
+            // Its end adds to the length of a run.
+            Self::Balance => 1,
             _ => 2,
         }
     }
@@ -145,6 +149,7 @@ impl Switches {
                 Feature::OldMetadata => Random::new(!random.clone().draw()).below(4),
                 Feature::Tiering => Random::new(random.clone().draw().rotate_left(32)).below(4),
                 Feature::Backup => Random::new(random.clone().draw().rotate_left(16)).below(4),
+                Feature::Balance => Random::new(random.clone().draw().rotate_left(8)).below(4),
                 _ => random.below(4),
             };
             self.decide(*feature, drawn < feature.seeds_of_four())

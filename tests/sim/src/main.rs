@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
+mod balance;
 mod blocking;
 mod checks;
 mod clients;

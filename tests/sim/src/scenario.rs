@@ -37,7 +37,7 @@ use crate::storage::{self, BackgroundWork, Model, Tier, Topic, Workload};
 use crate::transactions::{self, TransactionHistory, Writer};
 use crate::voters::QuorumAdmin;
 use crate::writes::Writes;
-use crate::{Flaw, consumers, share_consumers, streams_members};
+use crate::{Flaw, balance, consumers, share_consumers, streams_members};
 
 mod backup;
 mod damage;
@@ -51,7 +51,7 @@ use backup::Backup;
 use mirror::Target;
 pub(crate) use mistakes::Mistake;
 
-const TOPIC: &str = "kept";
+pub(crate) const TOPIC: &str = "kept";
 /// The topic for transactions.
 const LEDGER: &str = "ledger";
 const PARTITIONS: i32 = 3;
@@ -340,6 +340,10 @@ fn begin_clients(
     let administrate =
         clients::administrate(administrator.clone(), client.stop.clone(), shape.nodes, partitions.to_vec());
     running.push(task::spawn_on(host, administrate));
+    if shape.is_balanced {
+        let run = balance::administrate(administrator.clone(), client.stop.clone(), shape.nodes);
+        running.push(task::spawn_on(milena_sim_runtime::add_host("balancer"), run));
+    }
     if shape.is_changing {
         let host = milena_sim_runtime::add_host("registrar");
         let registrar = QuorumAdmin::new(administrator.clone(), shape.clone());

@@ -84,6 +84,8 @@ pub(crate) struct Shape {
     pub(crate) has_second_disk: bool,
     /// All topics have `flush.messages=1`.
     pub(crate) has_synced_writes: bool,
+    /// The nodes are in three racks, and an administrator balances and drains them.
+    pub(crate) is_balanced: bool,
     /// The value of `log.dir.stall.timeout.ms`.
     pub(crate) stall_timeout_ms: u64,
     /// The level of `metadata.version`. It never changes during a run.
@@ -125,6 +127,7 @@ impl Shape {
             has_second_disk: random.one_in(2) || features.has(Feature::Moves),
             has_transactions: random.one_in(2) || features.has(Feature::Backup),
             has_modern_groups: false,
+            is_balanced: features.has(Feature::Balance),
             has_synced_writes: features.has(Feature::SyncedWrites),
             stall_timeout_ms: STALL_TIMEOUTS_MS[Random::new(random.clone().draw()).below(timeouts) as usize],
             metadata_version: metadata_version(features, &mut Random::new(!random.clone().draw())),
@@ -265,6 +268,7 @@ impl Shape {
             ("log.dir.stall.timeout.ms", self.stall_timeout_ms.to_string()),
         ];
         keys.extend(self.has_synced_writes.then(|| ("log.flush.interval.messages", "1".to_owned())));
+        keys.extend(self.is_balanced.then(|| ("broker.rack", (id % 3).to_string())));
         keys.push(("memory.limit.bytes", (128 << 20).to_string()));
         keys.extend(MODERN_GROUPS.map(|(key, value)| (key, value.to_owned())));
         keys.extend(self.intervals.map(|(key, ms)| (key, ms.to_string())));

@@ -43,7 +43,9 @@ pub(super) fn for_partitions(
                 holders.extend(partition.isr.iter().chain(&partition.eligible_leader_replicas));
                 continue;
             }
-            unwritable += usize::from(partition.isr.len() < needed.min(partition.replicas.len()));
+            unwritable += usize::from(
+                partition.isr.len() < needed.min(partition.replicas.len() - partition.copying().len()),
+            );
             out_of_sync(partition).for_each(|replica| *behind.entry(replica).or_default() += 1);
         }
     }

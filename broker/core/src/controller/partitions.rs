@@ -10,6 +10,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use super::mirrors::check_new_partitions;
 use super::topics::repeated;
 use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
+use crate::balance::wish;
 use crate::metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage, topic_name};
 use crate::placement::{self, Candidate};
 
@@ -20,10 +21,16 @@ impl Controller {
         partitions: usize,
         replicas: usize,
     ) -> Result<Vec<Vec<NodeId>>, Rejection> {
+        // A broker that is drained or spare gets replicas only if the others are too few, like one that is down.
+        let mut avoided = &wish::brokers(&self.image, wish::DRAIN) | &wish::brokers(&self.image, wish::SPARE);
+        if self.image.brokers().all(|it| !it.is_active() || !it.takes_replicas() || avoided.contains(&it.id))
+        {
+            avoided.clear();
+        }
         let candidate = |broker: &BrokerImage| Candidate {
             id: broker.id,
             rack: broker.rack.clone(),
-            fenced: broker.fenced,
+            fenced: broker.fenced || avoided.contains(&broker.id),
         };
         // A broker that has completed its shutdown is fenced, and gets replicas like any other broker that is down.
         let stays = |it: &&BrokerImage| (it.fenced || !it.in_controlled_shutdown) && it.takes_replicas();

@@ -21,7 +21,7 @@ use milena_protocol::messages::alter_partition_reassignments::{
 use milena_protocol::messages::metadata_records::PartitionChangeRecord;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex};
 
-use super::change::Change;
+use super::change::{Change, Election};
 use super::partitions::check_manual;
 use super::{Controller, ControllerReply, Decision, RECORDS_PER_REQUEST_MAX, Rejection};
 use crate::metadata::{PartitionImage, TopicImage};
@@ -65,17 +65,18 @@ impl Controller {
                 if !may_resize {
                     check_size(partition, &target)?;
                 }
-                Ok(self.begin(topic, index, partition, target))
+                Ok(self.begin(topic, index, partition, target, Election::Online))
             }
         }
     }
 
-    fn begin(
+    pub(super) fn begin(
         &self,
         topic: &TopicImage,
         index: PartitionIndex,
         partition: &PartitionImage,
         target: Vec<NodeId>,
+        election: Election,
     ) -> Option<PartitionChangeRecord> {
         let view = self.view();
         let mut change = Change::new(view, topic.id, index, partition, view.election_policy(topic));
@@ -84,7 +85,7 @@ impl Controller {
         let is_new =
             |node: &NodeId| !partition.replicas.contains(node) || partition.adding_replicas.contains(node);
         change.adding = sorted(target.iter().copied().filter(is_new));
-        change.replicas = target;
+        (change.replicas, change.election) = (target, election);
         change.replicas.extend(&change.removing);
         debug_assert!(
             partition.replicas.iter().all(|it| change.replicas.contains(it)),
@@ -97,7 +98,7 @@ impl Controller {
         change.build()
     }
 
-    fn cancel(
+    pub(super) fn cancel(
         &self,
         topic: &TopicImage,
         index: PartitionIndex,

@@ -1,6 +1,6 @@
 //! The requests and replies of the controller.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use milena_protocol::messages::alter_client_quotas::RequestEntryData;
@@ -21,8 +21,10 @@ use milena_protocol::messages::metadata_records::{
 use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 
-use super::Controller;
 use super::acls::AclFilter;
+use super::{Controller, MoveStep};
+use crate::balance::PartitionId;
+use crate::balance::messages::BalanceRequest;
 use crate::machine::{TypedRequest, typed_requests};
 use crate::metadata::{PartitionImage, QuotaEntity};
 use crate::remote::Timeline;
@@ -121,6 +123,12 @@ requests! {
         /// `None` selects all partitions.
         topics: Option<Vec<TopicPartitions>>
     } -> Partitions(Result<Vec<TopicResults<(), Rejection>>, Rejection>);
+    /// Executes the steps of a balancing round.
+    MoveReplicas {
+        steps: Vec<MoveStep>,
+        /// The bytes per second that producers write to each moving partition.
+        live: BTreeMap<PartitionId, i64>
+    } -> Done(Result<(), Rejection>);
     /// Sets and removes SCRAM credentials.
     AlterUserScramCredentials { removals: Vec<CredentialRemoval>, credentials: Vec<UserScramCredentialRecord> }
         -> CredentialsAltered(Vec<(ByteString, Result<(), Rejection>)>);
@@ -168,6 +176,8 @@ typed_requests! {
     AssignReplicasToDirsRequest(it) =>
         ControllerRequest::AssignReplicasToDirs(it), ControllerReply::ReplicasAssigned(response) => response,
         Result<Vec<DirectoryResults>, Rejection>;
+    BalanceRequest(it) => ControllerRequest::Balance(it), ControllerReply::Done(response) => response,
+        Result<(), Rejection>;
     FinishImport(it) => ControllerRequest::FinishImport(it), ControllerReply::ImportFinished => (), ();
 }
 
@@ -242,6 +252,8 @@ pub enum ControllerRequest {
     RecordTimeline(RecordTimeline),
     ReplaceTimeline(ReplaceTimeline),
     FinishImport(FinishImport),
+    Balance(BalanceRequest),
+    MoveReplicas(MoveReplicas),
 }
 
 /// A SCRAM credential to remove.

@@ -16,6 +16,7 @@ use super::{
     Controller, ControllerReply, CreatedTopic, Decision, DeletedTopic, RECORDS_PER_REQUEST_MAX, Rejection,
     TopicReference,
 };
+use crate::balance::wish;
 use crate::clamp;
 use crate::config::broker::{quorum, server};
 use crate::config::effective::Values;
@@ -214,7 +215,9 @@ impl Controller {
 
 /// Returns the replication factor for a topic without one, once `expected` further brokers have registered.
 pub fn default_replicas(image: &MetadataImage, expected: usize) -> i16 {
-    let brokers = image.brokers().filter(|broker| broker.takes_replicas()).count() + expected;
+    let drain = wish::brokers(image, wish::DRAIN);
+    let brokers =
+        image.brokers().filter(|it| it.takes_replicas() && !drain.contains(&it.id)).count() + expected;
     brokers.clamp(1, DEFAULT_REPLICAS) as i16
 }
 

@@ -6,6 +6,7 @@ use milena_protocol::{NodeId, PartitionIndex};
 
 use super::history::HISTORY_KEY;
 use super::{ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage};
+use crate::balance::throttle::is_move_key;
 
 /// The difference between two images. The cost of computing it is proportional to its size.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -19,6 +20,8 @@ pub struct MetadataDelta {
     pub changed_topics: Vec<(TopicImage, TopicImage)>,
     /// Resources whose values changed.
     pub changed_configs: Vec<ConfigResource>,
+    /// True if a broker config has changed that may be the default of a topic config.
+    pub topic_defaults_changed: bool,
     /// Brokers that were registered, changed or removed.
     pub changed_brokers: Vec<NodeId>,
     /// Whether any client quota changed.
@@ -33,11 +36,17 @@ impl MetadataDelta {
             delta.topic(difference);
         }
         delta.changed_configs = old.configs.diff(&new.configs).map(|item| key(item).clone()).collect();
-        // Each election of a controller extends the history. Brokers must not update all their partitions for that.
-        delta.changed_configs.retain(|resource| {
-            let [old, new] = [old, new]
-                .map(|it| it.config(resource).into_iter().flatten().filter(|it| *it.0 != HISTORY_KEY));
+        let differs = |resource: &ConfigResource, counts: fn(&str) -> bool| {
+            let [old, new] =
+                [old, new].map(|it| it.config(resource).into_iter().flatten().filter(|it| counts(it.0)));
             !old.eq(new)
+        };
+        // Each election of a controller extends the history, and moves change their rates. Brokers must not update all their
+        // partitions for that.
+        delta.changed_configs.retain(|resource| differs(resource, |name| name != HISTORY_KEY));
+        delta.topic_defaults_changed = delta.changed_configs.iter().any(|resource| {
+            resource.resource_type == ResourceType::Broker
+                && differs(resource, |name| name != HISTORY_KEY && !is_move_key(name))
         });
         delta.changed_brokers = old.brokers.diff(&new.brokers).map(|item| *key(item)).collect();
         delta.quotas_changed = old.quotas.differs(&new.quotas);
@@ -84,7 +93,7 @@ impl MetadataDelta {
             .map(|resource| &resource.name)
     }
 
-    /// Returns true if a broker configuration changed. This may affect the defaults of every topic.
+    /// Returns true if a broker configuration changed.
     pub fn broker_configs_changed(&self) -> bool {
         self.changed_configs.iter().any(|resource| resource.resource_type == ResourceType::Broker)
     }

@@ -70,6 +70,26 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
+    /// Iterates over the replicas that remain after the reassignment.
+    pub fn target(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied().filter(|node| !self.removing_replicas.contains(node))
+    }
+
+    /// Iterates over the replicas outside the ISR, except those that a reassignment is adding.
+    pub fn lagging(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas
+            .iter()
+            .copied()
+            .filter(|node| !self.isr.contains(node) && !self.adding_replicas.contains(node))
+    }
+
+    /// Returns the replicas that a reassignment is adding, and that are in neither the ISR nor the ELR.
+    pub fn copying(&self) -> Vec<NodeId> {
+        let is_new =
+            |node: &NodeId| !self.isr.contains(node) && !self.eligible_leader_replicas.contains(node);
+        self.adding_replicas.iter().copied().filter(is_new).collect()
+    }
+
     /// Returns true if the first replica is in the ISR but is not the leader.
     pub fn is_imbalanced(&self) -> bool {
         self.replicas.first().is_some_and(|first| *first != self.leader && self.isr.contains(first))

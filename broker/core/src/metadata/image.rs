@@ -140,10 +140,14 @@ impl TopicImage {
         i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)
     }
 
-    /// Returns the number of replicas of the first partition.
+    /// Returns the number of replicas of the first partition, without those that a reassignment is adding.
     pub fn replication_factor(&self) -> i16 {
         let first = self.partitions.get_min();
-        first.and_then(|(_, partition)| i16::try_from(partition.replicas.len()).ok()).unwrap_or(-1)
+        first
+            .and_then(|(_, it)| {
+                i16::try_from(it.replicas.len().saturating_sub(it.adding_replicas.len())).ok()
+            })
+            .unwrap_or(-1)
     }
 }
 
@@ -299,6 +303,11 @@ impl MetadataImage {
         self.topic(topic)?.partition(index)
     }
 
+    /// Returns a partition by topic id and index.
+    pub fn partition_by_id(&self, (topic, index): (TopicId, PartitionIndex)) -> Option<&PartitionImage> {
+        self.topic_by_id(topic)?.partition(index)
+    }
+
     /// Returns the leader of a partition, if it has one.
     pub fn leader(&self, topic: &str, index: PartitionIndex) -> Option<NodeId> {
         self.partition(topic, index).map(|partition| partition.leader).filter(|leader| leader.0 >= 0)
@@ -317,6 +326,12 @@ impl MetadataImage {
     /// Iterates over all resources that have configuration values.
     pub fn configs(&self) -> impl Iterator<Item = (&ConfigResource, &Values)> {
         self.configs.iter()
+    }
+
+    /// Like [`Self::configs`], but visits only the resources of brokers.
+    pub(crate) fn broker_configs(&self) -> impl Iterator<Item = (&ConfigResource, &Values)> {
+        let from = self.configs.range::<_, ConfigResource>(ConfigResource::new(ResourceType::Broker, "")..);
+        from.take_while(|(resource, _)| resource.resource_type == ResourceType::Broker)
     }
 
     /// Returns the configuration layers of `resource` on the broker `node`.

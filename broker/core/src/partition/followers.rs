@@ -103,6 +103,11 @@ impl Follower {
         Ok(())
     }
 
+    /// Returns true if a fetch from `offset` shows that the follower has all records from the time of its last fetch.
+    pub(super) fn catches_up_at(&self, offset: Offset) -> bool {
+        offset > self.log_end && self.log_end != Offset::NONE && offset >= self.leader_end_at_fetch
+    }
+
     /// Returns true if the broker has registered again since `broker_epoch`.
     pub(super) fn is_stale(&self, broker_epoch: i64) -> bool {
         broker_epoch != -1 && self.live.is_some_and(|live| live.epoch > broker_epoch)

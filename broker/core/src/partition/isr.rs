@@ -50,6 +50,13 @@ pub(super) struct PendingIsrChange {
     pub(super) added: Option<NodeId>,
 }
 
+impl Leadership {
+    /// Returns the number of replicas that count for `min.insync.replicas`.
+    pub(super) fn factor(&self) -> usize {
+        self.replicas.len().saturating_sub(self.copying.len())
+    }
+}
+
 impl Replica {
     /// Records a follower's fetch. Returns an ISR proposal if the follower can now join the ISR.
     ///
@@ -160,6 +167,7 @@ impl Replica {
                 if response.leader_epoch == self.leader_epoch
                     && response.partition_epoch >= self.partition_epoch
                 {
+                    leadership.copying.retain(|node| !response.isr.contains(node));
                     leadership.isr = response.isr;
                     self.partition_epoch = response.partition_epoch;
                     self.pending = None;
@@ -203,6 +211,22 @@ impl Replica {
         let leadership = self.leadership.as_ref().filter(|_| self.led_since != LeaderEpoch::ZERO)?;
         let mut outside = self.followers.iter().filter(|it| !self.is_in_maximal_isr(leadership, it.node));
         outside.find(|it| it.log_end == Offset::NONE).map(|it| it.node)
+    }
+
+    /// Returns true if the high watermark waits for `follower`, because it is in sync or about to join the ISR.
+    pub(super) fn awaits(&self, leadership: &Leadership, follower: &Follower, now: Timestamp) -> bool {
+        self.is_in_maximal_isr(leadership, follower.node)
+            || follower.is_caught_up(self.log_end, now, self.settings.lag_ms_max)
+                && !follower.has_restarted
+                && follower.may_be_in_sync()
+    }
+
+    /// Returns true if a fetch of `node` from `offset` may be throttled. Producers would wait for any other fetch.
+    pub fn may_throttle(&self, node: NodeId, offset: Offset, now: Timestamp) -> bool {
+        let Some((leadership, follower)) = self.leadership.as_ref().zip(self.follower(node)) else {
+            return true;
+        };
+        !self.awaits(leadership, follower, now) && !follower.catches_up_at(offset)
     }
 
     pub(super) fn is_in_maximal_isr(&self, leadership: &Leadership, node: NodeId) -> bool {

@@ -72,7 +72,13 @@ fn fetch(replica: &mut Replica, node: i32, offset: i64) -> Option<IsrProposal> {
 
 fn mk_leadership(epoch: i32, isr: &[i32]) -> Leadership {
     let nodes: Vec<NodeId> = isr.iter().copied().map(NodeId).collect();
-    Leadership { epoch: LeaderEpoch(epoch), partition_epoch: epoch, replicas: nodes.clone(), isr: nodes }
+    Leadership {
+        epoch: LeaderEpoch(epoch),
+        partition_epoch: epoch,
+        copying: Vec::new(),
+        replicas: nodes.clone(),
+        isr: nodes,
+    }
 }
 
 /// Returns a batch of `count` records from producer 7.

@@ -1,7 +1,7 @@
 //! Replication throttles (KIP-73): which replicas are throttled, and whether the byte rate exceeds the limit.
 //!
 //! Fetches are never delayed. Instead, an out-of-sync replica is skipped while the rate is above the limit. An in-sync replica is
-//! never skipped, so a throttle cannot shrink an ISR.
+//! never skipped, so a throttle cannot shrink an ISR. Unlike in Kafka, its bytes do not count, and a new limit applies at once.
 //!
 //! Source: `ReplicationQuotaManager` and `SimpleRate` of Apache Kafka.
 
@@ -53,12 +53,14 @@ pub struct ByteRate {
     windows: Windows,
     /// The start time and byte count of each non-empty window, oldest first.
     samples: VecDeque<(Timestamp, u64)>,
+    /// The limit of the last check.
+    limit: Option<u64>,
 }
 
 impl ByteRate {
     /// Creates a rate with no recorded bytes.
     pub fn new(windows: Windows) -> Self {
-        Self { windows, samples: VecDeque::new() }
+        Self { windows, samples: VecDeque::new(), limit: None }
     }
 
     /// Counts bytes.
@@ -81,6 +83,19 @@ impl ByteRate {
         let bytes: u64 = self.samples.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         let elapsed_ms = u64::try_from(elapsed_ms).unwrap_or(1).max(1);
         u128::from(bytes) * 1_000 > u128::from(limit) * u128::from(elapsed_ms)
+    }
+
+    /// Like [`Self::is_above`], for a limit that can change. The earlier windows then count only with their excess over the old
+    /// limit, and they delay the next bytes no longer than before.
+    pub fn is_above_current(&mut self, now: Timestamp, limit: u64) -> bool {
+        if let Some(old) = self.limit.replace(limit).filter(|old| *old != limit)
+            && let Some((begin, _)) = self.samples.front().copied()
+        {
+            let bytes: f64 = self.samples.drain(..).map(|(_, bytes)| bytes as f64).sum();
+            let excess = bytes - old as f64 * now.ms_since(begin) as f64 / 1_000.0;
+            self.samples.push_back((now, (excess * (limit as f64 / old as f64).min(1.0)) as u64));
+        }
+        self.is_above(now, limit)
     }
 
     fn drop_expired(&mut self, now: Timestamp) {
@@ -108,6 +123,22 @@ mod tests {
         let included =
             [(0, 1), (3, 2), (0, 2), (3, 1)].map(|(partition, node)| includes(&some, partition, node));
         assert_eq!(included, [true, true, false, false]);
+    }
+
+    #[test]
+    fn new_limit_neither_stalls_nor_bursts() {
+        for (old, new) in [(1_000_000, 1_000), (1_000, 1_000_000)] {
+            let mut rate = ByteRate::new(Windows { count: 11, length_ms: 1_000 });
+            let mut sent = [0; 2];
+            for ms in 0..23_000 {
+                let limit = if ms < 20_000 { old } else { new };
+                while !rate.is_above_current(Timestamp(ms), limit) {
+                    rate.record(Timestamp(ms), limit / 100);
+                    sent[usize::from(ms >= 20_000)] += limit / 100;
+                }
+            }
+            assert!((2 * new..=4 * new).contains(&sent[1]), "{sent:?} in three seconds at {new}");
+        }
     }
 
     #[test]

@@ -54,6 +54,7 @@ pub enum MetadataError {
 /// Returns true for the configuration keys that only the controller writes.
 pub(crate) fn is_state_key(name: &str) -> bool {
     [HISTORY_KEY, TIMELINE_KEY, PREDECESSORS_KEY, IMPORTING_KEY, RESTORED_KEY].contains(&name)
+        || name.starts_with(crate::balance::wish::PREFIX)
 }
 
 /// Returns the record that sets or removes the key `name`.

@@ -28,6 +28,7 @@ use crate::request::{
 
 /// The request types of the protocol table.
 mod messages {
+    pub(super) use milena_core::balance::messages::{BalanceRequest, ReportLoadRequest};
     pub(super) use milena_core::check_logs::CheckLogsRequest;
     pub(super) use milena_core::mirror::verify::VerifyMirrorRequest;
     pub(super) use milena_protocol::messages::*;
@@ -353,6 +354,8 @@ apis! {
     CheckLogsRequest, 0..=0, B => check_logs;
     ReadReplicaRequest, 0..=0, B => read_replica;
     VerifyMirrorRequest, 0..=0, B => verify_mirror;
+    ReportLoadRequest, 0..=0, C => report_load;
+    BalanceRequest, 0..=0, F => balance;
 }
 
 /// Returns true if brokers forward requests with this API key to the active controller.

@@ -15,6 +15,7 @@ use crate::broker::Broker;
 use crate::metrics::{Family, Metrics, ObjectStorageMetrics, Page, family};
 use crate::runtime::task;
 
+mod balance;
 mod certificates;
 mod directories;
 mod disk_call;
@@ -109,6 +110,7 @@ impl Collector for Scrape {
         self.groups.write(&mut page)?;
         shares::write(self.broker.as_deref(), &mut page)?;
         mirrors::write(self.broker.as_deref(), &mut page)?;
+        balance::write(self.broker.as_deref(), &mut page)?;
         let remote = self.broker.as_deref().and_then(|broker| broker.remote.as_deref());
         let is_broker = self.broker.as_deref().is_some_and(|broker| broker.config.roles.is_broker);
         let lag_seconds = remote.and_then(|remote| remote.backup_lag_seconds(is_broker));

@@ -47,6 +47,25 @@ impl Traffic {
     }
 }
 
+/// The bytes that clients have written to and read from one replica since the last load report.
+#[derive(Debug, Default)]
+pub(crate) struct UnreportedBytes([AtomicU64; 2]);
+
+impl UnreportedBytes {
+    pub(crate) fn produced(&self, bytes: usize) {
+        add(&self.0[0], bytes as u64);
+    }
+
+    pub(crate) fn consumed(&self, bytes: usize) {
+        add(&self.0[1], bytes as u64);
+    }
+
+    /// Returns the produced and the consumed bytes, and resets them.
+    pub(crate) fn take(&self) -> [u64; 2] {
+        self.0.each_ref().map(|bytes| bytes.swap(0, Ordering::Relaxed))
+    }
+}
+
 /// The counters of each topic that this broker has hosted since startup. They are kept until the topic is deleted.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficByTopic(Mutex<HashMap<TopicId, Arc<Traffic>>>);

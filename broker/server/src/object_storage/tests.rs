@@ -28,7 +28,9 @@ const CLUSTER_ID: &str = "shop";
 
 /// Returns a service with a verified timeline. Its task interval is zero, so that no step waits.
 pub(super) async fn mk_remote(bucket: Arc<dyn Bucket>) -> Arc<RemoteStorage> {
-    let overrides = ["remote.log.manager.task.retry.backoff.ms=1".to_owned()];
+    let overrides =
+        ["remote.log.manager.task.retry.backoff.ms=1", "follower.fetch.last.tiered.offset.enable=false"];
+    let overrides = overrides.map(str::to_owned);
     let config = Config::load(None, &overrides, std::iter::empty()).unwrap();
     let timeline = Timeline::new(Timestamp(1), 1);
     bucket.put(&timeline.start_key(), vec![pack::encode_start(CLUSTER_ID)]).await.unwrap();
@@ -333,7 +335,10 @@ async fn committed_part_of_a_segment_is_uploaded_while_too_few_replicas_are_in_s
     leader.run(&[Step::List, Step::Upload]).await.unwrap();
     assert!(leader.chunk_keys().is_empty());
     let (replicas, isr) = (vec![NodeId(1), NodeId(2)], vec![NodeId(1)]);
-    leader.partition.lead(Leadership { epoch: LeaderEpoch(0), partition_epoch: 1, replicas, isr }, &|_| None);
+    leader.partition.lead(
+        Leadership { copying: Vec::new(), epoch: LeaderEpoch(0), partition_epoch: 1, replicas, isr },
+        &|_| None,
+    );
     leader.run(&[Step::Upload]).await.unwrap();
     assert_eq!(leader.remote.catalog(&leader.partition).unwrap().covered_end(Offset(0)), Offset(5));
 }

@@ -28,7 +28,7 @@ use milena_storage::{Log, LogConfig, PartitionKey};
 use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use crate::metrics::Traffic;
+use crate::metrics::{Traffic, UnreportedBytes};
 use crate::replica::log_dir::{Failure, LogDir};
 use crate::runtime::clock::now;
 
@@ -60,6 +60,7 @@ pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
 pub(crate) use append_at::padding::is_padding;
 pub(crate) use compact::{CleanerGuard, CleaningLimits, CompactionStats};
 pub(crate) use damage::{Copied, LogRewrite};
+pub(crate) use follow::Following;
 pub(crate) use follow::TruncationTarget;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
@@ -112,6 +113,8 @@ pub(crate) struct Partition {
     name: PartitionKey,
     /// Traffic metrics, shared by all partitions of the topic.
     traffic: Arc<Traffic>,
+    unreported: UnreportedBytes,
+    following: follow::Following,
     log: ArcSwap<Log>,
     dir: ArcSwap<LogDir>,
     /// This lock is never held during a disk call.
@@ -145,6 +148,12 @@ pub(crate) struct Partition {
     producer_charges: producer_memory::ProducerCharges,
     next_change: watchers::NextChange,
     subscriptions: Mutex<watchers::Subscriptions>,
+}
+
+impl UnreportedBytes {
+    pub(crate) fn of(partition: &Partition) -> &Self {
+        &partition.unreported
+    }
 }
 
 impl Partition {

@@ -27,6 +27,7 @@ use milena_core::metadata::directory::LOST;
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_core::partition::{Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId, Uuid};
+use milena_storage::disk::Space;
 use milena_storage::{BrokerRun, Disk, PartitionKey};
 use milena_sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -36,6 +37,7 @@ use crate::disk_io::DiskIo;
 use crate::metrics::{StorageMetrics, TrafficByTopic};
 use crate::quorum::Directory;
 use crate::replica::log_dir::{LogDir, LogDirs};
+use crate::replica::partition::Following;
 use crate::replica::partition::Partition;
 use crate::replica::throttle::Throttle;
 use crate::rpc::update_queue::Key;
@@ -182,6 +184,18 @@ impl Partitions {
     /// Returns the log directories.
     pub(crate) fn dirs(&self) -> &[Arc<LogDir>] {
         self.0.dirs.all()
+    }
+
+    /// Returns the sum of the volumes of the online directories, or `None` if one of them does not tell its size.
+    pub(crate) async fn space(&self) -> Option<Space> {
+        let mut sum = Space { total_bytes: 0, usable_bytes: 0 };
+        for dir in self.dirs().iter().filter(|dir| dir.is_online()) {
+            let (disk, path) = (self.0.disk.clone(), dir.path.clone());
+            let space = dir.io.read(move || disk.space(&path)).await.ok()?.ok()?;
+            sum.total_bytes = sum.total_bytes.saturating_add(space.total_bytes);
+            sum.usable_bytes = sum.usable_bytes.saturating_add(space.usable_bytes);
+        }
+        Some(sum)
     }
 
     /// Returns the ids of the log directories that accept no new replicas.
@@ -340,12 +354,17 @@ impl Inner {
             partition.resign(partition.progress().leader_epoch);
             partition.configure(self.topic_config(image, partition.topic()));
         }
+        let is_successor = assigned.leader != self.node_id
+            && assigned.is_reassigning()
+            && assigned.target().eq([self.node_id]);
+        Following::of(&partition).store(assigned.isr.contains(&self.node_id), is_successor);
         if assigned.leader == self.node_id {
             if !self.truncate_before_leading(partition) {
                 return;
             }
             let (replicas, isr) = (assigned.replicas.clone(), assigned.isr.clone());
-            let leadership = Leadership { epoch, partition_epoch, replicas, isr };
+            let leadership =
+                Leadership { epoch, partition_epoch, replicas, isr, copying: assigned.copying() };
             partition.lead(leadership, &|node| live_replica(image, assigned, node));
         } else if assigned.leader == NodeId::NONE {
             partition.resign(epoch);

@@ -88,7 +88,7 @@ impl Throttle {
     /// Returns true if the rate exceeds the limit, so that throttled replicas must wait.
     pub(crate) fn is_exceeded(&self) -> bool {
         let limit = self.live.current().long(self.limit).max(0).unsigned_abs();
-        self.rate.lock().is_above(now(), limit)
+        self.rate.lock().is_above_current(now(), limit)
     }
 }
 

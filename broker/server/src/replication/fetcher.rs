@@ -182,15 +182,16 @@ impl Followers {
         if is_elsewhere {
             self.release(key);
         }
+        let may_skip = self.0.remote.as_ref().is_some_and(|remote| remote.starts_at_last_tiered());
         let mut table = self.0.table.lock();
         let before = table.assigned.insert(key, id);
         debug_assert!(before.is_none_or(|it| it == id), "a partition has one fetcher");
         if let Some(fetching) = table.fetchers.get(&id).filter(|fetching| !fetching.is_over()) {
-            fetching.follow(key, partition.clone(), epoch);
+            fetching.follow(key, partition.clone(), epoch, may_skip);
             return;
         }
         let fetching = Arc::new(FetcherTask::new(leader, self.0.settings, self.0.throttle.clone()));
-        fetching.follow(key, partition.clone(), epoch);
+        fetching.follow(key, partition.clone(), epoch, may_skip);
         table.fetchers.insert(id, fetching.clone());
         let (shared, run) = (self.0.clone(), fetching);
         let span = tracing::info_span!(parent: None, "fetcher", leader = leader.0, number = id.number);

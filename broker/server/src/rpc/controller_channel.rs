@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use milena_client::{ClientError, Connection, Dialer, Options, address};
+use milena_core::balance::messages::ReportLoadRequest;
 use milena_core::clamp;
 use milena_core::config::broker::quorum;
 use milena_protocol::messages::allocate_producer_ids::AllocateProducerIdsRequest;
@@ -70,6 +71,7 @@ to_controller! {
     BrokerRegistrationRequest;
     ControllerRegistrationRequest;
     EnvelopeRequest;
+    ReportLoadRequest;
 }
 
 /// For responses that have only results per item. An item that fails authorization can have another error than the rest.

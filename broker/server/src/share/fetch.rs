@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Shares;
 use super::leader::LeaderSharePartition;
 use crate::memory::Account;
+use crate::metrics::UnreportedBytes;
 use crate::object_storage::tiering::{Loading, RemoteRead};
 use crate::replica::partition::{Isolation, Partition, Progress, ReadRequest};
 
@@ -164,6 +165,7 @@ impl Fetch {
                     acquired.iter().map(|it| it.last_offset - it.first_offset + 1).sum::<i64>();
                 self.bytes_max = self.bytes_max.saturating_sub(batches.len());
                 share_partition.log.traffic().fetched(Some(batches.len()));
+                UnreportedBytes::of(&share_partition.log).consumed(batches.len());
                 is_first = false;
             }
             results.extend(result.map(|result| (share_partition.key.partition, result)));

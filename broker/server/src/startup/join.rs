@@ -11,6 +11,7 @@ use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::balance::reporter::Reporter;
 use crate::broker::Broker;
 use crate::membership::controller_registration;
 use crate::memory::Purpose;
@@ -49,6 +50,10 @@ impl Broker {
         if self.config.roles.is_controller {
             let probing = self.failure_detector.run(self.quorum.clone(), self.config.clone(), stop.clone());
             task::spawn_essential("prober", probing);
+            let (broker, stopped) = (self.clone(), stop.clone());
+            task::spawn_essential("balance", async move {
+                stopped.run_until_cancelled(broker.balance.run(&broker.quorum)).await;
+            });
             let registered = controller_registration::keep_registered(
                 self.config.clone(),
                 self.quorum.clone(),
@@ -89,6 +94,8 @@ impl Broker {
                 remote.maintain(self.partitions.clone(), stop.clone());
             }
             self.maintain_coordinators(stop);
+            let reports = stop.clone().run_until_cancelled_owned(report_load(self.clone()));
+            task::spawn_essential("load reports", async { _ = reports.await });
         }
         self.repairs.start(&self.live, tasks, stop);
         Ok(())
@@ -213,6 +220,14 @@ impl Broker {
         }
         self.config.check_acls_are_enforced(&self.quorum.committed())
     }
+}
+
+async fn report_load(broker: Arc<Broker>) {
+    let Broker { config, quorum, lifecycle, partitions, balance, .. } = &*broker;
+    let controller = broker.controller.with_separate_connection();
+    Reporter { config, quorum, controller, lifecycle, partitions, remote: broker.remote.as_deref(), balance }
+        .run()
+        .await;
 }
 
 /// Removes idle fetch sessions periodically. The lock is released after each session, so that a Fetch request never waits for the

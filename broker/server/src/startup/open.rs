@@ -84,6 +84,7 @@ impl Broker {
                 marker_channel: channel(),
                 lifecycle: Arc::new(Lifecycle::new(config.node_id)),
                 failure_detector: FailureDetector::new(),
+                balance: Default::default(),
                 early_connections: Default::default(),
                 leader_liveness: Arc::default(),
                 throttles: Throttles::new(&live),

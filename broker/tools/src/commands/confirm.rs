@@ -11,7 +11,7 @@ use crate::failure::Failure;
 pub(super) struct ConfirmArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
-    yes: bool,
+    pub(super) yes: bool,
     /// Print what would be done, without doing it
     #[arg(long)]
     pub(super) dry_run: bool,

@@ -130,7 +130,8 @@ spec:
               brokers:
                 description: >-
                   Number of brokers. It can be raised or lowered. Replicas are moved off a broker
-                  before it is removed.
+                  before it is removed. If unset, as for an autoscaler, the operator fills in the
+                  current number, or 3 for a new cluster.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
@@ -956,8 +957,8 @@ spec:
                 type: string
               moveRate:
                 description: >-
-                  Limit on each broker's reassignment traffic in bytes per second, such as 50Mi.
-                  Unlimited if unset.
+                  Bytes per second that each broker copies for moves, in addition to new records.
+                  Defaults to 50Mi.
                 maxLength: 32
                 minLength: 1
                 type: string
@@ -1844,10 +1845,10 @@ spec:
                     type: array
                 type: object
               rebalance:
-                default: false
+                default: true
                 description: >-
-                  Whether to move replicas to brokers that have few, such as new brokers. This
-                  copies records over the network.
+                  Whether replicas and leaders move, so that racks, disks, counts and traffic
+                  stay even. This copies records over the network.
                 type: boolean
               resources:
                 description: CPU and memory of each broker. The default requests are 100m and 512Mi.
@@ -1947,7 +1948,6 @@ spec:
                 - pattern
                 type: object
             required:
-            - brokers
             - storage
             type: object
           status:
@@ -2073,6 +2073,31 @@ spec:
               metadataVersion:
                 description: The name of the cluster's metadata.version, such as 4.4-IV2.
                 type: string
+              moves:
+                description: The running and planned moves of partitions. Absent if there are none.
+                properties:
+                  bytesLeft:
+                    description: Bytes that have yet to be copied.
+                    format: int64
+                    type: integer
+                  bytesTotal:
+                    description: The most bytes that were left since the moves began.
+                    format: int64
+                    type: integer
+                  partitions:
+                    description: Number of partitions that have yet to move.
+                    format: int64
+                    type: integer
+                  secondsLeft:
+                    description: Estimated time for the copies.
+                    format: int64
+                    type: integer
+                required:
+                - bytesLeft
+                - bytesTotal
+                - partitions
+                - secondsLeft
+                type: object
               objectStorage:
                 description: The timeline in the bucket, and the times that can be restored.
                 properties:

@@ -104,9 +104,8 @@ spec:
                 type: integer
               replicationFactor:
                 description: >-
-                  Number of replicas per partition. If unset, a new topic gets 3, capped at the
-                  number of brokers, and an existing topic is not changed. Changing it reassigns
-                  replicas.
+                  Number of replicas per partition. If unset, the topic gains replicas with the
+                  cluster, up to 3, and never loses any. Changing it reassigns replicas.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0

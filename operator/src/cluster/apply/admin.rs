@@ -1,24 +1,18 @@
 //! Executes the steps of a scaling plan, and changes of feature levels, through the Kafka admin API.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use milena_client::admin::{ConfigChange, ConfigResource, PerItem};
 use milena_client::{Admin, ClientError, Refused};
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use milena_protocol::{ErrorCode, NodeId};
 
 use crate::cluster::approve::ApprovedSpec;
-use crate::cluster::observe::kafka::{ALL_REPLICAS, THROTTLED_KEYS};
+use crate::cluster::observe::balance;
 use crate::cluster::plan::features::FeaturePlan;
 use crate::cluster::plan::scale_up::Step;
 use crate::cluster::template::config::MIN_IN_SYNC_KEY;
 use crate::conditions::Health;
-
-/// The config key that lists the log directories that accept no new partitions.
-const CORDONED_KEY: &str = "cordoned.log.dirs";
-
-/// The config keys that limit a broker's reassignment traffic, in bytes per second.
-const RATE_KEYS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
 const UPDATE_FEATURES_TIMEOUT_MS: i32 = 10_000;
 /// The `upgrade_type` that forbids a downgrade.
@@ -52,21 +46,10 @@ pub(crate) async fn execute(
             tracing::info!(cluster = %cluster.key, broker = %id, "unregistering removed broker");
             admin.unregister_broker(*id).await
         }
-        Step::Cordon { brokers, on } => {
-            tracing::info!(cluster = %cluster.key, ?brokers, on, "changing the cordon state of brokers");
-            cordon(admin, brokers, *on).await
-        }
-        Step::Unthrottle(topics) => {
-            tracing::info!(cluster = %cluster.key, ?topics, "removing replication throttles");
-            set_throttled(admin, topics.iter().map(String::as_str), &ConfigChange::Delete).await
-        }
-        Step::Move(assignments) => {
-            tracing::info!(cluster = %cluster.key, partitions = assignments.len(), "reassigning partitions");
-            let topics: BTreeSet<_> = assignments.keys().map(|(topic, _)| topic.as_str()).collect();
-            match throttle(admin, cluster.move_rate, topics.into_iter()).await {
-                Ok(()) => admin.alter_reassignments(assignments).await.and_then(first_rejection),
-                failed => failed,
-            }
+        Step::Move(request) => {
+            let (drain, spare, factors) = (&request.drain, &request.spare, &request.factors);
+            tracing::info!(cluster = %cluster.key, ?drain, ?spare, ?factors, "changing the controller's settings for moves");
+            balance::send(admin, request).await.map(drop)
         }
     };
     let error = outcome.err()?;
@@ -108,37 +91,6 @@ async fn update_features(admin: &Admin, levels: Vec<(String, i16)>) -> Result<()
     }
 }
 
-/// Sets the replication throttle for these topics before their reassignments start.
-async fn throttle(
-    admin: &Admin,
-    rate: Option<i64>,
-    topics: impl Iterator<Item = &str>,
-) -> Result<(), ClientError> {
-    let Some(rate) = rate else { return Ok(()) };
-    let rates = RATE_KEYS.map(|key| (key.to_owned(), ConfigChange::Set(rate.to_string())));
-    let changes = [(ConfigResource::all_brokers(), BTreeMap::from(rates))];
-    admin.incremental_alter_configs(&changes, false).await.and_then(first_rejection)?;
-    set_throttled(admin, topics, &ConfigChange::Set(ALL_REPLICAS.to_owned())).await
-}
-
-async fn set_throttled(
-    admin: &Admin,
-    topics: impl Iterator<Item = &str>,
-    change: &ConfigChange,
-) -> Result<(), ClientError> {
-    let keys = BTreeMap::from(THROTTLED_KEYS.map(|key| (key.to_owned(), change.clone())));
-    let changes: Vec<_> = topics.map(|topic| (ConfigResource::topic(topic), keys.clone())).collect();
-    admin.incremental_alter_configs(&changes, false).await.and_then(first_rejection)
-}
-
 fn first_rejection<K>(outcomes: PerItem<K, ()>) -> Result<(), ClientError> {
     outcomes.into_values().collect::<Result<(), Refused>>().map_err(ClientError::from)
-}
-
-/// Cordons the brokers so that they receive no new partitions, or uncordons them if `on` is false.
-async fn cordon(admin: &Admin, brokers: &[NodeId], on: bool) -> Result<(), ClientError> {
-    let change = if on { ConfigChange::Set("*".to_owned()) } else { ConfigChange::Delete };
-    let change = BTreeMap::from([(CORDONED_KEY.to_owned(), change)]);
-    let changes: Vec<_> = brokers.iter().map(|id| (ConfigResource::broker(*id), change.clone())).collect();
-    admin.incremental_alter_configs(&changes, false).await.and_then(first_rejection)
 }

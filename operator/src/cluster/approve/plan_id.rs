@@ -96,7 +96,7 @@ mod tests {
         let id = message.rsplit(' ').next().unwrap().to_owned();
         manual.metadata.annotations = Some([(APPROVED_PLAN.to_owned(), id)].into());
         assert_eq!(pending_approval_for(&manual), None);
-        manual.spec.brokers = 5;
+        manual.spec.brokers = Some(5);
         assert!(pending_approval_for(&manual).is_some());
     }
 }

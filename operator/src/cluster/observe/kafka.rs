@@ -13,21 +13,17 @@ use std::time::Duration;
 
 use milena_client::admin::{
     BrokerDescription, ConfigEntries, ConfigResource, PartitionDescription, PerItem, QuorumDescription,
-    QuorumReplica, Reassignment, TopicPartition,
+    QuorumReplica, Reassignment,
 };
 use milena_client::{Admin, ClientError, Refused};
-use milena_protocol::{ByteString, ErrorCode, NodeId, PartitionIndex};
+use milena_core::balance::messages::BalanceResponse;
+use milena_protocol::{ByteString, ErrorCode, NodeId};
 
-use super::log_dirs::Disk;
-use super::{ObservedCluster, is_ready};
+use super::{ObservedCluster, balance, is_ready};
 use crate::cluster::template::config::MIN_IN_SYNC_KEY;
 use crate::names::{ClusterKey, Role};
 use crate::operator::Operator;
 
-/// The topic config keys that list the throttled replicas. The value `ALL_REPLICAS` selects all of them.
-pub(crate) const THROTTLED_KEYS: [&str; 2] =
-    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
-pub(crate) const ALL_REPLICAS: &str = "*";
 /// A metadata replica counts as caught up if it was last caught up at most this long ago, by the leader's clock.
 const CAUGHT_UP_MS_MAX: i64 = 5_000;
 /// Time limit for a request with a small response.
@@ -43,10 +39,8 @@ pub(crate) struct ClusterView {
     /// Every registered broker.
     pub(crate) brokers: BTreeMap<NodeId, BrokerView>,
     pub(crate) partitions: Vec<PartitionView>,
-    /// Topics that have a replication throttle.
-    pub(crate) throttled: BTreeSet<String>,
-    /// Disk usage by broker. Empty unless the log directories were queried.
-    pub(crate) disks: BTreeMap<NodeId, Disk>,
+    /// `None` if the active controller cannot move replicas.
+    pub(crate) balance: Option<BalanceResponse>,
     /// The cluster-wide dynamic `min.insync.replicas`, if set. It overrides the brokers' config files.
     pub(crate) min_in_sync: Option<i32>,
 }
@@ -112,10 +106,6 @@ impl PartitionView {
     /// Returns the replicas after the reassignment completes, the preferred leader first.
     pub(crate) fn target(&self) -> Vec<NodeId> {
         self.replicas.iter().copied().filter(|node| !self.removing.contains(node)).collect()
-    }
-
-    pub(crate) fn key(&self) -> TopicPartition {
-        (self.topic.clone(), PartitionIndex(self.index))
     }
 
     fn name(&self) -> String {
@@ -258,14 +248,8 @@ async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
         partitions.extend(topic.partitions.iter().map(view));
         resources.push(ConfigResource::topic(&name));
     }
-    let mut described =
-        admin.describe_config_keys(&resources, Some(&[MIN_IN_SYNC_KEY, THROTTLED_KEYS[0]])).await?;
+    let mut described = admin.describe_config_keys(&resources, Some(&[MIN_IN_SYNC_KEY])).await?;
     let cluster_wide = described.remove(&ConfigResource::all_brokers()).transpose()?;
-    let is_throttled = |entries: &ConfigEntries| {
-        entries.get(THROTTLED_KEYS[0]).and_then(|entry| entry.value.as_deref()) == Some(ALL_REPLICAS)
-    };
-    let throttled = described.iter().filter(|(_, entries)| entries.as_ref().is_ok_and(is_throttled));
-    let throttled = throttled.map(|(topic, _)| topic.name.clone()).collect();
     set_min_in_sync(&mut partitions, described)?;
     let cluster_wide =
         cluster_wide.as_ref().and_then(min_in_sync).and_then(|count| i32::try_from(count).ok());
@@ -279,8 +263,7 @@ async fn observe(admin: &Admin) -> Result<ClusterView, ClientError> {
         observers,
         brokers,
         partitions,
-        throttled,
-        disks: BTreeMap::new(),
+        balance: balance::describe(admin).await?,
         min_in_sync: cluster_wide,
     })
 }

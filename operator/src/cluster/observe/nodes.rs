@@ -53,7 +53,9 @@ pub(crate) struct CurrentNodes {
     pub(crate) controllers: i32,
     /// True if the brokers also have the controller role.
     pub(crate) combined: bool,
-    /// The lowest id among the brokers that are being removed. Brokers with this id or a higher id may be cordoned.
+    /// True if a broker's pod is stopping, or its StatefulSet may be about to stop one.
+    pub(crate) is_stopping: bool,
+    /// The lowest id among the brokers that are being removed. Brokers with this id or a higher id may be drained.
     pub(crate) leaving_from: Option<i32>,
 }
 

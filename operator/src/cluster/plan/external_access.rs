@@ -59,6 +59,8 @@ pub(crate) struct Addresses {
     bootstrap: BTreeMap<String, Vec<Address>>,
     /// Describes each Service that clients cannot reach yet.
     pub(crate) pending: Vec<String>,
+    /// The brokers of those Services.
+    pub(crate) unreachable: BTreeSet<i32>,
 }
 
 impl Addresses {
@@ -67,6 +69,7 @@ impl Addresses {
         for listener in cluster.listeners.iter().filter(|listener| listener.is_in_address_file()) {
             let mut brokers = Vec::new();
             for id in cluster.ids(Role::Broker) {
+                let pending = addresses.pending.len();
                 let address = if listener.is_external() {
                     addresses.read_service(cluster, observed, listener, Backend::Broker(id))
                 } else {
@@ -75,6 +78,7 @@ impl Addresses {
                 };
                 let address = address.map(|it| it.advertised(listener, id));
                 let address = address.and_then(|it| addresses.at_node(cluster, observed, listener, id, it));
+                addresses.unreachable.extend((addresses.pending.len() > pending).then_some(id));
                 brokers.extend(address.clone());
                 addresses.brokers.insert((id, listener.name.clone()), address);
             }

@@ -2,6 +2,7 @@
 //! Every change in the number of pods is decided here. This module does no I/O.
 
 use derive_more::Deref;
+use milena_protocol::NodeId;
 
 use super::quorum::surplus_voters;
 use crate::cluster::approve::ApprovedSpec;
@@ -47,14 +48,22 @@ pub(crate) fn running(
 }
 
 /// Returns the number of brokers that must run. This is the count in the spec, or more if a broker with a higher id still has
-/// replicas or is a voter.
+/// replicas, can still get some, or is a voter.
 fn brokers(cluster: &ApprovedSpec, current: CurrentNodes, view: Option<&ClusterView>) -> i32 {
     let most = current.pods.max(current.volumes).max(cluster.brokers);
     let Some(view) = view else { return current.pods.max(cluster.brokers) };
     let replicas = view.partitions.iter().flat_map(|partition| &partition.replicas);
-    // A cordoned broker must keep running, so that the request to uncordon it can reach it.
-    let cordoned = view.disks.iter().filter(|(_, disk)| disk.is_cordoned).map(|(id, _)| *id);
-    let ids = replicas.copied().chain(surplus_voters(cluster, view, current)).chain(cordoned);
+    // The controller's report has the drain and the replicas of one moment, so no move can start between the two.
+    let undrained = view.balance.iter().flat_map(|report| {
+        report
+            .brokers
+            .iter()
+            .filter(|it| it.id < current.pods && (it.replicas > 0 || !report.drain.contains(&it.id)))
+    });
+    let ids = replicas
+        .copied()
+        .chain(undrained.map(|it| NodeId(it.id)))
+        .chain(surplus_voters(cluster, view, current));
     // Ids of `most` and above belong to dedicated controllers, or to brokers that this operator does not manage.
     let ids = ids.filter(|id| id.0 < most);
     let needed = ids.map(|id| id.0 + 1).max().unwrap_or(0);

@@ -4,29 +4,25 @@
 //! 1. Adjust the voters ([`quorum`]).
 //! 2. Raise the replication factor of the internal topics to the configured value. It is never lowered here.
 //! 3. Update `min.insync.replicas`, which is a cluster-wide setting once eligible leader replicas are enabled (KIP-966).
-//! 4. If `rebalance` is set, spread all replicas evenly. Otherwise only report how many partitions could move.
 
 use milena_client::admin::NewVoter;
+use milena_core::balance::messages::{BalanceRequest, Factor};
+use milena_core::balance::{INTERNAL_FACTORS, State};
+use milena_core::clamp;
 use milena_protocol::{NodeId, Uuid};
 
+use super::balance::UNSUPPORTED;
 use super::quorum;
 use super::restart::Roll;
 use super::restart::pods::PodView;
 use super::scale_down::{self, ScaleDown};
 use crate::cluster::approve::ApprovedSpec;
-use crate::cluster::observe::kafka::{ClusterView, PartitionView};
+use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::nodes::CurrentNodes;
 use crate::cluster::template::config::desired_min_in_sync;
-use crate::replicas::{Assignments, MOVING_MAX, Spread, rebalance};
 
 /// Replication factor of internal topics, if the cluster has that many brokers.
 const REPLICATION_FACTOR: i32 = 3;
-/// Each internal topic with the config key of its replication factor.
-const INTERNAL_TOPICS: [(&str, &str); 3] = [
-    ("__consumer_offsets", "offsets.topic.replication.factor"),
-    ("__share_group_state", "share.coordinator.state.topic.replication.factor"),
-    ("__transaction_state", "transaction.state.log.replication.factor"),
-];
 
 /// The next scaling step and the current progress.
 #[derive(Debug, Clone, PartialEq)]
@@ -37,7 +33,6 @@ pub(crate) struct ScalingPlan {
     pub(crate) progress: Option<(&'static str, String)>,
     /// The reason why a scale-down cannot start.
     pub(crate) blocker: Option<String>,
-    pub(crate) balance: Balance,
     /// Whether the step runs before or after a rolling restart.
     pub(crate) order: RollOrder,
 }
@@ -58,9 +53,9 @@ impl ScalingPlan {
         self.progress.as_ref().filter(|_| self.order == RollOrder::First).map(|(_, message)| message.as_str())
     }
 
-    /// Returns true if no scaling or rebalancing is in progress.
+    /// Returns true if no scaling is in progress.
     pub(crate) fn is_done(&self) -> bool {
-        self.step.is_none() && self.progress.is_none() && !matches!(self.balance, Balance::Moving(_))
+        self.step.is_none() && self.progress.is_none()
     }
 
     /// Returns the step if it may run in the given state of the rolling restart. No step runs while pods are being evicted.
@@ -81,27 +76,10 @@ pub(crate) enum Step {
         directory: Uuid,
     },
     SetMinInSync(i32),
-    Move(Assignments),
-    /// Removes the throttle from topics whose reassignments have finished.
-    Unthrottle(Vec<String>),
-    /// Cordons or uncordons brokers. A cordoned broker receives no new partitions.
-    Cordon {
-        brokers: Vec<NodeId>,
-        on: bool,
-    },
+    /// Asks the controller to drain brokers, or to change replication factors.
+    Move(BalanceRequest),
     /// Unregisters a permanently removed broker.
     Unregister(NodeId),
-}
-
-/// Whether the replicas are spread evenly across the brokers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Balance {
-    Even,
-    /// A rebalance is running. Holds the number of partitions that are moving or planned; more may follow.
-    Moving(usize),
-    /// The replicas are uneven, but `rebalance` is off. Holds the number of partitions in the first batch that a rebalance would
-    /// move.
-    Offered(usize),
 }
 
 pub(crate) fn plan(
@@ -119,13 +97,7 @@ pub(crate) fn plan(
     match scale_down::plan(cluster, view, pods, current).filter(|_| !repairs_quorum) {
         None => {}
         Some(ScaleDown::Blocked(message)) => {
-            return ScalingPlan {
-                step: None,
-                progress: None,
-                blocker: Some(message),
-                balance: Balance::Even,
-                order: RollOrder::Any,
-            };
+            return ScalingPlan { step: None, progress: None, blocker: Some(message), order: RollOrder::Any };
         }
         Some(ScaleDown::InProgress { step, message }) => {
             let progress = Some(("Shrinking", message));
@@ -140,61 +112,19 @@ pub(crate) fn plan(
             } else {
                 RollOrder::Last
             };
-            return ScalingPlan { step, progress, blocker: None, balance: Balance::Even, order };
+            return ScalingPlan { step, progress, blocker: None, order };
         }
     }
-    if let Some(step) = scale_down::uncordon_retained(cluster, view, current) {
-        let progress = Some(("Shrinking", "cancelling the removal of brokers".to_owned()));
-        let balance = Balance::Even;
-        return ScalingPlan { step: Some(step), progress, blocker: None, balance, order: RollOrder::Any };
-    }
-    let moves = rebalance(&view.brokers, &view.partitions);
-    let moving = view.partitions.iter().filter(|partition| partition.is_moving()).count();
-    let balance = match moves.len() {
-        0 if moving == 0 => Balance::Even,
-        0 => Balance::Moving(moving),
-        count if cluster.rebalance => Balance::Moving(count + moving),
-        count => Balance::Offered(count),
-    };
-    let capacity = MOVING_MAX.saturating_sub(moving);
     if let Some(change) = quorum_change {
         let order = roll_order(&change, view, pods);
         let progress = Some((change.reason, change.message));
-        return ScalingPlan { step: change.step, progress, blocker: None, balance, order };
+        return ScalingPlan { step: change.step, progress, blocker: None, order };
     }
-    let (desired, left) = internal_topics(cluster, view);
-    if left > 0 {
-        let message = format!("{left} partitions of internal topics are getting more replicas");
-        let progress = Some(("GrowingInternalTopics", message));
-        return ScalingPlan {
-            step: keep_single_replicas_writable(cluster, view).or_else(|| step(desired, capacity)),
-            progress,
-            blocker: None,
-            balance,
-            order: RollOrder::First,
-        };
-    }
-    let desired = desired_min_in_sync(cluster);
-    let step = match view.min_in_sync {
-        Some(count) if count != desired => Some(Step::SetMinInSync(desired)),
-        _ if cluster.rebalance => step(moves, capacity),
-        _ => None,
-    };
-    let step = step.or_else(|| unthrottle(cluster, view));
-    ScalingPlan { step, progress: None, blocker: None, balance, order: RollOrder::Any }
-}
-
-/// Holds `min.insync.replicas` at 1 until step 3. The config files of new brokers raise it as soon as they join, and a single
-/// replica would then reject writes until its first copy is complete. It stays raised if it protects a topic of the user.
-fn keep_single_replicas_writable(cluster: &ApprovedSpec, view: &ClusterView) -> Option<Step> {
-    let has_single = |is_internal| {
-        let partitions = view.partitions.iter();
-        let partitions = partitions.filter(move |it| internal_replicas(cluster, it).is_some() == is_internal);
-        partitions.map(|it| it.replication_factor() == 1)
-    };
-    let is_raised = view.min_in_sync.is_some_and(|count| count > 1);
-    (is_raised && has_single(true).any(|it| it) && has_single(false).all(|it| it))
-        .then_some(Step::SetMinInSync(1))
+    internal_topics(cluster, view).unwrap_or_else(|| {
+        let desired = desired_min_in_sync(cluster);
+        let step = view.min_in_sync.filter(|count| *count != desired).map(|_| Step::SetMinInSync(desired));
+        ScalingPlan { step, progress: None, blocker: None, order: RollOrder::Any }
+    })
 }
 
 /// Returns false if the spec has a single voter with ephemeral storage. That voter loses its metadata log when its pod is
@@ -217,43 +147,39 @@ fn roll_order(change: &quorum::Change, view: &ClusterView, pods: &[PodView]) -> 
     if is_first { RollOrder::First } else { RollOrder::Any }
 }
 
-/// Returns the step that removes the throttle from topics whose reassignments have finished. Returns `None` if the spec has no
-/// `moveRate`, because a user may then have set the throttles manually.
-fn unthrottle(cluster: &ApprovedSpec, view: &ClusterView) -> Option<Step> {
-    let is_moving = |topic: &&String| view.partitions.iter().any(|it| it.topic == **topic && it.is_moving());
-    let finished: Vec<_> = view.throttled.iter().filter(|topic| !is_moving(topic)).cloned().collect();
-    (cluster.move_rate.is_some() && !finished.is_empty()).then_some(Step::Unthrottle(finished))
-}
-
-fn step(assignments: Assignments, capacity: usize) -> Option<Step> {
-    let assignments: Assignments = assignments.into_iter().take(capacity).collect();
-    (!assignments.is_empty()).then_some(Step::Move(assignments))
-}
-
-/// Returns new assignments for the partitions of internal topics whose replication factor is too low. Also returns the number of
-/// partitions that still need more replicas or are getting them now.
-fn internal_topics(cluster: &ApprovedSpec, view: &ClusterView) -> (Assignments, usize) {
-    let mut spread = Spread::new(&view.brokers, &view.partitions);
-    let mut assignments = Assignments::new();
-    let mut left = 0;
-    for partition in &view.partitions {
-        let Some(desired) = internal_replicas(cluster, partition) else { continue };
-        if partition.target().len() < desired {
-            let Some(replicas) = spread.resize(partition, desired) else { continue };
-            left += 1;
-            assignments.insert(partition.key(), replicas);
-        } else if !partition.adding.is_empty() {
-            left += 1;
-        }
+/// Returns the plan while an internal topic has too few replicas, and enough brokers run.
+fn internal_topics(cluster: &ApprovedSpec, view: &ClusterView) -> Option<ScalingPlan> {
+    let (report, running) = (view.balance.as_ref(), view.brokers.values().filter(|it| !it.fenced).count());
+    let (mut factors, mut left) = (Vec::new(), 0);
+    for (topic, key) in INTERNAL_FACTORS {
+        let set = cluster.config.get(key.name).and_then(|value| value.trim().parse().ok());
+        let factor =
+            Factor { topic: topic.into(), replicas: set.unwrap_or(REPLICATION_FACTOR.min(cluster.brokers)) };
+        let desired = clamp::count(factor.replicas);
+        let lacking =
+            view.partitions.iter().filter(|it| it.topic == topic && it.replication_factor() < desired);
+        let lacking = if desired <= running { lacking.count() } else { 0 };
+        left += lacking;
+        factors.extend(
+            Some(factor)
+                .filter(|it| lacking > 0 && report.is_some_and(|report| !report.factors.contains(it))),
+        );
     }
-    (assignments, left)
-}
-
-/// Returns the desired replication factor of a partition, or `None` if its topic is not internal.
-pub(crate) fn internal_replicas(cluster: &ApprovedSpec, partition: &PartitionView) -> Option<usize> {
-    let (_, key) = INTERNAL_TOPICS.iter().find(|(topic, _)| *topic == partition.topic)?;
-    let set = cluster.config.get(*key).and_then(|value| value.trim().parse().ok());
-    usize::try_from(set.unwrap_or(REPLICATION_FACTOR.min(cluster.brokers))).ok()
+    let obstacle = report.map_or(Some(format!(", but {UNSUPPORTED}")), |it| {
+        let is_held = matches!(it.known_state(), Some(State::Paused | State::Blocked));
+        is_held.then(|| format!(", but the moves are {}: {}", it.state, it.message))
+    });
+    let (is_held, detail) = (obstacle.is_some(), obstacle.unwrap_or_default());
+    (left > 0).then(|| ScalingPlan {
+        step: (!factors.is_empty())
+            .then(|| Step::Move(BalanceRequest { factors, ..BalanceRequest::default() })),
+        progress: Some((
+            "GrowingInternalTopics",
+            format!("{left} partitions of internal topics are getting more replicas{detail}"),
+        )),
+        blocker: None,
+        order: if is_held { RollOrder::Any } else { RollOrder::First },
+    })
 }
 
 /// Returns true if `step` is a repair, which needs no approval. Adding a voter counts as a repair if exactly one voter is
@@ -265,8 +191,7 @@ pub(crate) fn is_repair(step: &Step, cluster: &ApprovedSpec, view: &ClusterView)
         }
         Step::AddVoter(_) => view.voters.len() > 1 && view.voters.len() + 1 == cluster.voters().len(),
         Step::SetMinInSync(desired) => view.min_in_sync.is_none_or(|count| count < *desired),
-        Step::Unthrottle(_) => true,
-        Step::Move(_) | Step::Cordon { .. } | Step::Unregister(_) => false,
+        Step::Move(_) | Step::Unregister(_) => false,
     }
 }
 

@@ -1,5 +1,7 @@
 //! The clusters, pods and partitions that the tests of several plans use.
 
+use milena_core::balance::messages::BalanceResponse;
+use milena_core::balance::wish::RATE_BYTES_DEFAULT;
 use milena_protocol::NodeId;
 
 use super::nodes::RunningSpec;
@@ -34,6 +36,12 @@ pub(super) fn view(voters: &[i32], observers: &[i32], brokers: i32) -> ClusterVi
         voters: voters.iter().map(replica).collect(),
         observers: observers.iter().map(replica).collect(),
         brokers: (0..brokers).map(|id| (NodeId(id), BrokerView::default())).collect(),
+        balance: Some(BalanceResponse {
+            is_enabled: true,
+            rate_bytes: RATE_BYTES_DEFAULT,
+            state: "even".into(),
+            ..BalanceResponse::default()
+        }),
         ..ClusterView::default()
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn reconcile(
         });
     let mut status = status::observed_status(cluster, observed, &health, None, Timestamp::now());
     status.certificates = certificates.unwrap_or(status.certificates);
-    Outcome { health, status, requeue, offer: None }
+    Outcome { health, status, requeue }
 }
 
 /// Updates the disruption budgets without using the spec, because node drains need current budgets.

@@ -9,13 +9,14 @@ use self::kafka::ClusterView;
 use super::{Outcome, Target};
 use crate::cluster::apply::{self, Applied, Interruption, REQUEUE_DELAY, REQUEUE_DELAY_MIN, admin, zone};
 use crate::cluster::observe::nodes::CurrentNodes;
-use crate::cluster::observe::{ObservedCluster, kafka, log_dirs, object_storage, pod_events, service_probe};
+use crate::cluster::observe::{ObservedCluster, balance, kafka, object_storage, pod_events, service_probe};
+use crate::cluster::plan::balance::{MOVING, WAITING};
 use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::plan::restart::Roll;
 use crate::cluster::plan::scale_up::ScalingPlan;
-use crate::cluster::plan::{self, ClusterPlan, PlanInputs, nodes};
+use crate::cluster::plan::{self, ClusterPlan, PlanInputs, nodes, scale_down};
 use crate::cluster::resources::{self, BuildContext};
-use crate::cluster::status::{self, StatusInputs, scale_down, steps};
+use crate::cluster::status::{self, StatusInputs, moves, steps};
 use crate::cluster::writes::ApplyError;
 use crate::conditions::{self, Health};
 use crate::crd::KafkaCluster;
@@ -40,8 +41,11 @@ pub(super) async fn reconcile(
     }
     let cluster_id = observed.cluster_id(resource, &cluster.uid);
     let current = observed.present(&cluster.key, resource.status.as_ref());
-    // A cluster that still has volumes of removed nodes is no single node, because those volumes may need to be deleted.
-    let is_single = cluster.is_single() && observed.nodes() <= 1 && current.volumes <= 1;
+    // A cluster is no single node until its removed brokers are unregistered, and their volumes are deleted.
+    let is_single = cluster.is_single()
+        && observed.nodes() <= 1
+        && current.volumes <= 1
+        && current.leaving_from.is_none();
     let response = match is_single || nodes::is_stopped(cluster, current) {
         true => None,
         false => observe_kafka(operator, target, observed, current).await,
@@ -78,13 +82,11 @@ async fn observe_kafka(
 ) -> Response {
     let (key, brokers) = (&target.cluster.key, target.cluster.brokers.max(current.pods));
     let mut response = kafka::describe(operator, key, brokers, observed).await;
-    // With `--broker-address-override`, the operator cannot reach a specific broker.
-    if let Some(Ok(view)) = &mut response
-        && !operator.sessions.is_overridden()
-        && (current.pods > target.cluster.brokers.min(target.desired().brokers)
-            || current.leaving_from.is_some())
-    {
-        log_dirs::observe(&operator.admin(key, brokers), view).await;
+    if let Some(Ok(view)) = &mut response {
+        let leaving = scale_down::leaving(&target.cluster, view, current);
+        if let Err(error) = balance::try_drain(&operator.admin(key, brokers), view, &leaving).await {
+            return Some(Err(error));
+        }
     }
     response
 }
@@ -100,7 +102,7 @@ fn interrupted(operator: &Operator, inputs: &PlanInputs<'_>, interruption: &Inte
         }
     };
     let status = status::observed_status(inputs.resource, inputs.observed, &health, None, Timestamp::now());
-    Outcome { health, status, requeue, offer: None }
+    Outcome { health, status, requeue }
 }
 
 async fn assess(
@@ -137,15 +139,24 @@ async fn assess(
     if ready.is_none_or(|ready| ready.status != "True") {
         health = service_probe::confirm(health, cluster).await;
     }
-    let mut status = status::observed_status(resource, observed, &health, scaling, Timestamp::now());
+    let balance = scaling.and(plan.balance.as_ref());
+    let mut status = status::observed_status(resource, observed, &health, balance, Timestamp::now());
     if let Some(view) = scaling.and(inputs.view) {
-        status.leaving =
-            scale_down::status(cluster, view, inputs.current, status.leaving.as_ref(), Timestamp::now());
+        moves::update(&mut status, cluster, view, inputs.current);
+    }
+    if inputs.is_single {
+        moves::clear(&mut status);
     }
     status.plan = steps;
     status.certificates = applied.certificates.status.clone().unwrap_or(status.certificates);
-    let requeue = requeue(operator, inputs, &results, &health, started_at);
-    Outcome { health, status, requeue, offer: scaling.and_then(status::offer) }
+    let mut requeue = requeue(operator, inputs, &results, &health, started_at);
+    if balance.is_some_and(|it| [MOVING, WAITING].contains(&it.reason))
+        && applied.failures.is_empty()
+        && applied.step_error.is_none()
+    {
+        requeue = requeue.within(REQUEUE_DELAY);
+    }
+    Outcome { health, status, requeue }
 }
 
 fn requeue(

@@ -1,9 +1,12 @@
 //! Lists the pending changes to a running cluster for `status.plan`.
 
-use super::Balance;
+use milena_core::quantity::format_bytes;
+use milena_protocol::NodeId;
+
 use crate::cluster::approve::plan_id::{self, pod_templates};
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::nodes::CurrentNodes;
+use crate::cluster::plan::balance::{MOVING, OFFERED};
 use crate::cluster::plan::quorum::surplus_voters;
 use crate::cluster::plan::restart::pods::{PodView, Reason, describe};
 use crate::cluster::plan::scale_up::{ScalingPlan, Step};
@@ -30,13 +33,14 @@ pub(crate) fn plan(
     if let Some(view) = view {
         steps.extend(quorum_steps(cluster, view, current));
         let leaving = scale_down::leaving(cluster, view, current);
-        let affected = view.partitions.iter().filter(|it| it.replicas.iter().any(|id| leaving.contains(id)));
         if !leaving.is_empty() {
-            let names: Vec<_> = leaving.iter().map(ToString::to_string).collect();
-            let (names, count) = (names.join(", "), affected.count());
-            let size = view.required_and_free_bytes(&leaving).map_or(String::new(), |(size, _)| {
-                format!(" ({})", milena_core::quantity::format_bytes(size))
-            });
+            let brokers = view.balance.iter().flat_map(|it| &it.brokers);
+            let bytes = brokers
+                .filter(|it| leaving.contains(&NodeId(it.id)))
+                .map(|it| it.size_bytes.max(0).unsigned_abs())
+                .sum();
+            let size = if bytes > 0 { format!(" ({})", format_bytes(bytes)) } else { String::new() };
+            let (names, count) = (scale_down::names(&leaving), view.partitions_on(&leaving));
             steps.push(format!(
                 "stop brokers {names}, once {count} partitions{size} have moved to the others"
             ));
@@ -49,11 +53,14 @@ pub(crate) fn plan(
         Some(ScalingPlan { step: Some(Step::SetMinInSync(count)), .. }) => {
             steps.push(format!("set min.insync.replicas of all brokers to {count}"));
         }
-        Some(ScalingPlan { balance: Balance::Moving(count), .. }) if cluster.rebalance => {
-            steps
-                .push(format!("move {count} partitions or more, to balance the replicas across the brokers"));
-        }
         _ => {}
+    }
+    let is_balancing = plan.balance.as_ref().is_some_and(|it| [MOVING, OFFERED].contains(&it.reason));
+    if let Some(report) = view
+        .and_then(|it| it.balance.as_ref())
+        .filter(|_| is_balancing && cluster.rebalance && steps.is_empty())
+    {
+        steps.push(format!("move {} partitions, to balance the brokers", report.moves_left));
     }
     if let VolumeMigration::Next { message, .. } | VolumeMigration::Waiting(message) = &plan.volumes.migration
     {

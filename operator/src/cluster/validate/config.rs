@@ -68,7 +68,7 @@ pub(super) fn config(cluster: &KafkaCluster) -> Result<BTreeMap<String, String>,
     let mut config: BTreeMap<_, _> = cluster.spec.config.iter().map(text).collect::<Result<_, _>>()?;
     object_storage::add_keys(cluster.spec.object_storage.as_ref(), &mut config)?;
     check_keys(&config)?;
-    check_replicas(&config, cluster.spec.brokers)?;
+    check_replicas(&config, cluster.spec.brokers())?;
     Ok(config)
 }
 

@@ -52,7 +52,8 @@ pub(super) fn shrinks(cluster: &ApprovedSpec, observed: &ObservedCluster, node: 
 pub(crate) fn undersized(spec: &KafkaClusterSpec, observed: &ObservedCluster) -> Option<i32> {
     let controllers = spec.controllers.as_ref().map(|it| (Role::Controller, it.replicas, &it.storage));
     let mut count = 0i32;
-    for (role, nodes, storage) in controllers.into_iter().chain([(Role::Broker, spec.brokers, &spec.storage)])
+    for (role, nodes, storage) in
+        controllers.into_iter().chain([(Role::Broker, spec.brokers(), &spec.storage)])
     {
         let pvcs =
             observed.pvcs.iter().filter(|(((it, id), _), _)| *it == role && id - role.first_id() < nodes);

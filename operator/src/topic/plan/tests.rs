@@ -4,7 +4,6 @@ use milena_protocol::NodeId;
 use serde_json::json;
 
 use super::*;
-use crate::cluster::observe::kafka::BrokerView;
 
 fn desired_topic(partitions: i32, config: &[(&str, &str)]) -> ValidatedTopic {
     ValidatedTopic {
@@ -36,14 +35,19 @@ fn plan(
     super::plan(desired, observed, applied, None)
 }
 
-/// Plans a replication factor change in a cluster with several brokers.
-fn resized(brokers: i32, wants: i32, partitions: &[PartitionView]) -> Result<Vec<Action>, Rejection> {
-    let brokers = (0..brokers).map(|id| (NodeId(id), BrokerView::default())).collect();
-    let mut spread = Spread::new(&brokers, partitions);
-    let mut topic = desired_topic(i32::try_from(partitions.len()).unwrap(), &[]);
-    topic.replication_factor = Some(wants);
-    let observed = ObservedTopic { partitions: partitions.to_vec(), ..ObservedTopic::default() };
-    super::plan(&topic, Some(&observed), &[], Some(&mut spread))
+/// Plans for a cluster with several brokers, and a topic whose partitions have `replicas`.
+fn resized(
+    brokers: usize,
+    wants: Option<i32>,
+    replicas: &[&[i32]],
+    pending_factor: Option<i32>,
+) -> Result<Vec<Action>, Rejection> {
+    let partitions = (0..).zip(replicas).map(|(index, it)| partition(index, it)).collect();
+    let observed = ObservedTopic { partitions, pending_factor, ..ObservedTopic::default() };
+    let topic = desired_topic(observed.partition_count(), &[]);
+    let topic =
+        ValidatedTopic { replication_factor: wants, initial_replication_factor: wants.unwrap_or(3), ..topic };
+    super::plan(&topic, Some(&observed), &[], Some(Brokers { assignable: brokers, can_move: true }))
 }
 
 fn pairs(config: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -101,53 +105,36 @@ fn a_replication_factor_that_differs_is_changed_only_when_the_spec_names_one() {
 }
 
 #[test]
-fn replicas_are_added_and_taken_away_partition_by_partition() {
-    let partitions = [partition(0, &[0]), partition(1, &[1, 2, 0]), partition(2, &[2])];
-    let Ok(actions) = resized(3, 3, &partitions) else { panic!("the plan was rejected") };
-    let [Action::Move(moves)] = actions.as_slice() else { panic!("{actions:?}") };
-    assert_eq!(moves.len(), 2, "the second has three already: {moves:?}");
-    assert!(moves.values().all(|replicas| replicas.len() == 3));
-    let Ok(actions) = resized(3, 1, &partitions) else { panic!("the plan was rejected") };
-    let [Action::Move(moves)] = actions.as_slice() else { panic!("{actions:?}") };
-    assert_eq!(moves.values().collect::<Vec<_>>(), [&vec![NodeId(1)]]);
-}
-
-#[test]
-fn running_reassignment_is_not_changed() {
-    let adding = vec![NodeId(1), NodeId(2)];
-    let moving = PartitionView { adding, isr: vec![NodeId(0)], ..partition(0, &[0, 1, 2]) };
-    assert_eq!(resized(3, 3, std::slice::from_ref(&moving)), Ok(vec![]));
-    assert_eq!(
-        resized(3, 2, std::slice::from_ref(&moving)),
-        Ok(vec![]),
-        "also when the spec changes meanwhile"
-    );
-    assert_eq!(moving.replication_factor(), 1);
+fn controller_is_asked_for_the_factor_that_it_lacks() {
+    let (one, three): (&[i32], &[i32]) = (&[0], &[1, 2, 0]);
+    for (case, brokers, wants, replicas, pending, expected) in [
+        ("raised", 3, Some(3), [one, three], None, Some(3)),
+        ("lowered", 3, Some(1), [one, three], None, Some(1)),
+        ("reached", 3, Some(3), [three, three], None, None),
+        ("asked before", 3, Some(3), [one, three], Some(3), None),
+        ("reverted before the first move", 3, Some(3), [three, three], Some(1), Some(3)),
+        ("removed before the first move", 3, None, [three, three], Some(1), Some(3)),
+        ("grows with the cluster", 2, None, [one, one], None, Some(2)),
+        ("grows up to three", 6, None, [one, one], None, Some(3)),
+        ("never shrinks", 6, None, [&[0, 1, 2, 3], &[0, 1, 2, 3]], None, None),
+    ] {
+        let expected = Vec::from_iter(expected.map(Action::Replicate));
+        assert_eq!(resized(brokers, wants, &replicas, pending), Ok(expected), "{case}");
+    }
 }
 
 #[test]
 fn plan_waits_for_missing_brokers() {
-    let rejection = resized(2, 3, &[partition(0, &[0])]).unwrap_err();
+    let rejection = resized(2, Some(3), &[&[0]], None).unwrap_err();
     assert!(rejection.is_temporary());
     assert_eq!(
         rejection.to_string(),
         "replicationFactor: 3 needs that many brokers, but only 2 are available"
     );
-    let brokers = [(NodeId(0), BrokerView::default())].into();
-    let mut new = desired_topic(1, &[]);
-    new.initial_replication_factor = 3;
-    let planned = super::plan(&new, None, &[], Some(&mut Spread::new(&brokers, [])));
-    assert_eq!(planned, Err(Rejection::WaitingForBrokers { wants: 3, active: 1 }));
-}
-
-#[test]
-fn topic_is_created_while_a_broker_is_fenced() {
-    let broker = |id: i32| (NodeId(id), BrokerView { fenced: id == 2, rack: None });
-    let mut new = desired_topic(1, &[]);
-    new.initial_replication_factor = 3;
-    let mut spread = Spread::new(&(0..3).map(broker).collect(), []);
-    let planned = super::plan(&new, None, &[], Some(&mut spread));
-    assert!(matches!(planned.as_deref(), Ok([Action::Create(_)])), "{planned:?}");
+    let new = ValidatedTopic { initial_replication_factor: 3, ..desired_topic(1, &[]) };
+    let planned = |assignable| super::plan(&new, None, &[], Some(Brokers { assignable, can_move: true }));
+    assert_eq!(planned(1), Err(Rejection::WaitingForBrokers { wants: 3, active: 1 }));
+    assert!(matches!(planned(3).as_deref(), Ok([Action::Create(_)])));
 }
 
 #[test]

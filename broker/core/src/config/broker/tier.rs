@@ -28,7 +28,7 @@ keys! {
     /// Time for which an earlier state of the cluster can still be restored.
     BACKUP_RETENTION_MS "backup.retention.ms" Long = Some("86400000"), Valid::AtLeast(0), ReadOnly, Medium internal;
     /// Whether an empty replica starts from the last tiered offset.
-    FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE "follower.fetch.last.tiered.offset.enable" Boolean = Some("false"), Valid::Any, ClusterWide, Medium;
+    FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE "follower.fetch.last.tiered.offset.enable" Boolean = Some("true"), Valid::Any, ClusterWide, Medium;
     /// A timeline that the cluster must not continue. It begins a new one, or repeats a restore that ignores this one.
     OBJECT_STORAGE_ABANDON_TIMELINE "object.storage.abandon.timeline" String = None, Valid::NonEmpty, ReadOnly, Low internal;
     /// Memory for data that is read from the bucket.

@@ -4,6 +4,7 @@ use std::any::Any;
 
 use bytestring::ByteString;
 use milena_core::acl::AclText;
+use milena_core::balance::messages::BalanceRequest;
 use milena_core::check_logs::CheckLogsRequest;
 use milena_core::metadata::ResourceType;
 use milena_protocol::messages::{alter_configs, incremental_alter_configs, *};
@@ -75,6 +76,10 @@ macro_rules! changing {
         fn resources(request: &dyn Any) -> Option<Vec<String>> {
             if let Some(CheckLogsRequest { accepted_losses: losses, .. }) = request.downcast_ref() {
                 return (!losses.is_empty()).then(|| topics(losses.iter().map(|it| &it.topic)));
+            }
+            if let Some(request) = request.downcast_ref::<BalanceRequest>() {
+                let topics = topics(request.factors.iter().map(|it| &it.topic));
+                return request.alters().then(|| [vec!["Cluster:kafka-cluster".to_owned()], topics].concat());
             }
             $(if let Some(request) = request.downcast_ref::<$request>() {
                 let resources: fn(&$request) -> Vec<String> = $resources;

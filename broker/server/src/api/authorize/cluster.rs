@@ -1,6 +1,7 @@
 //! Authorization of requests about the cluster, its nodes and its metadata.
 
 use milena_core::acl::{CLUSTER, Kind, Operation};
+use milena_core::balance::messages::{BalanceRequest, BalanceResponse, ReportLoadRequest};
 use milena_core::check_logs::{CheckLogsRequest, CheckLogsResponse};
 use milena_core::mirror::verify::{GROUPS, VerifyMirrorRequest, VerifyMirrorResponse};
 use milena_protocol::messages::ApiVersionsRequest;
@@ -65,7 +66,8 @@ whole_request! {
         UnregisterControllerRequest, AddRaftVoterRequest, RemoveRaftVoterRequest;
     ClusterAction: EnvelopeRequest, VoteRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest,
         UpdateRaftVoterRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, BrokerHeartbeatRequest,
-        AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest, DescribeHistoryRequest, ReadReplicaRequest;
+        AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest, DescribeHistoryRequest, ReadReplicaRequest,
+        ReportLoadRequest;
 }
 
 impl Guard for DescribeClusterRequest {
@@ -112,6 +114,15 @@ impl Guard for VerifyMirrorRequest {
         {
             true => GuardOutcome::Proceed(None),
             false => GuardOutcome::Rejected(whole_request!(@response [error_message] VerifyMirrorRequest)),
+        }
+    }
+}
+
+impl Guard for BalanceRequest {
+    fn guard(&mut self, access: &Access) -> GuardOutcome<BalanceResponse> {
+        match access.authorize_cluster(if self.alters() { Operation::Alter } else { Operation::Describe }) {
+            true => GuardOutcome::Proceed(None),
+            false => GuardOutcome::Rejected(whole_request!(@response [error_message] BalanceRequest)),
         }
     }
 }

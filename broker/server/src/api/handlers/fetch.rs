@@ -43,6 +43,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Pr
 use crate::api::authorize::Access;
 use crate::api::handlers::fetch_metadata;
 use crate::broker::Broker;
+use crate::metrics::UnreportedBytes;
 use crate::object_storage::tiering::Loading;
 use crate::replica::partition::{
     FetchScope, FollowerId, Isolation, Partition, Permissions, Read, ReadRequest, Watcher,
@@ -227,15 +228,20 @@ impl<'a> Fetch<'a> {
     }
 
     fn record_traffic(&self, results: &Results) {
-        let is_follower = self.watcher.scope.follower.is_some();
         for (target, result) in self.targets.values().zip(results) {
             let Ok(partition) = &target.partition else { continue };
-            if is_follower {
-                if partition.is_throttled_leader() {
-                    self.broker.throttles.leader.record(result.as_ref().map_or(0, |read| read.records.len()));
+            let bytes = result.as_ref().ok().map(|read| read.records.len());
+            match (self.watcher.scope.follower, bytes) {
+                (Some(follower), Some(bytes @ 1..))
+                    if partition.throttles(follower.node, target.read.offset) =>
+                {
+                    self.broker.throttles.leader.record(bytes);
                 }
-            } else {
-                partition.traffic().fetched(result.as_ref().ok().map(|read| read.records.len()));
+                (Some(_), _) => {}
+                (None, _) => {
+                    partition.traffic().fetched(bytes);
+                    UnreportedBytes::of(&partition).consumed(bytes.unwrap_or(0));
+                }
             }
         }
     }

@@ -13,7 +13,7 @@ use milena_protocol::{LeaderEpoch, Offset};
 use milena_storage::log::{ProducersAt, Resume};
 
 use crate::object_storage::RemoteStorage;
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, TierState};
 
 /// Limit for a follower's attempts to resume at the leader's local start, in one leader epoch. Later attempts resume after the
 /// last chunk. Without this limit, the follower would never catch up if the leader offloads more during each attempt.
@@ -31,6 +31,22 @@ pub(crate) struct LeaderTier {
 }
 
 impl RemoteStorage {
+    /// Returns true if an empty replica skips all records in the bucket, also those that the leader still has on its disk.
+    pub(crate) fn starts_at_last_tiered(&self) -> bool {
+        self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE)
+    }
+
+    /// Estimates the bytes on the disk of `partition` that a new replica would skip.
+    pub(crate) fn skipped_bytes(&self, partition: &Partition) -> u64 {
+        let skips = TierState::of(partition).offloads && self.starts_at_last_tiered();
+        let Some(end) = skips.then(|| Some(self.catalog(partition)?.spans().last()?.end)).flatten() else {
+            return 0;
+        };
+        let start = partition.local_start_offset();
+        let share = (end.0 - start.0) as f64 / (partition.log_end_offset().0 - start.0).max(1) as f64;
+        (partition.size_bytes() as f64 * share.clamp(0.0, 1.0)) as u64
+    }
+
     /// Chooses a chunk, and returns the state that the follower needs to restart its log at the chunk's end. After the restart,
     /// the follower has no earlier record on disk. So this fails if a record that it discards or skips is in no chunk.
     pub(crate) async fn find_resume(
@@ -42,7 +58,7 @@ impl RemoteStorage {
         let (catalog, log_start) = self.catalog_of_leader(partition, leader).await?;
         let is_empty = partition.log_start_offset() == partition.log_end_offset();
         let prefers_last = resumes >= RESUMES_AT_LOCAL_START_MAX
-            || (is_empty && self.live.current().boolean(&FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE));
+            || (is_empty && self.starts_at_last_tiered() && TierState::of(partition).offloads);
         let takes_last = prefers_last && {
             let listed = self.compacted_copies_if_any(partition.key()).await?;
             listed.superseded(&catalog, leader.local_start).is_empty()

@@ -249,6 +249,7 @@ impl Partition {
         debug_assert!(state.log_end() == last_offset + 1, "the batch is at its planned offsets");
         debug_assert!(state.check_leader(leader_epoch).is_ok(), "the role stays during an append");
         self.traffic.appended(batch.size_bytes(), header.count);
+        self.unreported.produced(batch.size_bytes());
         Ok(Appended {
             base_offset,
             last_offset,

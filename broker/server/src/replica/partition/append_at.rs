@@ -75,9 +75,10 @@ impl OffsetWriter<'_> {
             let end = group.last().map_or(position.end, |last| last.header().next_offset());
             let awaits_sync = end - log.durable_end() >= partition.config.load().flush_messages;
             partition.write(&assigned, WriteOptions { awaits_sync, has_own_epoch: false }, now()).1?;
-            group
-                .iter()
-                .for_each(|batch| partition.traffic.appended(batch.size_bytes(), batch.header().count));
+            group.iter().for_each(|batch| {
+                partition.traffic.appended(batch.size_bytes(), batch.header().count);
+                partition.unreported.produced(batch.size_bytes());
+            });
         }
         Ok(())
     }

@@ -80,10 +80,16 @@ impl Partition {
         }
     }
 
-    /// Returns whether the log has at least `flush.messages` unsynced records.
+    /// Returns whether the log has at least `flush.messages` unsynced records. The successor of a single replica syncs
+    /// every record, because the old copy is deleted as soon as this one is in sync.
     pub(super) fn is_sync_due(&self) -> bool {
-        let log = self.log();
-        log.end_offset() - log.durable_end() >= self.config.load().flush_messages
+        let (log, config) = (self.log(), self.config.load());
+        let limit = if self.following.is_successor() && config.syncs_single_replica {
+            1
+        } else {
+            config.flush_messages
+        };
+        log.end_offset() - log.durable_end() >= limit
     }
 
     /// Syncs the log if `flush.messages` requires it. Blocks.

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
@@ -39,6 +39,33 @@ pub(crate) enum TruncationTarget {
     Resume(Arc<Resume>),
 }
 
+/// The facts of the metadata that a follower needs.
+#[derive(Debug, Default)]
+pub(crate) struct Following {
+    is_in_sync: AtomicBool,
+    is_successor: AtomicBool,
+}
+
+impl Following {
+    pub(crate) fn of(partition: &Partition) -> &Self {
+        &partition.following
+    }
+
+    /// `is_successor` is true if a reassignment will leave this replica as the only one.
+    pub(crate) fn store(&self, is_in_sync: bool, is_successor: bool) {
+        self.is_in_sync.store(is_in_sync, Ordering::Relaxed);
+        self.is_successor.store(is_successor, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.is_in_sync.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_successor(&self) -> bool {
+        self.is_successor.load(Ordering::Relaxed)
+    }
+}
+
 impl Partition {
     /// Becomes a follower of the leader of `epoch` and notifies the waiting requests. Returns true if the leader changed. Blocks.
     pub(crate) fn follow(&self, epoch: LeaderEpoch, partition_epoch: i32) -> bool {
@@ -54,9 +81,10 @@ impl Partition {
         is_new_leader
     }
 
-    /// Whether this replica is throttled as follower.
+    /// Whether this replica is throttled as follower. A member of the ISR never is, because producers wait for it.
     pub(crate) fn is_throttled_follower(&self) -> bool {
-        self.config.load().follower_replication_throttled_replicas.includes(self.index, self.node_id)
+        !self.following.is_in_sync()
+            && self.config.load().follower_replication_throttled_replicas.includes(self.index, self.node_id)
     }
 
     /// Returns the position to fetch from, which the leader treats as proof that the replica has the earlier records. This is the

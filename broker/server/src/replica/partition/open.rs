@@ -103,6 +103,8 @@ impl Partition {
             topic_id: params.topic_id,
             index: params.index,
             traffic: params.traffic,
+            unreported: Default::default(),
+            following: Default::default(),
             stored_start: AtomicI64::new(log.start_offset().0),
             log: ArcSwap::from_pointee(log),
             dir: ArcSwap::new(params.dir),

@@ -77,9 +77,10 @@ impl Partition {
         }
     }
 
-    /// Whether this replica is throttled as leader.
-    pub(crate) fn is_throttled_leader(&self) -> bool {
+    /// Whether the leader's throttle applies to a fetch of `follower` from `offset`.
+    pub(crate) fn throttles(&self, follower: NodeId, offset: Offset) -> bool {
         self.config.load().leader_replication_throttled_replicas.includes(self.index, self.node_id)
+            && self.lock().may_throttle(follower, offset, now())
     }
 
     /// Records the position from which a follower has read, and updates the offsets in `read`. If the follower can now join the

@@ -98,7 +98,10 @@ pub(crate) fn lead(partition: &Arc<Partition>, epoch: i32, replicas: &[i32]) {
     let nodes: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
     let alive = |_| Some(LiveBroker { epoch: -1, is_stopping: false });
     let (replicas, isr) = (nodes.clone(), nodes);
-    partition.lead(Leadership { epoch: LeaderEpoch(epoch), partition_epoch: epoch, replicas, isr }, &alive);
+    partition.lead(
+        Leadership { copying: Vec::new(), epoch: LeaderEpoch(epoch), partition_epoch: epoch, replicas, isr },
+        &alive,
+    );
 }
 
 fn mk_batch(base_sequence: i32, values: &[&str]) -> RecordBatch {

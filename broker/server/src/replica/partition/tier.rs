@@ -25,6 +25,8 @@ pub(crate) struct TierState {
     pub(crate) keeps_remote: bool,
     /// True if the topic's configuration allows uploading chunks for tiering, and offloading their segments.
     pub(crate) copies: bool,
+    /// True if `copies`, and local retention is shorter than the total. Otherwise the user relies on the records on disk.
+    pub(crate) offloads: bool,
     /// `retention.ms` and `retention.bytes`, which apply to the local and remote records together.
     pub(crate) limits: Limits,
 }
@@ -32,14 +34,18 @@ pub(crate) struct TierState {
 impl TierState {
     pub(crate) fn of(partition: &Partition) -> Self {
         let (config, log) = (partition.config(), partition.log());
+        let copies =
+            config.remote_storage_enable && !config.remote_log_copy_disable && !config.cleanup_compact;
+        let bounds = |it: Limits| (it.age_ms_max, it.bytes_max);
         Self {
             remote: remote_part(&log),
             is_confirmed: log.is_start_confirmed(),
             is_tiered: config.remote_storage_enable,
             keeps_remote: config.keeps_remote(),
-            copies: config.remote_storage_enable
-                && !config.remote_log_copy_disable
-                && !config.cleanup_compact,
+            copies,
+            offloads: copies
+                && config.cleanup_delete
+                && bounds(Limits::local(&config)) != bounds(Limits::total(&config)),
             limits: Limits::total(&config),
         }
     }

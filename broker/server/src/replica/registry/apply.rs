@@ -69,7 +69,7 @@ impl Inner {
         for (topic, index, assigned) in delta.changed_partitions() {
             self.queue_partition(hosted, topic, index, assigned);
         }
-        let configured: Vec<TopicId> = if delta.broker_configs_changed() {
+        let configured: Vec<TopicId> = if delta.topic_defaults_changed {
             image.topics().map(|topic| topic.id).collect()
         } else {
             delta.changed_topic_configs().filter_map(|name| Some(image.topic(name)?.id)).collect()

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use milena_client::ClientError;
 use milena_core::clamp;
-use milena_core::fetcher::{Fetcher, FetcherSettings, Key, Logs, Position, StepError};
+use milena_core::fetcher::{Fetcher, FetcherSettings, Key, Logs, Position, SKIP_ATTEMPTS, StepError};
 use milena_protocol::messages::fetch::FetchRequest;
 use milena_protocol::{LeaderEpoch, NodeId, Offset};
 use milena_sync::Mutex;
@@ -24,7 +24,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, Links};
 use crate::object_storage::RemoteStorage;
-use crate::replica::partition::{Partition, TruncationTarget};
+use crate::replica::partition::Following;
+use crate::replica::partition::{Partition, TierState, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::replica::throttle::Throttle;
 use crate::runtime::backoff::Backoff;
@@ -119,7 +120,8 @@ impl FetcherTask {
         state.fetcher.follows(key, epoch) && state.is_target(key, partition)
     }
 
-    pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) {
+    /// With `may_skip`, a new replica of a tiered topic starts after the records in the bucket (KIP-1023).
+    pub(super) fn follow(&self, key: Key, partition: Arc<Partition>, epoch: LeaderEpoch, may_skip: bool) {
         debug_assert!(key == partition.key(), "results return under the key of their partition");
         let mut state = self.state.lock();
         if state.targets.partitions.get(&key).is_some_and(|before| !Arc::ptr_eq(before, &partition)) {
@@ -133,6 +135,11 @@ impl FetcherTask {
             Some(position) => state.fetcher.follow(key, partition.topic().clone(), epoch, position),
             // Fetching resumes when the log is reopened.
             None => state.fetcher.unfollow(key),
+        }
+        let is_new = partition.log_start_offset() == partition.log_end_offset()
+            && !Following::of(&partition).is_in_sync();
+        if may_skip && is_new && TierState::of(&partition).offloads {
+            state.fetcher.skip_tiered(key, SKIP_ATTEMPTS);
         }
         state.targets.partitions.insert(key, partition.clone());
         // Uncommitted records without a leader epoch cannot be compared with the leader's.

@@ -24,6 +24,8 @@ use crate::quorum::QuorumHandle;
 use crate::replication::leader_liveness::LeaderLiveness;
 use crate::runtime::net;
 
+/// The result of [`Link::tiers`] for a partition without records in the bucket.
+pub(super) const NOTHING_TIERED: ErrorCode = ErrorCode::OffsetOutOfRange;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
@@ -146,7 +148,7 @@ impl Link {
             let (log_start, local_start) = (result_of(&earliest, query)?, result_of(&local, query)?);
             let (last_tiered, last_epoch) = result_of(&tiered, query)?;
             if log_start.min(local_start).min(last_tiered) < Offset::ZERO {
-                return Err(ErrorCode::OffsetNotAvailable);
+                return Err(NOTHING_TIERED);
             }
             Ok(LeaderTier { log_start, local_start, last_tiered, last_epoch })
         };

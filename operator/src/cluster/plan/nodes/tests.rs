@@ -1,5 +1,6 @@
 //! Table tests: the current nodes and the cluster view determine the required nodes.
 
+use milena_core::balance::messages::{BalanceResponse, BrokerBalance};
 use milena_protocol::NodeId;
 
 use super::*;
@@ -9,10 +10,22 @@ use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
 
-const FIVE: CurrentNodes =
-    CurrentNodes { pods: 5, volumes: 5, controllers: 0, combined: true, leaving_from: None };
-const THREE: CurrentNodes =
-    CurrentNodes { pods: 3, volumes: 3, controllers: 0, combined: true, leaving_from: None };
+const FIVE: CurrentNodes = CurrentNodes {
+    is_stopping: false,
+    pods: 5,
+    volumes: 5,
+    controllers: 0,
+    combined: true,
+    leaving_from: None,
+};
+const THREE: CurrentNodes = CurrentNodes {
+    is_stopping: false,
+    pods: 3,
+    volumes: 3,
+    controllers: 0,
+    combined: true,
+    leaving_from: None,
+};
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
 
 fn cluster(spec: &str) -> ApprovedSpec {
@@ -106,4 +119,15 @@ fn configuration_follows_the_spec_once_brokers_can_leave() {
     let sized_for = |current| running(&cluster("brokers: 1"), current, Some(&view(&[0], &[2]))).sized_for;
     assert_eq!(sized_for(THREE), 3);
     assert_eq!(sized_for(CurrentNodes { leaving_from: Some(1), ..THREE }), 1);
+}
+
+#[test]
+fn empty_broker_runs_until_the_controller_reports_it_drained_and_empty() {
+    let (cluster, current) = (cluster("brokers: 3"), CurrentNodes { pods: 4, ..CurrentNodes::default() });
+    for (drain, replicas, expected) in [(vec![], 0, 4), (vec![3], 1, 4), (vec![3], 0, 3)] {
+        let brokers = vec![BrokerBalance { id: 3, replicas, ..Default::default() }];
+        let balance = Some(BalanceResponse { drain, brokers, ..Default::default() });
+        let view = ClusterView { balance, ..view(&[0, 1, 2], &[]) };
+        assert_eq!(running(&cluster, current, Some(&view)).brokers, expected);
+    }
 }

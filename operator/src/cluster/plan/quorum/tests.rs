@@ -5,8 +5,14 @@ use crate::cluster::plan::restart::pods::{PodView, Reason};
 use crate::cluster::plan::tests::{cluster, directory, ready_pod, view as view_with_brokers};
 
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
-const PRESENT: CurrentNodes =
-    CurrentNodes { pods: 3, volumes: 3, controllers: 3, combined: true, leaving_from: None };
+const PRESENT: CurrentNodes = CurrentNodes {
+    is_stopping: false,
+    pods: 3,
+    volumes: 3,
+    controllers: 3,
+    combined: true,
+    leaving_from: None,
+};
 
 fn view(voters: &[i32], observers: &[i32]) -> ClusterView {
     view_with_brokers(voters, observers, 0)

@@ -1,6 +1,5 @@
 //! Table tests: the pods and the cluster view determine which pods stop next.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -44,8 +43,7 @@ fn cluster(racks: &str, leader: i32) -> ClusterView {
     let broker = |rack: char| BrokerView { rack: Some(rack.to_string().into()), fenced: false };
     let ids = || (0..).map(NodeId);
     ClusterView {
-        throttled: BTreeSet::new(),
-        disks: BTreeMap::new(),
+        balance: None,
         leader: Some(NodeId(leader)),
         voters: ids().take(racks.len().min(3)).map(|id| (id, replica)).collect(),
         observers: ids().skip(3).take(racks.len().saturating_sub(3)).map(|id| (id, replica)).collect(),

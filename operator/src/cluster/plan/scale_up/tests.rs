@@ -1,11 +1,9 @@
 //! Table tests: the cluster view determines the next scaling step.
 
-use milena_protocol::PartitionIndex;
-
 use super::plan as plan_beside;
 use super::*;
 use crate::cluster::approve::ApprovedSpec;
-use crate::cluster::observe::kafka::MetadataReplica;
+use crate::cluster::observe::kafka::{MetadataReplica, PartitionView};
 use crate::cluster::plan::restart::pods::{PodView, Reason};
 use crate::cluster::plan::tests::{cluster, in_sync, ready_pod, view};
 
@@ -17,7 +15,8 @@ fn plan(cluster: &ApprovedSpec, view: &ClusterView) -> ScalingPlan {
 fn scale_down_with_two_voters_does_not_wait_for_the_roll_that_they_block() {
     let current = CurrentNodes { pods: 3, volumes: 3, ..CurrentNodes::default() };
     let waiting = Roll::Waiting { reason: "Rolling", message: String::new() };
-    for (view, runs) in [(view(&[0, 1, 2], &[], 3), false), (view(&[0, 1], &[2], 3), true)] {
+    for (mut view, runs) in [(view(&[0, 1, 2], &[], 3), false), (view(&[0, 1], &[2], 3), true)] {
+        view.balance.as_mut().unwrap().drain = vec![1, 2];
         let scaling = plan_beside(&cluster("brokers: 1"), &view, &[], current);
         assert!(matches!(scaling.step, Some(Step::RemoveVoter { .. })), "{scaling:?}");
         assert_eq!(scaling.step_during(&waiting).is_some(), runs);
@@ -77,16 +76,6 @@ fn cluster_wide_min_insync_replicas_follows_the_spec() {
 }
 
 #[test]
-fn single_replicas_of_internal_topics_stay_writable_while_they_are_copied() {
-    let lowers = |min_in_sync, orders: &[i32]| {
-        let partitions = vec![in_sync("__consumer_offsets", 0, &[0]), in_sync("orders", 0, orders)];
-        let view = ClusterView { min_in_sync: Some(min_in_sync), partitions, ..view(&[0, 1, 2], &[], 3) };
-        plan(&cluster("brokers: 3"), &view).step == Some(Step::SetMinInSync(1))
-    };
-    assert_eq!([lowers(2, &[0]), lowers(1, &[0]), lowers(2, &[0, 1, 2])], [true, false, false]);
-}
-
-#[test]
 fn internal_topics_grow_with_the_brokers_and_never_shrink() {
     let mut view = view(&[0, 1, 2], &[], 3);
     view.partitions = vec![
@@ -95,13 +84,15 @@ fn internal_topics_grow_with_the_brokers_and_never_shrink() {
         in_sync("orders", 0, &[1]),
     ];
     let scaling = plan(&cluster("brokers: 3"), &view);
-    let Some(Step::Move(moves)) = scaling.step else { panic!("expected a Move step") };
-    let key = ("__consumer_offsets".to_owned(), PartitionIndex(0));
-    assert_eq!(moves.keys().collect::<Vec<_>>(), [&key]);
-    assert_eq!(moves[&key].len(), 3);
+    let factors = vec![Factor { topic: "__consumer_offsets".into(), replicas: 3 }];
+    assert_eq!(
+        scaling.step,
+        Some(Step::Move(BalanceRequest { factors: factors.clone(), ..Default::default() }))
+    );
     assert_eq!(scaling.progress.unwrap().0, "GrowingInternalTopics");
 
     // While the reassignment runs, there is no new step and scaling is still in progress.
+    view.balance.as_mut().unwrap().factors = factors;
     view.partitions[0].adding = vec![NodeId(1), NodeId(2)];
     view.partitions[0].replicas.extend([NodeId(1), NodeId(2)]);
     let scaling = plan(&cluster("brokers: 3"), &view);
@@ -109,50 +100,10 @@ fn internal_topics_grow_with_the_brokers_and_never_shrink() {
 
     let fewer = cluster("brokers: 3, config: {offsets.topic.replication.factor: 2}");
     view.partitions[0] = in_sync("__consumer_offsets", 0, &[0, 1]);
-    assert_eq!(plan(&fewer, &view).step, None);
-}
-
-#[test]
-fn rebalance_is_offered_and_runs_only_if_enabled() {
-    let mut view = view(&[0, 1, 2], &[3, 4], 5);
-    view.partitions = (0..10).map(|index| in_sync("orders", index, &[0, 1, 2])).collect();
-    let offered = plan(&cluster("brokers: 5"), &view);
-    assert_eq!(offered.step, None);
-    assert!(matches!(offered.balance, Balance::Offered(count) if count > 0), "{:?}", offered.balance);
-    assert_eq!(offered.progress, None, "the cluster is still ready");
-    let Some(Step::Move(moves)) = plan(&cluster("brokers: 5, rebalance: true"), &view).step else {
-        panic!("expected a Move step")
-    };
-    assert!(!moves.is_empty());
-}
-
-#[test]
-fn concurrent_reassignments_are_limited() {
-    let mut view = view(&[0], &[1], 2);
-    view.partitions = (0..500).map(|index| in_sync("orders", index, &[0])).collect();
-    let desired = cluster("brokers: 2, rebalance: true");
-    let Some(Step::Move(moves)) = plan(&desired, &view).step else { panic!("expected a Move step") };
-    assert_eq!(moves.len(), MOVING_MAX);
-    for partition in view.partitions.iter_mut().take(MOVING_MAX) {
-        partition.adding = vec![NodeId(1)];
-        partition.removing = vec![NodeId(0)];
-        partition.replicas.push(NodeId(1));
-    }
-    let scaling = plan(&desired, &view);
-    assert_eq!(scaling.step, None);
-    assert!(matches!(scaling.balance, Balance::Moving(count) if count > MOVING_MAX));
-}
-
-#[test]
-fn throttle_is_removed_when_the_reassignments_finish() {
-    let mut view = view(&[0], &[1], 2);
-    view.partitions = vec![in_sync("still", 0, &[0]), in_sync("moving", 0, &[0])];
-    view.partitions[1].adding = vec![NodeId(1)];
-    view.throttled = ["still", "moving"].map(str::to_owned).into();
-    let limited = cluster("brokers: 2, moveRate: 50Mi");
-    assert_eq!(limited.move_rate, Some(50 << 20));
-    assert_eq!(plan(&limited, &view).step, Some(Step::Unthrottle(vec!["still".to_owned()])));
-    assert_eq!(plan(&cluster("brokers: 2"), &view).step, None, "the operator did not set the throttle");
+    assert!(plan(&fewer, &view).is_done());
+    view.partitions[0] =
+        PartitionView { adding: vec![NodeId(2)], ..in_sync("__consumer_offsets", 0, &[0, 1, 2]) };
+    assert!(plan(&fewer, &view).is_done(), "a move for balance is no growth");
 }
 
 #[test]

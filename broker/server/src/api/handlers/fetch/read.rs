@@ -38,7 +38,7 @@ impl Fetch<'_> {
     ) -> Result<Read, ErrorCode> {
         let partition: &Arc<Partition> = target.partition.as_ref().map_err(|code| *code)?;
         let preferred = self.selector.as_ref().and_then(|it| it.preferred_replica(partition, request.offset));
-        if preferred.is_some() || self.is_throttled(partition) {
+        if preferred.is_some() || self.is_throttled(partition, request.offset) {
             (request.bytes_max, request.at_least_one) = (0, false);
         }
         let position = self.watcher.scope.follower.filter(|_| is_new).map(|follower| FollowerPosition {
@@ -67,10 +67,8 @@ impl Fetch<'_> {
 
     /// Returns true if the replication quota blocks this read. The quota applies only to out-of-sync followers of a throttled
     /// partition.
-    fn is_throttled(&self, partition: &Partition) -> bool {
+    fn is_throttled(&self, partition: &Partition, offset: Offset) -> bool {
         let Some(follower) = self.watcher.scope.follower else { return false };
-        partition.is_throttled_leader()
-            && self.broker.throttles.leader.is_exceeded()
-            && !partition.with_state(|state| state.isr().contains(&follower.node))
+        partition.throttles(follower.node, offset) && self.broker.throttles.leader.is_exceeded()
     }
 }

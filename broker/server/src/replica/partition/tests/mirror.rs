@@ -229,7 +229,10 @@ fn end_is_final_after_each_electable_follower_has_truncated() {
             (it.unclean_leader_election_enable, it.min_insync_replicas) = (is_unclean, min_isr)
         });
         let (replicas, isr) = (vec![NodeId(1), NodeId(2)], isr.iter().copied().map(NodeId).collect());
-        leader.lead(Leadership { epoch: LeaderEpoch(2), partition_epoch: 2, replicas, isr }, &|_| None);
+        leader.lead(
+            Leadership { copying: Vec::new(), epoch: LeaderEpoch(2), partition_epoch: 2, replicas, isr },
+            &|_| None,
+        );
         assert_eq!((leader.high_watermark(), MirroredLog(&leader).final_end()), (Offset(1), None));
         let names = |key: &str| MirroredLog(&leader).end_obstacle().is_some_and(|it| it.contains(key));
         assert_eq!((names("unclean.leader"), names("min.insync")), (is_unclean, min_isr == 2));

@@ -103,7 +103,10 @@ async fn idle_follower_is_caught_up_while_its_session_fetches_the_partition() {
 async fn idle_follower_is_reported_when_it_can_join_the_isr() {
     let (partition, watcher) = (mk_partition(&MemDisk::new(), |_| {}), mk_watcher(Some(2)));
     let (replicas, isr) = (vec![NodeId(1), NodeId(2)], vec![NodeId(1)]);
-    partition.lead(Leadership { epoch: LeaderEpoch(1), partition_epoch: 1, replicas, isr }, &|_| None);
+    partition.lead(
+        Leadership { copying: Vec::new(), epoch: LeaderEpoch(1), partition_epoch: 1, replicas, isr },
+        &|_| None,
+    );
     become_idle(&partition, &watcher);
     partition.update_live_brokers(&|_| None);
     assert!(watcher.take_changed().is_empty());

@@ -21,6 +21,7 @@ use crate::object_storage::RemoteStorage;
 use crate::object_storage::tiering::LeaderTier;
 use crate::replica::partition::{Partition, TruncationTarget};
 use crate::replica::registry::Truncation;
+use crate::replication::fetcher::link::NOTHING_TIERED;
 
 /// Maximum number of concurrent lookups of one fetcher.
 const LOOKUPS_MAX: usize = 8;
@@ -78,6 +79,10 @@ impl FetcherTask {
             Ok(leader) => {
                 state.lookups.queued.insert(key, Arc::new(Lookup { partition, epoch, leader }));
                 self.lookup_queued.notify_one();
+            }
+            Err(NOTHING_TIERED) => {
+                state.fetcher.skip_tiered(key, 0);
+                state.on_position(&partition, epoch, Err(partition.rejected()));
             }
             Err(code) => state.fail_lookup(&partition, epoch, code.name()),
         }

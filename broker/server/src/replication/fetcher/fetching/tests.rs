@@ -143,7 +143,7 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
 
     let fetching = FetcherTask::new(NodeId(2), SETTINGS, throttle);
-    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
+    fetching.follow(KEY, partition.clone(), LeaderEpoch(0), false);
     let done = tokio::spawn(async move {
         // The spawned task can run only if `do_steps` releases the only worker thread.
         tokio::spawn(async move { drop(closed) });
@@ -167,11 +167,11 @@ async fn log_that_was_opened_again_is_fetched_in_the_same_epoch() {
         partitions.by_id(KEY.topic_id, KEY.partition).unwrap()
     };
     let (closed, reopened) = (open().await, open().await);
-    fetching.follow(KEY, closed.clone(), epoch);
+    fetching.follow(KEY, closed.clone(), epoch, false);
     fetching.state.lock().on_position(&closed, epoch, Err(StepError::Failed));
     assert!(fetching.next_request(1).is_none());
     assert!(!fetching.follows(KEY, &reopened, epoch));
-    fetching.follow(KEY, reopened, epoch);
+    fetching.follow(KEY, reopened, epoch, false);
     fetching.state.lock().on_position(&closed, epoch, Err(StepError::Failed));
     assert!(fetching.next_request(1).is_some());
 }
@@ -184,7 +184,7 @@ async fn follow_one_batch(disk: &MemDisk) -> (FetcherTask, Partitions, Arc<Parti
     let partitions = crate::replica::registry::tests::open(disk, &MetadataImage::default()).await;
     partitions.apply(&image);
     let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
-    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
+    fetching.follow(KEY, partition.clone(), LeaderEpoch(0), false);
     fetching.do_steps(vec![mk_step()]).await;
     (fetching, partitions, partition)
 }
@@ -198,7 +198,7 @@ async fn log_whose_truncation_failed_is_not_fetched_in_the_next_epoch() {
     disk.inject_error(milena_storage::Call::Rename, Some(rustix::io::Errno::NOSPC.raw_os_error()));
     partition.truncate_as_follower(LeaderEpoch(0), TruncationTarget::All(Offset(0))).unwrap_err();
     partition.follow(LeaderEpoch(1), 1);
-    fetching.follow(KEY, partition, LeaderEpoch(1));
+    fetching.follow(KEY, partition, LeaderEpoch(1), false);
     assert!(fetching.next_request(1).is_none());
 }
 
@@ -210,7 +210,7 @@ async fn stalled_directory_is_neither_fetched_nor_truncated_until_it_returns() {
     let partitions = crate::replica::registry::tests::open(&MemDisk::new(), &MetadataImage::default()).await;
     partitions.apply(&image);
     let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();
-    fetching.follow(KEY, partition.clone(), LeaderEpoch(0));
+    fetching.follow(KEY, partition.clone(), LeaderEpoch(0), false);
     fetching.do_steps(vec![mk_step()]).await;
     let stall = |is_stalled| partition.dir().io.set_status(DirStatus { is_stalled, ..DirStatus::default() });
     let fetch_offset =
@@ -245,7 +245,7 @@ async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
             SETTINGS,
             Throttles::new(&LiveProperties::new(&config, &image)).follower,
         );
-        fetching.follow(KEY, partition.clone(), epoch);
+        fetching.follow(KEY, partition.clone(), epoch, false);
         fetching.next_request(1).unwrap();
         let data =
             PartitionData { error_code: ErrorCode::OffsetMovedToTieredStorage.code(), ..Default::default() };
@@ -266,7 +266,7 @@ async fn lookup_queues_a_resume_unless_the_partition_was_followed_again() {
         let lookups = fetching.run_lookups(|partition, _| {
             if is_stale {
                 fetching.remove(KEY);
-                fetching.follow(KEY, partition, epoch);
+                fetching.follow(KEY, partition, epoch, false);
             }
             std::future::ready(result.clone()).boxed()
         });
@@ -313,7 +313,7 @@ async fn uncommitted_records_are_truncated_before_a_fetch_only_if_the_log_has_no
             let fetched = FetchedRecords { offset, records, high_watermark: Offset(1), log_start: Offset(0) };
             partition.append_fetched(fetched, epoch).unwrap();
         }
-        fetching.follow(KEY, partition.clone(), epoch);
+        fetching.follow(KEY, partition.clone(), epoch, false);
         fetching.truncate(&partitions).await;
         assert_eq!(partition.log_end_offset(), kept);
         let position = partition.truncate_as_follower(epoch, TruncationTarget::ToHighWatermarkIfNoEpochs);

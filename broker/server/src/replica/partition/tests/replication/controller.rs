@@ -15,7 +15,8 @@ impl Cluster {
                 let live = LiveBroker { epoch: broker_epochs[node_id], is_stopping: false };
                 (!fenced.contains(&node_id)).then_some(live)
             };
-            node.partition.lead(Leadership { epoch, partition_epoch, replicas, isr }, &live);
+            node.partition
+                .lead(Leadership { copying: Vec::new(), epoch, partition_epoch, replicas, isr }, &live);
             node.fetcher.unfollow(KEY);
         } else if leader.is_some() {
             node.partition.follow(epoch, partition_epoch);
