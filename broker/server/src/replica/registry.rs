@@ -357,7 +357,7 @@ impl Inner {
         let is_successor = assigned.leader != self.node_id
             && assigned.is_reassigning()
             && assigned.target().eq([self.node_id]);
-        Following::of(&partition).store(assigned.isr.contains(&self.node_id), is_successor);
+        Following::of(partition).store(assigned.isr.contains(&self.node_id), is_successor);
         if assigned.leader == self.node_id {
             if !self.truncate_before_leading(partition) {
                 return;

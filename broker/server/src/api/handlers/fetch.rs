@@ -240,7 +240,7 @@ impl<'a> Fetch<'a> {
                 (Some(_), _) => {}
                 (None, _) => {
                     partition.traffic().fetched(bytes);
-                    UnreportedBytes::of(&partition).consumed(bytes.unwrap_or(0));
+                    UnreportedBytes::of(partition).consumed(bytes.unwrap_or(0));
                 }
             }
         }
