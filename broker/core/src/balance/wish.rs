@@ -27,7 +27,7 @@ const FACTOR: &str = "balance.factor.";
 /// Limit for a list of brokers, which must fit into one config value.
 const BROKERS_MAX: usize = 2_000;
 
-/// What the user wants.
+/// The stored settings for moves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wish {
     /// Whether replicas and leaders move for balance. Drains and replication factors do not need this.
