@@ -15,6 +15,7 @@ export EXTRA_CFLAGS ?= -g0
 RELEASE := $(CARGO_TARGET_DIR)/release
 DEBUG := $(CARGO_TARGET_DIR)/debug
 FUZZ_SECONDS ?= 600
+export PROPTEST_RNG_SEED ?= 1
 # The number of Kubernetes nodes. Each has its own zone.
 export NODES ?= 3
 

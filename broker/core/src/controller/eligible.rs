@@ -3,15 +3,15 @@
 //! As in Apache Kafka, a change of `min.insync.replicas` clears the ELR. With a lower value, a small ISR can commit records
 //! again, and the ELR members would lack these records.
 //!
-//! A partition with an empty ISR keeps its ELR: the partition commits nothing, and only its ELR members can lead without data
-//! loss. Apache Kafka clears the ELR of such a partition too, so the partition stays leaderless even after its brokers return.
+//! A partition without a leader keeps its ELR and its last known leader: it commits nothing, and only these replicas can be
+//! elected. Apache Kafka clears both in such a partition too, so the partition stays leaderless even after its brokers return.
 
 use std::collections::BTreeSet;
 
 use milena_protocol::messages::metadata_records::{
     ClearElrRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
 };
-use milena_protocol::{PartitionIndex, TopicId};
+use milena_protocol::{NodeId, PartitionIndex, TopicId};
 
 use super::Controller;
 use super::change::raw_ids;
@@ -27,7 +27,7 @@ impl Controller {
             let names: BTreeSet<&str> = cleared.iter().map(|it| &*it.topic_name).collect();
             let is_cleared = |name: &str| names.contains("") || names.contains(name);
             let preserved: Vec<_> = self
-                .change_elr_only_partitions(is_cleared, |partition| PartitionChangeRecord {
+                .change_leaderless_partitions(is_cleared, |partition| PartitionChangeRecord {
                     eligible_leader_replicas: Some(raw_ids(&partition.eligible_leader_replicas)),
                     last_known_elr: Some(raw_ids(&partition.last_known_elr)),
                     ..Default::default()
@@ -39,8 +39,8 @@ impl Controller {
         records
     }
 
-    /// If `levels` disables the ELR feature, returns records that fill each empty ISR with the partition's ELR members. An ISR
-    /// may be empty only while the feature is enabled.
+    /// If `levels` disables the ELR feature, returns records that fill each empty ISR with the partition's ELR members, or
+    /// else its last known leader. An ISR may be empty only while the feature is enabled.
     pub(super) fn restore_isrs(&self, levels: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let ends = |record: &MetadataRecord| {
             matches!(record, MetadataRecord::FeatureLevelRecord(FeatureLevelRecord { name, feature_level: 0 })
@@ -50,16 +50,16 @@ impl Controller {
             return Vec::new();
         }
         let restored = |partition: &PartitionImage| PartitionChangeRecord {
-            isr: Some(raw_ids(&partition.eligible_leader_replicas)),
+            isr: partition.isr.is_empty().then(|| raw_ids(candidates(partition))),
             eligible_leader_replicas: Some(Vec::new()),
             last_known_elr: Some(Vec::new()),
             ..Default::default()
         };
-        self.change_elr_only_partitions(|_| true, restored).collect()
+        self.change_leaderless_partitions(|_| true, restored).collect()
     }
 
-    /// Returns a change record for every partition of the selected topics that has an empty ISR and a non-empty ELR.
-    fn change_elr_only_partitions(
+    /// Returns a change record for every partition of the selected topics that has a candidate, but no leader.
+    fn change_leaderless_partitions(
         &self,
         is_selected: impl Fn(&str) -> bool,
         change: impl Fn(&PartitionImage) -> PartitionChangeRecord,
@@ -76,8 +76,16 @@ impl Controller {
         let partitions =
             topics.flat_map(|topic| topic.partitions().map(move |(at, it)| ((topic.id, at), it)));
         partitions
-            .filter(|(_, it)| it.isr.is_empty() && !it.eligible_leader_replicas.is_empty())
+            .filter(|(_, it)| it.leader == NodeId::NONE && !candidates(it).is_empty())
             .map(move |(at, partition)| place(change(partition), at).into())
+    }
+}
+
+/// Returns the replicas that can be elected while the ISR is empty.
+fn candidates(partition: &PartitionImage) -> &[NodeId] {
+    match (&*partition.eligible_leader_replicas, &*partition.last_known_elr) {
+        ([], last @ [_]) => last,
+        (eligible, _) => eligible,
     }
 }
 

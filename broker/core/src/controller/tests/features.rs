@@ -160,9 +160,9 @@ fn changing_min_isr_clears_the_elr() {
     assert_eq!((cluster.state(0), cluster.state(1)), ((1, vec![1, 2], vec![]), (1, vec![1, 2], vec![])));
 }
 
-/// Apache Kafka clears the ELR here, so the partition stays leaderless when the broker returns.
+/// Apache Kafka clears the ELR and the last known leader here, so the partition stays leaderless when the broker returns.
 #[test]
-fn elr_of_an_empty_isr_survives_min_isr_and_feature_changes() {
+fn candidates_of_an_empty_isr_survive_min_isr_and_feature_changes() {
     let alter = |kind: ResourceType, name: &'static str| {
         move |cluster: &mut Cluster| {
             cluster.quorum.alter(kind, name, &[("min.insync.replicas", 0, Some("2"))]).unwrap();
@@ -173,18 +173,19 @@ fn elr_of_an_empty_isr_survives_min_isr_and_feature_changes() {
             let (_, reply) = cluster.send(raise("eligible.leader.replicas.version", 0, 2));
             assert_eq!(reply, ControllerReply::Done(Ok(())));
         }];
-    for change in changes {
+    for (change, was_killed) in changes.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut cluster = Cluster::new(2);
         cluster.enable_elr();
         cluster.quorum.create(manual("t", &[(0, &[1]), (1, &[2])])).unwrap();
         let previous_broker_epoch = cluster.epoch(1);
         cluster.fence(1);
         assert_eq!(cluster.state(0), (-1, vec![], vec![1]));
-        change(&mut cluster);
+        let previous_broker_epoch = if was_killed { -1 } else { previous_broker_epoch };
         cluster.register(BrokerRegistrationRequest { previous_broker_epoch, ..incarnation(1, 9) }).unwrap();
+        change(&mut cluster);
         cluster.unfence(1);
-        let recovery = cluster.partition(0).leader_recovery_state;
-        assert_eq!((cluster.state(0), recovery), ((1, vec![1], vec![]), 0));
+        assert_eq!(cluster.state(0), (1, vec![1], vec![]), "killed: {was_killed}");
+        assert!(was_killed || cluster.partition(0).leader_recovery_state == 0);
         assert_eq!(cluster.state(1), (2, vec![2], vec![]));
     }
 }

@@ -23,6 +23,7 @@ enum Action {
     Cancel { index: i32 },
     Elect { index: i32, election_type: i8 },
     AllowUnclean { allow: bool },
+    MinIsr { count: i32 },
     Pass { ms: i64 },
     FailOver,
 }
@@ -45,6 +46,7 @@ fn act() -> impl Strategy<Value = Action> {
         1 => index.clone().prop_map(|index| Action::Cancel { index }),
         2 => (index, 0..=1i8).prop_map(|(index, election_type)| Action::Elect { index, election_type }),
         1 => any::<bool>().prop_map(|allow| Action::AllowUnclean { allow }),
+        2 => (1..=3i32).prop_map(|count| Action::MinIsr { count }),
         4 => (1..12_000i64).prop_map(|ms| Action::Pass { ms }),
         1 => Just(Action::FailOver),
     ]
@@ -113,6 +115,11 @@ impl Cluster {
             Action::AllowUnclean { allow } => {
                 let value = if *allow { "true" } else { "false" };
                 let change = [("unclean.leader.election.enable", 0, Some(value))];
+                self.quorum.alter(ResourceType::Topic, "t", &change).unwrap();
+            }
+            Action::MinIsr { count } => {
+                let count = count.to_string();
+                let change = [("min.insync.replicas", 0, Some(&*count))];
                 self.quorum.alter(ResourceType::Topic, "t", &change).unwrap();
             }
             Action::Pass { ms } => drop(self.wait_until(self.now + ms)),
