@@ -92,9 +92,9 @@ model: ## random sequences on one replica, compared with a model: CASES=1000000 
 		-p milena-broker --lib replica::registry::tests::model
 
 .PHONY: balance-model
-balance-model: ## random clusters that balance themselves, and the time of a large plan: CLUSTERS=10000 SEED=7
-	MILENA_BALANCE_CLUSTERS=$(or $(CLUSTERS),10000) MILENA_BALANCE_SEED=$(or $(SEED),1) MILENA_BALANCE_PARTITIONS=100000 \
-		nice cargo test --locked --profile model -p milena-core --test balance -- --nocapture --test-threads=1 simulation::
+balance-model: ## random clusters that balance themselves: CLUSTERS=10000 SEED=7
+	MILENA_BALANCE_CLUSTERS=$(or $(CLUSTERS),10000) MILENA_BALANCE_SEED=$(or $(SEED),1) \
+		nice cargo test --locked --profile model -p milena-core --test balance simulation::
 
 .PHONY: mutants
 mutants: ## changes to retention, cleaning, recovery and the aborted index that no test notices: ARGS="--shard 0/4"

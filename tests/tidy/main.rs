@@ -120,7 +120,7 @@ fn crates_import_only_in_the_direction_of_the_design() {
 #[test]
 fn core_is_pure() {
     let mut broken = Vec::new();
-    for path in tracked(&["rs"]).into_iter().filter(|path| path.starts_with("broker/core/src")) {
+    for path in tracked(&["rs"]).into_iter().filter(|path| path.starts_with("broker/core")) {
         let source = read(&path);
         for word in IMPURE.iter().filter(|word| without_tests(&source).contains(**word)) {
             broken.push(format!("{} uses {word}", path.display()));

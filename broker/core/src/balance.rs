@@ -17,7 +17,7 @@ use milena_protocol::{ErrorCode, NodeId, PartitionIndex, Timestamp, TopicId};
 
 use self::load::Loads;
 use self::messages::{BalanceRequest, BalanceResponse, ReportLoadRequest};
-use self::plan::{Plan, Reason, Scope};
+use self::plan::{Measures, Plan, Reason, Scope};
 use self::report::Progress;
 use self::steps::Steps;
 use self::wish::Wish;
@@ -35,7 +35,7 @@ pub(crate) mod throttle;
 pub mod wish;
 
 pub(crate) use load::reports_load;
-pub use load::{INTERNAL_FACTORS, report_interval_ms};
+pub use load::{INTERNAL_FACTORS, OtherFiles, report_interval_ms};
 pub use report::State;
 
 /// Identifies a partition.
@@ -66,6 +66,10 @@ pub struct Balancer {
     members: (Vec<(NodeId, i64)>, Timestamp),
     /// Since when every plan has had moves, all of which the load has caused.
     drifts_since: Option<Timestamp>,
+    /// The last round that found a new assignment or wish.
+    changed_at: Timestamp,
+    /// The load with which they first had an empty plan, once the averages had settled.
+    baseline: Option<Vec<Measures>>,
     /// The reason why the last round started no step, if the wish does not explain it.
     waits_for: Option<String>,
     progress: Progress,
@@ -73,8 +77,8 @@ pub struct Balancer {
 
 impl Balancer {
     /// Stores the report of a broker.
-    pub fn on_report(&mut self, now: Timestamp, report: ReportLoadRequest) {
-        self.loads.record(now, report);
+    pub fn on_report(&mut self, report: ReportLoadRequest) {
+        self.loads.record(report);
     }
 
     /// Returns true if the next round should come within a second.
@@ -153,7 +157,13 @@ impl Balancer {
         if self.is_only_shown {
             self.plan = plan::plan(image, &self.wish, &self.loads, Scope::All);
         }
-        let first = self.plan.moves.iter().map(|it| it.reason).min();
+        if !was_even {
+            (self.changed_at, self.baseline) = (now, None);
+        } else if self.plan.moves.is_empty() && now.ms_since(self.changed_at) >= PERSISTENCE_MS {
+            self.baseline.get_or_insert_with(|| self.plan.measures.clone());
+        }
+        let first = self.plan.cause(self.baseline.as_deref());
+        self.plan.moves.retain(|_| first.is_some());
         let is_drift = first.is_some_and(|it| it >= Reason::Traffic || was_even && it > Reason::Disk);
         self.drifts_since = is_drift.then(|| self.drifts_since.unwrap_or(now));
         first.is_some()

@@ -85,10 +85,9 @@ impl Balance {
 
     async fn balance(&self, quorum: &QuorumHandle, mut commands: mpsc::Receiver<Command>) {
         let (start, mut balancer) = (Instant::now(), Balancer::default());
-        let now = || Timestamp(i64::try_from(start.elapsed().as_millis()).unwrap_or(i64::MAX));
         let mut request: Option<(BalanceRequest, oneshot::Sender<_>)> = None;
         loop {
-            let (image, at, caller) = (quorum.committed(), now(), request.take());
+            let (image, at, caller) = (quorum.committed(), since(start), request.take());
             let (seen, query) = (image.clone(), caller.as_ref().map(|(query, _)| query.clone()));
             let computed = task::spawn_blocking(task::report_panic("balance", move || {
                 let round = Round::compute(&mut balancer, at, &image, query);
@@ -125,7 +124,7 @@ impl Balance {
                     () = &mut changed => break,
                     Some(command) = commands.recv() => match command {
                         Command::Report(report, reply) => {
-                            balancer.on_report(now(), report);
+                            balancer.on_report(report);
                             reply.send(is_busy).ok();
                         }
                         Command::Describe(query, reply) => request = Some((query, reply)),
@@ -157,6 +156,10 @@ impl Round {
         });
         Self { moves, report: balancer.report(now, image, &BalanceRequest::default()), response }
     }
+}
+
+fn since(start: Instant) -> Timestamp {
+    Timestamp(i64::try_from(start.elapsed().as_millis()).unwrap_or(i64::MAX))
 }
 
 fn log_change(before: Option<&BalanceResponse>, report: &BalanceResponse) {

@@ -1,7 +1,7 @@
 //! The sizes, free space and traffic that brokers report. The load of a partition does not depend on its brokers, so a report that
 //! was sent before a move stays true after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use milena_protocol::{NodeId, Timestamp, TopicId};
 
@@ -21,7 +21,8 @@ pub static INTERNAL_FACTORS: [(&str, &Key); 3] = [
 ];
 /// The time over which traffic is averaged.
 const AVERAGE_MS: f64 = 60_000.0;
-/// Other files count once they have been on a disk for this long. The files of a deleted replica stay for a minute.
+/// Other files count once they have been on a disk for this long. The files of a deleted replica stay for a minute, and a broker
+/// with many replicas reports every 105 seconds.
 const OTHER_FILES_MS: i64 = 120_000;
 /// A new replica needs room for the records that arrive during its copy, and in this time.
 const GROWTH_SECONDS: f64 = 60.0;
@@ -71,13 +72,29 @@ pub(super) struct Disk {
     pub(super) other: f64,
 }
 
+/// Finds the lasting bytes on a broker's volumes that are not records. The broker keeps it, so a new controller has no gap.
+#[derive(Debug, Clone, Default)]
+pub struct OtherFiles {
+    /// The times and sizes of the recent measurements that no later one is below.
+    minima: VecDeque<(Timestamp, i64)>,
+}
+
+impl OtherFiles {
+    /// Sets `other_bytes` to the lowest value of the recent reports.
+    pub fn complete(&mut self, now: Timestamp, report: &mut ReportLoadRequest) {
+        let records: i64 = report.replicas.iter().map(|it| it.size_bytes).sum();
+        let other = (report.total_bytes - report.usable_bytes - records).max(0);
+        self.minima.retain(|(at, size)| now.ms_since(*at) < OTHER_FILES_MS && *size < other);
+        self.minima.push_back((now, other));
+        report.other_bytes = self.minima[0].1;
+    }
+}
+
 /// The last report of a broker.
 #[derive(Debug, Clone, Default)]
 pub(super) struct BrokerLoad {
     pub(super) report: ReportLoadRequest,
     sizes: BTreeMap<PartitionId, i64>,
-    /// The lasting bytes that are not records, and the last time at which there were no more than these.
-    other: (f64, Timestamp),
     /// The first round in which the broker was down.
     pub(super) down_since: Option<Timestamp>,
 }
@@ -90,7 +107,7 @@ impl BrokerLoad {
     /// If other files fill more than half of a volume, it is shared with other programs. Their files then lower the capacity, and
     /// do not count as used.
     pub(super) fn disk(&self) -> Option<Disk> {
-        let (total, (other, _)) = (self.report.total_bytes as f64, self.other);
+        let (total, other) = (self.report.total_bytes as f64, self.report.other_bytes as f64);
         let shared = if other > total / 2.0 { other } else { 0.0 };
         let used = total - self.report.usable_bytes as f64 - shared;
         (total > 0.0).then_some(Disk { capacity: (total - shared).max(1.0), used, other: other - shared })
@@ -108,21 +125,10 @@ pub(super) struct Loads {
 }
 
 impl Loads {
-    pub(super) fn record(&mut self, now: Timestamp, report: ReportLoadRequest) {
+    pub(super) fn record(&mut self, report: ReportLoadRequest) {
         let load = self.brokers.entry(NodeId(report.broker_id)).or_default();
         load.sizes =
             report.replicas.iter().map(|it| ((TopicId(it.topic_id), it.partition), it.size_bytes)).collect();
-        let (total, records) =
-            (report.total_bytes as f64, load.sizes.values().map(|it| *it as f64).sum::<f64>());
-        let other = (total - report.usable_bytes as f64 - records).max(0.0);
-        let is_other_disk =
-            (load.report.broker_epoch, load.report.total_bytes) != (report.broker_epoch, report.total_bytes);
-        if is_other_disk
-            || other <= load.other.0 + total / 1_000.0
-            || now.ms_since(load.other.1) >= OTHER_FILES_MS
-        {
-            load.other = (other, now);
-        }
         (load.report, self.has_new_report) = (report, true);
     }
 

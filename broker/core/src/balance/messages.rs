@@ -15,6 +15,8 @@ pub struct ReportLoadRequest {
     #[field(default = -1)]
     pub total_bytes: i64,
     pub usable_bytes: i64,
+    /// The result of [`super::OtherFiles`].
+    pub other_bytes: i64,
     /// The broker's values of the keys in [`super::INTERNAL_FACTORS`].
     pub internal_factors: Vec<i32>,
     /// Replicas without records are omitted.

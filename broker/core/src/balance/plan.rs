@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use milena_protocol::NodeId;
 
-use self::layout::Layout;
+use self::layout::{BYTES, Layout, TRAFFIC};
 use super::PartitionId;
 use super::load::Loads;
 use super::throttle::own_moves;
@@ -25,8 +25,13 @@ pub(super) const DISK_MAX: f64 = 0.85;
 const DISK_HIGH: f64 = 0.80;
 /// A move for balance takes no disk above this. The distance to [`DISK_HIGH`] keeps a replica from moving back.
 const DISK_LOW: f64 = 0.75;
+/// A smaller change of [`Measures`] is noise.
+const NOISE: Measures = [0.15, 0.03, 0.03];
 /// Limit for the repetitions of all goals. A later goal can make room for an earlier one.
 const ROUNDS_MAX: usize = 20;
+
+/// A broker's traffic, its bytes, and the used share of its disk.
+pub(super) type Measures = [f64; 3];
 
 /// The reason why a move is impossible, as a message for users.
 #[derive(Debug)]
@@ -82,9 +87,27 @@ pub(super) struct Plan {
     pub(super) drain_blocker: Option<String>,
     /// The reason why a partition does not get its replication factor or its racks.
     pub(super) blocker: Option<String>,
+    /// The load of each broker before the moves.
+    pub(super) measures: Vec<Measures>,
 }
 
 impl Plan {
+    /// Returns the most important reason. If the same assignment had an empty plan with `baseline`, a reason counts only if its
+    /// load has clearly changed since. Noise would otherwise cross a limit sooner or later, or lead the search to another result.
+    pub(super) fn cause(&self, baseline: Option<&[Measures]>) -> Option<Reason> {
+        let [traffic, bytes, fullness] = [0, 1, 2].map(|kind| {
+            let Some(baseline) = baseline else { return true };
+            let mean = baseline.iter().map(|it| it[kind]).sum::<f64>() / baseline.len() as f64;
+            let mut pairs = baseline.iter().zip(&self.measures).map(|(old, new)| (old[kind], new[kind]));
+            pairs.any(|(old, new)| (new - old).abs() > old.max(mean) * NOISE[kind])
+        });
+        self.moves.iter().map(|it| it.reason).find(|reason| match reason {
+            Reason::ReplicationFactor | Reason::Drain => true,
+            Reason::Traffic => traffic,
+            _ => bytes || fullness,
+        })
+    }
+
     /// Removes the moves that are done. Returns false if a partition was changed in another way.
     pub(super) fn drop_finished(&mut self, image: &MetadataImage) -> bool {
         let mut is_valid = true;
@@ -99,6 +122,8 @@ impl Plan {
 
 pub(super) fn plan(image: &MetadataImage, wish: &Wish, loads: &Loads, scope: Scope) -> Plan {
     let mut layout = Layout::new(image, wish, loads, scope);
+    let measures =
+        layout.brokers.iter().map(|it| [it.weights[TRAFFIC], it.weights[BYTES], it.fullness(0.0)]).collect();
     let drain_blocker = layout.meet_requirements().err().map(|it| it.0);
     if drain_blocker.is_some() {
         layout = Layout::new(image, wish, loads, scope);
@@ -122,7 +147,7 @@ pub(super) fn plan(image: &MetadataImage, wish: &Wish, loads: &Loads, scope: Sco
         moves.extend(Some(planned).filter(|it| !it.is_done(partition.image)));
     }
     moves.sort_by_key(|it| it.reason);
-    Plan { moves, drain_blocker, blocker: layout.blocker }
+    Plan { moves, drain_blocker, blocker: layout.blocker, measures }
 }
 
 fn balance(layout: &mut Layout<'_>) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_core::balance::messages::{BalanceRequest, BalanceResponse, ReplicaLoad, ReportLoadRequest};
 use milena_core::balance::wish::Wish;
-use milena_core::balance::{Balancer, PartitionId, State};
+use milena_core::balance::{Balancer, OtherFiles, PartitionId, State};
 use milena_core::config::Properties;
 use milena_core::config::min_isr::FILE_FEATURE;
 use milena_core::controller::{
@@ -57,6 +57,7 @@ pub(crate) struct Cluster {
     /// The bytes of each replica on its disk.
     pub(crate) stored: BTreeMap<(NodeId, PartitionId), f64>,
     deleted: Vec<(Timestamp, NodeId, f64)>,
+    other_files: BTreeMap<NodeId, OtherFiles>,
     /// The reported traffic varies by this share, and the size by a thirtieth of it.
     pub(crate) noise: f64,
     pub(crate) copied_bytes: f64,
@@ -97,6 +98,7 @@ impl Cluster {
             loads: BTreeMap::new(),
             stored: BTreeMap::new(),
             deleted: Vec::new(),
+            other_files: BTreeMap::new(),
             noise: 0.0,
             copied_bytes: 0.0,
             steps: 0,
@@ -324,15 +326,17 @@ impl Cluster {
             }
             let (broker_id, broker_epoch, internal_factors) = (node.0, self.epoch(node), vec![3; 3]);
             let (total_bytes, usable_bytes) = (capacity as i64, (capacity - used) as i64);
-            let report = ReportLoadRequest {
+            let mut report = ReportLoadRequest {
                 broker_id,
                 broker_epoch,
                 total_bytes,
                 usable_bytes,
+                other_bytes: 0,
                 internal_factors,
                 replicas,
             };
-            self.balancer.on_report(self.now, report);
+            self.other_files.entry(node).or_default().complete(self.now, &mut report);
+            self.balancer.on_report(report);
         }
     }
 

@@ -131,16 +131,18 @@ impl Run {
         self.end_drain();
         let report = self.cluster.settle();
         assert!(!self.cluster.has_throttle());
-        if self.is_roomy {
+        let brokers = self.cluster.image().brokers().count() as i32;
+        if self.is_roomy && report.factors.iter().all(|it| it.replicas <= brokers) {
             assert_eq!(report.known_state(), Some(State::Even), "{report:?}");
             assert!(Wish::read(self.cluster.image()).factors.is_empty() && report.drain.is_empty());
             self.check_spread();
         }
         self.cluster.fail_over();
-        (0..4).for_each(|_| assert_eq!(self.cluster.tick(20).moves, [], "a second plan is not empty"));
+        (0..17).for_each(|_| assert_eq!(self.cluster.tick(20).moves, [], "a second plan is not empty"));
         let steps = self.cluster.steps;
         self.cluster.noise = 0.3;
-        for _ in 0..180 {
+        // A replication factor that waits for room may use it as soon as there is enough.
+        for _ in (0..180).take_while(|_| report.factors.is_empty()) {
             let report = self.cluster.tick(20);
             assert_eq!(self.cluster.steps, steps, "noise causes a move: {:?}", report.moves);
         }
@@ -154,33 +156,4 @@ fn random_clusters_become_even_and_stay_still() {
     let failed =
         Vec::from_iter(seeds.filter(|seed| std::panic::catch_unwind(|| Run::new(*seed).run()).is_err()));
     assert_eq!(failed, [0; 0], "these seeds have failed");
-}
-
-/// Prints the time of each round.
-#[test]
-fn large_clusters_get_a_plan() {
-    let partitions = variable("MILENA_BALANCE_PARTITIONS", 1_000) as usize;
-    for (brokers, added, per_topic) in [(3, 3, 1_000), (4, 1, 10), (3, 3, 1), (30, 30, 100), (6, 0, 10)] {
-        let mut cluster = Cluster::new(1);
-        let add = |cluster: &mut Cluster, id: i32| {
-            cluster.add_broker(id, Some(&(id % 3).to_string()), Some(100_000.0 * GIB))
-        };
-        (0..brokers).for_each(|id| add(&mut cluster, id));
-        for topic in 0..partitions / per_topic {
-            cluster.create(&format!("t{topic}"), per_topic, 3, |random| {
-                let rate = (64 << random.below(10)) as f64;
-                Load { size: rate * 1_000.0, produced: rate, consumed: rate }
-            });
-        }
-        (brokers..brokers + added).for_each(|id| add(&mut cluster, id));
-        cluster.wish(|it| it.enable = 1);
-        cluster.report();
-        let start = std::time::Instant::now();
-        let moves = cluster.round().moves_left;
-        let ms = start.elapsed().as_millis();
-        eprintln!(
-            "{partitions} partitions in topics of {per_topic}, {brokers} + {added} brokers: {moves} moves in {ms} ms"
-        );
-        assert!(added == 0 || moves as usize >= partitions / 4);
-    }
 }

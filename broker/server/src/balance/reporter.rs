@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use milena_client::ClientError;
 use milena_core::balance::messages::{ReplicaLoad, ReportLoadRequest};
-use milena_core::balance::{INTERNAL_FACTORS, report_interval_ms};
+use milena_core::balance::{INTERNAL_FACTORS, OtherFiles, report_interval_ms};
 use milena_core::clamp;
 use tokio::time::{Instant, timeout};
 
-use super::Balance;
+use super::{Balance, since};
 use crate::config::Config;
 use crate::membership::lifecycle::Lifecycle;
 use crate::metrics::UnreportedBytes;
@@ -36,9 +36,12 @@ impl Reporter<'_> {
     /// Never completes.
     pub(crate) async fn run(self) {
         let (mut leader, mut measured_at) = (self.quorum.leader(), Instant::now());
+        let (start, mut other_files) = (measured_at, OtherFiles::default());
         loop {
             leader.mark_unchanged();
-            let report = self.measure(std::mem::replace(&mut measured_at, Instant::now()).elapsed()).await;
+            let mut report =
+                self.measure(std::mem::replace(&mut measured_at, Instant::now()).elapsed()).await;
+            other_files.complete(since(start), &mut report);
             let result = self.controller.send_within(&report, SEND_TIMEOUT).await;
             let is_unsupported = matches!(result, Err(ClientError::Version { .. }));
             self.balance.is_unsupported.store(is_unsupported, Ordering::Relaxed);
@@ -76,6 +79,7 @@ impl Reporter<'_> {
             broker_epoch: self.lifecycle.epoch(),
             total_bytes: space.map_or(-1, |it| signed(it.total_bytes)),
             usable_bytes: space.map_or(-1, |it| signed(it.usable_bytes)),
+            other_bytes: 0,
             internal_factors: INTERNAL_FACTORS
                 .iter()
                 .map(|(_, key)| self.config.properties.int(key))

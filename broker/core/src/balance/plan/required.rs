@@ -58,9 +58,10 @@ impl Layout<'_> {
                 let (it, follows) = (&self.brokers[*broker], *broker != partition.replicas[0]);
                 let lags = !partition.image.isr.contains(&it.id);
                 (
+                    it.rack.is_none(),
+                    self.rack_uses(at, *broker, None),
                     !it.stays,
                     lags,
-                    self.rack_uses(at, *broker, None),
                     follows,
                     self.occupancy(at, *broker, REPLICAS),
                 )
@@ -80,8 +81,13 @@ impl Layout<'_> {
         }
         while self.partitions[at].replicas.len() < wanted {
             let Some(to) = self.best_target(at, None, DISK_MAX, |_| true) else {
-                self.blocker =
-                    Some(format!("{} cannot get {wanted} replicas: {}", self.name(at), self.no_room(at)));
+                let staying = self.brokers.iter().filter(|it| it.stays).count();
+                let cause = if staying < wanted {
+                    format!("only {staying} brokers are registered and not drained")
+                } else {
+                    self.no_room(at)
+                };
+                self.blocker = Some(format!("{} cannot get {wanted} replicas: {cause}", self.name(at)));
                 break;
             };
             self.assign(at, Reason::ReplicationFactor, |replicas| replicas.push(to));

@@ -64,26 +64,32 @@ impl Layout<'_> {
                 }
                 false => count - own.lowest > 1 || count > own.lowest && total - all.lowest > tolerance,
             };
+            // The possible targets, lowest first. Those of replicas are the same for the whole topic.
+            let mut targets = Vec::new();
             for at in self.topics[topic].partitions.clone() {
                 let partition = &self.partitions[at];
-                let holders =
-                    &partition.replicas[..if kind == LEADERS { 1 } else { partition.replicas.len() }];
-                let sources = holders.iter().map(|from| (self.occupancy(at, *from, kind), *from));
-                let found = sources.filter(|(it, _)| !partition.is_fixed && is_source(*it)).filter_map(
-                    |(high, from)| {
-                        let targets = if kind == LEADERS { &partition.replicas } else { &gaining };
-                        let (low, to) = self.emptiest(at, kind, from, targets)?;
-                        let (gap, total_gap) = (high.0 - low.0, high.1 - low.1);
-                        (gap > 1 || gap == 1 && total_gap > tolerance).then_some(((gap, total_gap), from, to))
-                    },
-                );
-                if let Some((_, from, to)) = found.max() {
-                    self.shift(
-                        at,
-                        if kind == LEADERS { Reason::Leaders } else { Reason::Replicas },
-                        from,
-                        to,
+                let rank = |broker: &usize| (self.occupancy(at, *broker, kind), *broker);
+                let holders = partition.replicas.iter().take(if kind == LEADERS { 1 } else { usize::MAX });
+                let mut sources = holders.map(rank).filter(|(it, _)| is_source(*it)).peekable();
+                if partition.is_fixed || sources.peek().is_none() {
+                    continue;
+                }
+                if kind == LEADERS || targets.is_empty() {
+                    targets.clear();
+                    targets.extend(
+                        if kind == LEADERS { &partition.replicas } else { &gaining }.iter().map(rank),
                     );
+                }
+                targets.sort();
+                let found = sources.filter_map(|(high, from)| {
+                    let gaps = targets.iter().map(|(low, to)| ((high.0 - low.0, high.1 - low.1), from, *to));
+                    gaps.take_while(|(gap, ..)| *gap > (1, tolerance))
+                        .find(|(.., to)| self.can_take(at, kind, from, *to))
+                });
+                let Some((_, from, to)) = found.max() else { continue };
+                self.shift(at, if kind == LEADERS { Reason::Leaders } else { Reason::Replicas }, from, to);
+                for (occupancy, broker) in targets.iter_mut().filter(|(_, it)| [from, to].contains(it)) {
+                    *occupancy = self.occupancy(at, *broker, kind);
                 }
             }
         }
@@ -95,26 +101,12 @@ impl Layout<'_> {
         Bounds::new(counts.map(|(_, counts)| counts[kind]), brokers)
     }
 
-    /// Returns the one of `targets` with the lowest occupancy that can take the role of `from`.
-    fn emptiest(
-        &self,
-        at: usize,
-        kind: usize,
-        from: usize,
-        targets: &[usize],
-    ) -> Option<((i64, i64), usize)> {
-        let mut best = None;
-        for to in targets.iter().copied() {
-            let occupancy = self.occupancy(at, to, kind);
-            let is_allowed = || match kind {
-                LEADERS => self.brokers[to].may_lead(),
-                _ => self.has_room(at, to, DISK_LOW) && self.keeps_racks(at, from, to),
-            };
-            if best.is_none_or(|(lowest, _)| occupancy < lowest) && is_allowed() {
-                best = Some((occupancy, to));
-            }
+    /// Returns true if `to` can take the role of `from`.
+    fn can_take(&self, at: usize, kind: usize, from: usize, to: usize) -> bool {
+        match kind {
+            LEADERS => self.brokers[to].may_lead(),
+            _ => self.keeps_racks(at, from, to) && self.has_room(at, to, DISK_LOW),
         }
-        best
     }
 
     /// Evens two brokers that share no partition of the topic: each broker on a path between them passes one leadership on.

@@ -16,8 +16,8 @@ const GAIN_MIN: f64 = 0.10;
 const EXCESS_MIN: [f64; 2] = [(128 << 10) as f64, (1 << 30) as f64];
 /// A partner in a swap has at most this share of the heavy partition's weight.
 const PARTNER_SHARE_MAX: f64 = 0.75;
-/// Limit for the partitions that one search for changes examines as partners.
-const PARTNERS_MAX: usize = 500_000;
+/// Limit for the shifts that one search examines, partners included. The heaviest partitions come first.
+const SHIFTS_MAX: usize = 300_000;
 
 /// One partition's role that goes from one broker to another.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ struct Search {
     /// The partitions that may move, lightest first; and the same for each topic.
     order: Vec<usize>,
     by_topic: Vec<Vec<usize>>,
-    partners_left: usize,
+    shifts_left: usize,
     /// The replicas and the reason before each change.
     undo: Vec<(usize, Vec<usize>, Option<Reason>)>,
 }
@@ -80,7 +80,7 @@ impl Layout<'_> {
         order.sort_by_cached_key(|at| self.partitions[*at].weights(true)[kind] as u64);
         let mut by_topic = vec![Vec::new(); self.topics.len()];
         order.iter().for_each(|at| by_topic[self.partitions[*at].topic].push(*at));
-        Search { kind, limits, order, by_topic, partners_left: PARTNERS_MAX, undo: Vec::new() }
+        Search { kind, limits, order, by_topic, shifts_left: SHIFTS_MAX, undo: Vec::new() }
     }
 
     /// Tries each partition once, heaviest first, with copies or with elections. Returns true if any has changed.
@@ -89,6 +89,9 @@ impl Layout<'_> {
         let mut lightest = Vec::from_iter(0..self.brokers.len());
         let mut is_sorted = false;
         for rank in (0..search.order.len()).rev() {
+            if search.shifts_left == 0 {
+                break;
+            }
             if !std::mem::replace(&mut is_sorted, true) {
                 lightest.sort_by(|a, b| {
                     self.brokers[*a].weights[kind].total_cmp(&self.brokers[*b].weights[kind])
@@ -97,7 +100,7 @@ impl Layout<'_> {
             let partition = search.order[rank];
             let (replicas, limit) = (&self.partitions[partition].replicas, search.limits[kind]);
             let sources = replicas.iter().copied().filter(|from| self.brokers[*from].weights[kind] > limit);
-            let shifts = sources.flat_map(|from| {
+            let mut shifts = sources.flat_map(|from| {
                 let targets = lightest.iter().copied().take_while(move |to| *to != from);
                 targets.filter(|to| replicas.contains(to) != copies).map(move |to| Shift {
                     partition,
@@ -105,9 +108,7 @@ impl Layout<'_> {
                     to,
                 })
             });
-            let found = shifts
-                .filter(|it| self.is_allowed(*it))
-                .find_map(|it| Some((it, self.complete(search, it)?)));
+            let found = shifts.find_map(|it| Some((it, self.complete(search, it)?)));
             let Some((heavy, light)) = found else { continue };
             for Shift { partition, from, to } in [heavy].into_iter().chain(light) {
                 let it = &self.partitions[partition];
@@ -128,7 +129,8 @@ impl Layout<'_> {
     fn complete(&self, search: &mut Search, heavy: Shift) -> Option<Option<Shift>> {
         let Shift { partition, from, to } = heavy;
         let (counts, weights) = (self.moved_counts(heavy), self.moved_weights(heavy));
-        if weights[search.kind] < 1.0 {
+        search.shifts_left = search.shifts_left.checked_sub(1)?;
+        if weights[search.kind] < 1.0 || !self.is_allowed(heavy) {
             return None;
         }
         let has_more =
@@ -142,7 +144,7 @@ impl Layout<'_> {
         let is_light = |at: &&usize| self.partitions[**at].weights(true)[search.kind] <= limit;
         let others = search.order.iter().take_while(is_light).take_while(|_| keeps_topic);
         let partners =
-            search.by_topic[topic].iter().take_while(is_light).chain(others).take(search.partners_left);
+            search.by_topic[topic].iter().take_while(is_light).chain(others).take(search.shifts_left);
         let mut examined = 0;
         let found = partners
             .inspect(|_| examined += 1)
@@ -160,7 +162,7 @@ impl Layout<'_> {
                     && (it.topic == topic || self.keeps_topic(*light))
                     && self.is_allowed(*light)
             });
-        search.partners_left -= examined;
+        search.shifts_left -= examined;
         found.map(Some)
     }
 
