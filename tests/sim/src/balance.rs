@@ -1,7 +1,7 @@
 //! An administrator who turns balancing on, and drains brokers, changes the rate, pauses and cancels during the faults. Once the
-//! cluster has recovered, the moves must end with even topics, all racks and no throttle.
+//! cluster has recovered, the moves must end without a throttle: with even topics and all racks, unless some disks are too small.
 //!
-//! `broker/core/tests/balance` simulates the disks and the traffic of many more clusters, without records.
+//! `broker/core/tests/balance` simulates many more clusters for hours, without records.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,18 +16,24 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Client;
+use crate::counters::count;
 use crate::features::{Feature, occur};
+use crate::shape::Shape;
 
 const PAUSE_MS: (u64, u64) = (500, 4_000);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A broker's metadata can be behind the controller's report, but not for this many retries.
+const MISMATCHES_MAX: usize = 20;
+/// The first partition gets this many times the bytes of another.
+pub(crate) const SKEW: u64 = 8;
 
 /// Changes the wish until `client` is stopped. Verifies the result once the cluster is `healed`.
-pub(crate) async fn administrate(client: Client, healed: CancellationToken, nodes: usize) {
+pub(crate) async fn administrate(client: Client, healed: CancellationToken, shape: Shape) {
     let (admin, mut random) = (client.admin("balancer"), Random::new(client.seed ^ 0xba1a));
     while !client.stop.is_cancelled() {
-        let mut request = BalanceRequest { enable: 1, pause: 0, ..BalanceRequest::default() };
+        let mut request = BalanceRequest { enable: 1, pause: 0, moves_max: 100, ..BalanceRequest::default() };
         match random.below(8) {
-            0..=2 => request.drain = Some(vec![random.between(1, nodes as u64) as i32]),
+            0..=2 => request.drain = Some(vec![random.between(1, shape.nodes as u64) as i32]),
             3 | 4 => request.drain = Some(Vec::new()),
             5 => request.cancels = true,
             _ => request.rate_bytes = 1 << random.between(10, 20),
@@ -36,22 +42,20 @@ pub(crate) async fn administrate(client: Client, healed: CancellationToken, node
         sleep(Duration::from_millis(random.between(PAUSE_MS.0, PAUSE_MS.1))).await;
     }
     healed.cancelled().await;
-    let last = BalanceRequest {
-        enable: 1,
-        pause: 0,
-        rate_bytes: 0,
-        drain: Some(Vec::new()),
-        ..BalanceRequest::default()
-    };
-    let violation = loop {
-        let is_even = send(&admin, &last).await.is_some_and(|it| it.known_state() == Some(State::Even));
-        // Each broker must have the last change in its metadata.
-        sleep(RETRY_PAUSE).await;
-        if is_even && let Some(result) = verify(&admin, nodes).await {
-            break result.err();
+    let (enable, drain) = (i8::from(!shape.has_unequal_disks), Some(Vec::new()));
+    let last = BalanceRequest { enable, pause: 0, rate_bytes: 0, drain, ..BalanceRequest::default() };
+    let mut mismatches = Vec::new();
+    while mismatches.len() < MISMATCHES_MAX {
+        let has_ended = send(&admin, &last).await.and_then(|it| it.known_state()).is_some_and(|state| {
+            state == State::Even || shape.has_unequal_disks && matches!(state, State::Off | State::Blocked)
+        });
+        match if has_ended { verify(&admin, &shape).await } else { None } {
+            Some(Ok(())) => break,
+            result => mismatches.extend(result.and_then(Result::err)),
         }
-    };
-    violation.into_iter().for_each(|message| client.history.violated(message));
+        sleep(RETRY_PAUSE).await;
+    }
+    mismatches.into_iter().skip(MISMATCHES_MAX - 1).for_each(|message| client.history.violated(message));
     // The later checks need leaders that stay.
     while send(&admin, &BalanceRequest { enable: 0, ..BalanceRequest::default() }).await.is_none() {
         sleep(RETRY_PAUSE).await;
@@ -63,11 +67,14 @@ async fn send(admin: &Admin, request: &BalanceRequest) -> Option<BalanceResponse
     if response.known_state() == Some(State::Moving) {
         occur(Feature::Balance, "reports of running moves");
     }
+    if response.moves.iter().any(|it| it.is_running && it.reason == "disk") {
+        count("reports of moves off a full disk", 1);
+    }
     Some(response)
 }
 
 /// Returns `None` if a request has failed, or a replica is not in sync.
-async fn verify(admin: &Admin, nodes: usize) -> Option<Result<(), String>> {
+async fn verify(admin: &Admin, shape: &Shape) -> Option<Result<(), String>> {
     let name = crate::scenario::TOPIC.to_owned();
     let topic = admin.describe_topics(std::slice::from_ref(&name)).await.ok()?.remove(&name)?.ok()?;
     topic.partitions.iter().all(|it| it.isr.len() == it.replicas.len()).then_some(())?;
@@ -81,8 +88,8 @@ async fn verify(admin: &Admin, nodes: usize) -> Option<Result<(), String>> {
         BTreeSet::from_iter(it.replicas.iter().map(|id| id.0 % 3)).len() == it.replicas.len().min(3)
     });
     let count = |id: i32| topic.partitions.iter().filter(|it| it.replicas.contains(&NodeId(id))).count();
-    let is_even = (4..=nodes as i32).all(|id| count(id).abs_diff(count(id - 3)) <= 1);
-    let is_right = !is_throttled && has_racks && is_even;
+    let is_even = (4..=shape.nodes as i32).all(|id| count(id).abs_diff(count(id - 3)) <= 1);
+    let is_right = !is_throttled && (has_racks && is_even || shape.has_unequal_disks);
     Some(
         is_right
             .then_some(())

@@ -120,6 +120,7 @@ pub(crate) struct IdempotentProducer {
     sequence_errors: u32,
     /// True if the first batch went to a broker that did not lead.
     has_missed_leader: bool,
+    pub(crate) padding_max: u64,
 }
 
 impl IdempotentProducer {
@@ -138,6 +139,7 @@ impl IdempotentProducer {
             next: 0,
             sequence_errors: 0,
             has_missed_leader: false,
+            padding_max: PADDING_MAX,
         }
     }
 
@@ -196,7 +198,7 @@ impl IdempotentProducer {
     fn fill(&mut self) {
         while self.waiting.len() < WINDOW && !self.client.stop.is_cancelled() {
             let count = u32::try_from(self.random.between(1, RECORDS_PER_BATCH_MAX)).unwrap_or(1);
-            let padding = usize::try_from(self.random.below(PADDING_MAX)).unwrap_or(0);
+            let padding = usize::try_from(self.random.below(self.padding_max)).unwrap_or(0);
             self.waiting.push_back(Batch { first: self.next, count, is_done: false, padding });
             self.next += count;
             if self.random.one_in(2) {

@@ -111,7 +111,8 @@ impl Node {
         }
         self.injector.process_started();
         let (injector, flaw) = (self.injector.clone(), self.shape.flaw);
-        let disk = Arc::new(FaultyDisk { disk: self.disk.clone(), injector, flaw });
+        let volume_bytes = self.shape.volume_bytes(self.id);
+        let disk = Arc::new(FaultyDisk { disk: self.disk.clone(), injector, flaw, volume_bytes });
         let run = async move {
             let end =
                 milena_broker::run(config, disk, None, Duration::ZERO, async || stop.cancelled().await).await;

@@ -307,7 +307,8 @@ fn begin_clients(
     for producer in 0..lanes_per_partition {
         let host = milena_sim_runtime::add_host(&format!("producer-{producer}"));
         for (partition, at) in partitions.iter().zip(0..) {
-            let lane = IdempotentProducer::new(client.clone(), producer * 100 + at, partition.clone());
+            let mut lane = IdempotentProducer::new(client.clone(), producer * 100 + at, partition.clone());
+            lane.padding_max *= if shape.is_balanced && at == 0 { balance::SKEW } else { 1 };
             running.push(task::spawn_on(host, lane.run()));
         }
     }
@@ -341,7 +342,7 @@ fn begin_clients(
         clients::administrate(administrator.clone(), client.stop.clone(), shape.nodes, partitions.to_vec());
     running.push(task::spawn_on(host, administrate));
     if shape.is_balanced {
-        let run = balance::administrate(administrator.clone(), client.stop.clone(), shape.nodes);
+        let run = balance::administrate(administrator.clone(), client.stop.clone(), shape.clone());
         running.push(task::spawn_on(milena_sim_runtime::add_host("balancer"), run));
     }
     if shape.is_changing {

@@ -86,6 +86,8 @@ pub(crate) struct Shape {
     pub(crate) has_synced_writes: bool,
     /// The nodes are in three racks, and an administrator balances and drains them.
     pub(crate) is_balanced: bool,
+    /// The disks have different sizes, and some are too small for their share.
+    pub(crate) has_unequal_disks: bool,
     /// The value of `log.dir.stall.timeout.ms`.
     pub(crate) stall_timeout_ms: u64,
     /// The level of `metadata.version`. It never changes during a run.
@@ -128,6 +130,10 @@ impl Shape {
             has_transactions: random.one_in(2) || features.has(Feature::Backup),
             has_modern_groups: false,
             is_balanced: features.has(Feature::Balance),
+            // Such small disks have no room for the WAL.
+            has_unequal_disks: features.has(Feature::Balance)
+                && !features.has(Feature::SyncedWrites)
+                && random.clone().one_in(2),
             has_synced_writes: features.has(Feature::SyncedWrites),
             stall_timeout_ms: STALL_TIMEOUTS_MS[Random::new(random.clone().draw()).below(timeouts) as usize],
             metadata_version: metadata_version(features, &mut Random::new(!random.clone().draw())),
@@ -216,6 +222,10 @@ impl Shape {
             (feature.name.to_owned(), level)
         });
         (self.metadata_version < METADATA_VERSION_LEVEL).then(|| levels.collect())
+    }
+
+    pub(crate) fn volume_bytes(&self, id: usize) -> Option<u64> {
+        self.has_unequal_disks.then(|| [1 << 30, 256 << 10, 1 << 30, 1 << 20][id % 4])
     }
 
     pub(crate) fn host_name(&self, id: usize) -> String {

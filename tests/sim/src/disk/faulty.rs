@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_protocol::{Records, Timestamp};
-use milena_storage::disk::DirEntry;
+use milena_storage::disk::{DirEntry, Space};
 use milena_storage::{Disk, DiskFile, MemDisk, Open};
 
 use super::injector::{Call, Injector, Target};
+use super::{DATA, SECOND};
 use crate::Flaw;
 use crate::counters::counted;
 use crate::features::{Feature, occur};
@@ -18,6 +19,8 @@ pub(crate) struct FaultyDisk {
     pub(crate) disk: MemDisk,
     pub(crate) injector: Injector,
     pub(crate) flaw: Option<Flaw>,
+    /// The size that each log directory reports. Only the controller's moves respect it: no write fails.
+    pub(crate) volume_bytes: Option<u64>,
 }
 
 impl FaultyDisk {
@@ -43,6 +46,15 @@ impl Disk for FaultyDisk {
             target,
             path: path.to_owned(),
         }))
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        let is_log_dir = [DATA, SECOND].map(Path::new).contains(&path);
+        let total_bytes = self.volume_bytes.filter(|_| is_log_dir).ok_or(io::ErrorKind::Unsupported)?;
+        let logs = self.disk.list(path)?.into_iter().filter(|entry| entry.is_dir);
+        let files = logs.flat_map(|entry| self.disk.list(&path.join(entry.name)).unwrap_or_default());
+        let used_bytes = files.filter(|file| file.name.ends_with(".log")).map(|file| file.size_bytes).sum();
+        Ok(Space { total_bytes, usable_bytes: total_bytes.saturating_sub(used_bytes) })
     }
 
     fn boot_id(&self) -> Option<String> {
