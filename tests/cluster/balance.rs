@@ -14,6 +14,8 @@ use milena_tests::{Flavor, ObjectStorage, Role, TestCluster, client, eventually,
 use crate::TIMEOUT;
 use crate::requests::create;
 
+mod slow;
+
 const PAGE: &str = "operations/scaling.md";
 const FOUR: [Role; 4] = [Role::Combined, Role::Combined, Role::Combined, Role::Broker];
 
@@ -150,7 +152,7 @@ fn fourth_node_gets_its_share_and_leaves_by_the_manual() {
 }
 
 #[test]
-fn slow_move_delays_no_write_and_follows_a_new_rate_and_a_new_controller() {
+fn throttled_move_delays_no_write_and_follows_a_new_rate_and_a_new_controller() {
     let mut cluster = TestCluster::prepare_growing(3, &FOUR, &[("min.insync.replicas", "2")]).unwrap();
     start(&mut cluster, 1..=4);
     let topics = [request::assigned_topic("single", &[&[4]], &[]), request::topic("other", 1, 3, &[])];
@@ -233,92 +235,4 @@ fn broker_of_apache_kafka_gets_its_share_and_is_drained() {
         run(cluster, "milena balance drain 3 --wait");
         assert_eq!(counts(cluster, "orders"), [(6, 3), (6, 3), (0, 0)]);
     });
-}
-
-/// These tests print the figures of the manual.
-mod slow {
-    use super::*;
-
-    fn p99(mut latencies: Vec<Duration>) -> Duration {
-        latencies.sort();
-        latencies[latencies.len() * 99 / 100]
-    }
-
-    #[test]
-    fn move_ends_although_the_producer_is_faster_than_its_rate() {
-        let mut cluster = TestCluster::prepare_growing(3, &FOUR, &[]).unwrap();
-        start(&mut cluster, 1..=3);
-        assert_eq!(create(cluster.node(1), "orders", 4, 3), ErrorCode::None);
-        start(&mut cluster, 4..=4);
-        let writer =
-            |cluster: &TestCluster| Writer::start(cluster, "orders", 4, 10_000, Duration::from_millis(4));
-        let before = writer(&cluster);
-        eventually("40 MB of records", TIMEOUT, || (stored_bytes(&cluster, 1) > 40_000_000).then_some(()));
-        let (before, during, started_at) = (before.stop(), writer(&cluster), Instant::now());
-        run(&cluster, "milena balance rate 400Ki; milena balance start --wait");
-        let (during, seconds) = (during.stop(), started_at.elapsed().as_secs_f64());
-        assert_eq!(counts(&cluster, "orders"), [(3, 1); 4]);
-        let rate = during.len() as f64 * 10.0 / seconds;
-        eprintln!(
-            "moves at 400 KiB/s under {rate:.0} kB/s: {seconds:.0} s; p99 {:?} before, {:?} during",
-            p99(before),
-            p99(during)
-        );
-
-        run(&cluster, "milena balance rate 1Ki; milena balance drain 4");
-        eventually("a running move", TIMEOUT, || {
-            run(&cluster, "milena balance plan").contains("true").then_some(())
-        });
-        let (bytes, changed_at) = ((1..=3).map(|id| stored_bytes(&cluster, id)).sum::<i64>(), Instant::now());
-        run(&cluster, "milena balance rate 1Gi");
-        let has_grown =
-            || ((1..=3).map(|id| stored_bytes(&cluster, id)).sum::<i64>() > bytes + 15_000_000).then_some(());
-        eventually("the new rate", TIMEOUT, has_grown);
-        eprintln!("15 MB were copied {:?} after the rate changed from 1 KiB/s", changed_at.elapsed());
-    }
-
-    /// `MILENA_BALANCE_MIB` is the size of the records.
-    #[test]
-    fn tiered_topics_spread_their_traffic_with_few_copies() {
-        let mib: usize = std::env::var("MILENA_BALANCE_MIB").map_or(1_024, |it| it.parse().unwrap());
-        let storage = ObjectStorage::directory().unwrap();
-        let roles = [[Role::Combined; 3], [Role::Broker; 3]].concat();
-        let mut cluster = TestCluster::prepare_growing(3, &roles, &storage.settings()).unwrap();
-        start(&mut cluster, 1..=3);
-        let configs = [
-            ("remote.storage.enable", "true"),
-            ("local.retention.ms", "86400000"),
-            ("segment.bytes", "2097152"),
-        ];
-        let topics = ["hot", "cold"].map(|name| request::topic(name, 12, 3, &configs));
-        cluster.node(1).send(7, &request::create_topics(topics, 30_000)).unwrap();
-        for number in 0..mib as i32 * 2 {
-            let topic = if number / 12 % 10 < 7 { "hot" } else { "cold" };
-            cluster.append((topic, number % 12), &["x".repeat(1 << 19)]);
-        }
-        run(&cluster, "milena balance start");
-        let writer = |topic, bytes| Writer::start(&cluster, topic, 12, bytes, Duration::from_millis(10));
-        let writers = [writer("hot", 7_000), writer("cold", 3_000)];
-        let uploaded = || run(&cluster, &format!("du -smL {} | cut -f1", storage.path().display()));
-        eventually("the uploads", TIMEOUT * 4, || {
-            (uploaded().trim().parse::<usize>().unwrap() + 40 >= mib).then_some(())
-        });
-
-        let started_at = Instant::now();
-        start(&mut cluster, 4..=6);
-        let is_even = |topic| counts(&cluster, topic) == [(6, 2); 6];
-        eventually("even topics", TIMEOUT, || (is_even("hot") && is_even("cold")).then_some(()));
-        let (took, copied) =
-            (started_at.elapsed(), (4..=6).map(|id| stored_bytes(&cluster, id)).sum::<i64>() >> 20);
-        let skew = || {
-            report(&cluster).skew().into_iter().find(|(name, percent)| *name == "traffic" && *percent <= 15)
-        };
-        let (_, percent) = eventually("even traffic", TIMEOUT, skew);
-        eprintln!(
-            "{mib} MiB: even after {took:?}, traffic +{percent}% after {:?}, {copied} MiB copied",
-            started_at.elapsed()
-        );
-        writers.into_iter().for_each(|writer| drop(writer.stop()));
-        assert!((copied as usize) < mib / 20 + 100, "{copied} MiB were copied");
-    }
 }
