@@ -46,6 +46,8 @@ struct Partition {
     leader: Option<i32>,
     replicas: Vec<i32>,
     in_sync: Vec<i32>,
+    /// The new replicas of a move.
+    copying: Vec<i32>,
     /// The replicas that cannot serve reads or cannot append.
     unavailable: Vec<UnavailableReplica>,
     /// Offset of the oldest record.
@@ -82,6 +84,7 @@ pub(crate) async fn show(user: ConsoleUser) -> Result<Topic, Failure> {
             leader: (partition.leader != NodeId::NONE).then_some(partition.leader.0),
             replicas: partition.replicas.iter().map(|replica| replica.0).collect(),
             in_sync: partition.isr.iter().map(|replica| replica.0).collect(),
+            copying: partition.copying().iter().map(|replica| replica.0).collect(),
             unavailable: unavailable::replicas(&user.image, partition, entry),
             start,
             end,
@@ -150,7 +153,7 @@ impl Page for Topic {
                     td { a href=(link("records", &[("topic", &self.name), ("partition", &it.index)])) { "Partition " (it.index) } }
                     td { @match it.leader { Some(leader) => (leader), None => span class="bad" { "none" } } }
                     td { (list(&it.replicas)) }
-                    td class=[(it.in_sync.len() < it.replicas.len()).then_some("bad")] { (list(&it.in_sync)) }
+                    td class=[(it.in_sync.len() + it.copying.len() < it.replicas.len()).then_some("bad")] { (list(&it.in_sync)) }
                     (number(it.start))
                     (number(it.end))
                     (number(it.records().map(grouped)))

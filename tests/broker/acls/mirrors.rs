@@ -1,7 +1,7 @@
 //! Permissions for mirrors, log checks and the balance, and the visibility of a mirror's credentials. Apache Kafka has none of them.
 
 use milena_client::admin::ConfigResource;
-use milena_core::balance::messages::BalanceRequest;
+use milena_core::balance::messages::{BalanceRequest, ReportLoadRequest};
 use milena_core::check_logs::CheckLogsRequest;
 use milena_core::mirror::verify::{QUICK, VerifyMirrorRequest};
 
@@ -22,6 +22,7 @@ fn mirror_calls() -> Vec<Call> {
         call(&cluster(DESCRIBE), BalanceRequest::default()),
         call(&cluster(DESCRIBE), BalanceRequest { enable: 1, validate_only: true, ..Default::default() }),
         call(&[alter], BalanceRequest { rate_bytes: 1 << 20, ..Default::default() }),
+        call(&cluster(CLUSTER_ACTION), ReportLoadRequest::default()).at_controller(),
         call(&cluster(DESCRIBE), CheckLogsRequest::default()),
         call(&[alter], CheckLogsRequest { begins_check: true, ..Default::default() }),
         call(&[alter], CheckLogsRequest { accepted_losses: vec![Default::default()], ..Default::default() }),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_protocol::messages::describe_configs::DescribeConfigsResourceResult as Described;
 
 use super::keys::{ESSENTIAL_OWN_KEYS, broker_key, value_from};
-use super::{Code, Report, Target};
+use super::{Code, Report, Target, defaults};
 use crate::config::broker::{self, log, quorum, server, tier};
 use crate::config::effect::{self, Effect};
 use crate::config::effective::{Source, Values};
@@ -75,10 +75,7 @@ impl Report {
             let visible = key.filter(|key| !key.is_sensitive() && config.is_none_or(|it| !it.is_sensitive));
             let remedy = match visible {
                 Some(key) if normalized(key, old.value) == normalized(key, new.value) => continue,
-                // `check_defaults` reports it.
-                Some(key) if *key == server::DEFAULT_REPLICATION_FACTOR && !old.is_set && !new.is_set => {
-                    continue;
-                }
+                Some(key) if defaults::is_named(key) && !old.is_set && !new.is_set => continue,
                 Some(_) => next.remedy(name, old, new),
                 None if next.replaced.contains_key(name) => next.remedy_for_replaced(name),
                 // Milena does not report the keys of the authorizer.

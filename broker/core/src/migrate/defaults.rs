@@ -5,7 +5,7 @@ use milena_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use super::keys::value_from;
 use super::{Code, Report, Target};
 use crate::config::Key;
-use crate::config::broker::{log, server};
+use crate::config::broker::{log, server, tier};
 use crate::config::effective::Source;
 
 /// The checks that Kafka does not make by default, each with its related key.
@@ -21,6 +21,11 @@ const STRICTER: [(&str, &str); 4] = [
     ),
     ("errors.deadletterqueue.topic.name", "A share group waits while its dead-letter topic is unusable."),
 ];
+
+/// Returns true if the default of `key` is another in Kafka, and [`Report::check_defaults`] names it where that matters.
+pub(super) fn is_named(key: &Key) -> bool {
+    [&server::DEFAULT_REPLICATION_FACTOR, &tier::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE].contains(&key)
+}
 
 impl Report {
     /// Names the defaults that change with the move, given the DescribeConfigs result of one broker.
@@ -52,6 +57,15 @@ impl Report {
         }
         for (key, change) in STRICTER {
             self.add(Code::ChangedDefault, key, change);
+        }
+        let (tiers, skips) =
+            (&tier::REMOTE_LOG_STORAGE_SYSTEM_ENABLE, &tier::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE);
+        if config(tiers).is_some_and(|it| it.value.as_deref() == Some("true"))
+            && config(skips).and_then(in_file).is_none()
+        {
+            let remedy =
+                "A new replica of a tiered topic copies only the records that are not in the bucket.";
+            self.add(Code::ChangedDefault, skips.name, remedy);
         }
         // Kafka stores a 1 for all brokers by itself.
         let min_isr = config(&log::MIN_INSYNC_REPLICAS).filter(|config| config.value.as_deref() == Some("1"));

@@ -98,4 +98,4 @@ fn controller_nodes(
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

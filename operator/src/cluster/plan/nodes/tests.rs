@@ -10,7 +10,7 @@ use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
 
-const FIVE: CurrentNodes = CurrentNodes {
+pub(in crate::cluster::plan) const FIVE: CurrentNodes = CurrentNodes {
     is_stopping: false,
     pods: 5,
     volumes: 5,
@@ -18,14 +18,7 @@ const FIVE: CurrentNodes = CurrentNodes {
     combined: true,
     leaving_from: None,
 };
-const THREE: CurrentNodes = CurrentNodes {
-    is_stopping: false,
-    pods: 3,
-    volumes: 3,
-    controllers: 0,
-    combined: true,
-    leaving_from: None,
-};
+const THREE: CurrentNodes = CurrentNodes { pods: 3, volumes: 3, ..FIVE };
 const DEDICATED: &str = "brokers: 3, controllers: {storage: {size: 1Gi}}";
 
 fn cluster(spec: &str) -> ApprovedSpec {

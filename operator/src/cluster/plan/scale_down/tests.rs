@@ -5,20 +5,12 @@ use serde_json::json;
 use super::*;
 use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::observe::kafka::{BrokerView, MetadataReplica, PartitionView};
+use crate::cluster::plan::nodes::tests::FIVE;
 use crate::cluster::plan::restart::pods::PodView;
 use crate::cluster::plan::tests::{self, in_sync, ready_pod};
 use crate::cluster::validate::layout::Layout;
 use crate::cluster::validate::validate;
 use crate::crd::KafkaCluster;
-
-const FIVE: CurrentNodes = CurrentNodes {
-    is_stopping: false,
-    pods: 5,
-    volumes: 5,
-    controllers: 0,
-    combined: true,
-    leaving_from: None,
-};
 
 fn cluster(brokers: i32) -> ApprovedSpec {
     let spec = json!({"brokers": brokers, "storage": {"size": "1Gi"}});
