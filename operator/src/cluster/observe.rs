@@ -31,7 +31,7 @@ use super::template::config;
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{Spec, VOLUMES_MAX};
 use crate::cache::{Cache, Caches};
-use crate::crd::{ClusterStatus, KafkaCluster, KafkaClusterSpec, Listener, ObjectStorage};
+use crate::crd::{ClusterStatus, KafkaCluster, Listener, ObjectStorage};
 use crate::names::{CLUSTER_ID_ANNOTATION, CLUSTER_LABEL, ClusterKey, INITIAL_CONTROLLERS_ANNOTATION, Role};
 use crate::operator::Operator;
 
@@ -67,7 +67,7 @@ pub(crate) async fn read(
     cluster: &KafkaCluster,
 ) -> Result<ObservedCluster, kube::Error> {
     let key = cluster.key();
-    let mut observed = cached(&operator.caches, &key, &cluster.spec);
+    let mut observed = cached(&operator.caches, &key);
     if observed.stateful_sets.is_empty() {
         observed.read_pvcs(&operator.client, &key).await?;
     }
@@ -79,8 +79,8 @@ pub(crate) async fn read(
     Ok(observed)
 }
 
-/// Looks up the objects of a cluster, both for the nodes in `spec` and for any additional nodes that still exist.
-fn cached(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> ObservedCluster {
+/// Looks up the objects of a cluster, including those of removed nodes.
+fn cached(caches: &Caches, key: &ClusterKey) -> ObservedCluster {
     let mut observed = ObservedCluster::default();
     let is_ours = |pvc: &PersistentVolumeClaim| {
         pvc.namespace().as_ref() == Some(&key.namespace) && node_of(key, pvc).is_some()
@@ -94,8 +94,10 @@ fn cached(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> Observe
     observed
         .objects
         .extend(services.iter().map(|service| ((Kind::Service, service.name_any()), json!(**service))));
-    let controllers = spec.controllers.as_ref().map_or(0, |controllers| controllers.replicas);
-    for (role, desired) in [(Role::Broker, spec.brokers()), (Role::Controller, controllers)] {
+    // The pod of a removed node exists until it has stopped, so no count says which pods to look for.
+    let pods = caches.pods.filter(|pod| node_of_pod(key, pod).is_some()).into_iter();
+    observed.pods = pods.filter_map(|pod| Some((node_of_pod(key, &pod)?, pod))).collect();
+    for role in Role::ALL {
         let name = key.pods(role);
         observed.add(Kind::ConfigMap, &caches.config_maps, key, name.clone());
         observed.add(Kind::NetworkPolicy, &caches.network_policies, key, name.clone());
@@ -103,12 +105,6 @@ fn cached(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> Observe
         observed.add(Kind::StatefulSet, &caches.stateful_sets, key, name.clone());
         let set = caches.stateful_sets.get(&key.namespace, &name);
         observed.stateful_sets.extend(set.map(|set| (role, set)));
-        // Also look up removed nodes: the pod of a removed node exists until it has stopped, and its PVC exists even longer.
-        let count = desired.max(observed.replicas(role)).max(observed.volumes(role)).clamp(0, PODS_MAX);
-        for id in role.first_id()..role.first_id() + count {
-            let pod = caches.pods.get(&key.namespace, &key.pod(role, id));
-            observed.pods.extend(pod.map(|pod| ((role, id), pod)));
-        }
     }
     observed.applied_storage = applied_spec(key, &observed).and_then(|it| it.object_storage);
     observed
@@ -117,6 +113,15 @@ fn cached(caches: &Caches, key: &ClusterKey, spec: &KafkaClusterSpec) -> Observe
 /// Returns true if the object is in the cluster's namespace, and `label` has the cluster's name.
 fn has_label(key: &ClusterKey, object: &impl Resource, label: &str) -> bool {
     object.meta().namespace.as_ref() == Some(&key.namespace) && object.labels().get(label) == Some(&key.name)
+}
+
+/// Returns the node of a pod, or `None` if it does not belong to the cluster `key`.
+fn node_of_pod(key: &ClusterKey, pod: &Pod) -> Option<Node> {
+    let name =
+        pod.metadata.name.as_deref().filter(|_| pod.metadata.namespace.as_ref() == Some(&key.namespace))?;
+    let id: i32 = name.rsplit_once('-')?.1.parse().ok()?;
+    let has_id = |role: &Role| (role.first_id()..role.first_id() + PODS_MAX).contains(&id);
+    Some((Role::ALL.into_iter().filter(has_id).find(|role| key.pod(*role, id) == name)?, id))
 }
 
 /// Returns the node and volume index of a PVC, or `None` if it does not belong to the cluster `key`.
@@ -335,6 +340,22 @@ mod tests {
             serde_json::json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": "u"}]);
         observed.pods.insert((Role::Broker, 2), pod(owner));
         assert_eq!(observed.nodes(), 0);
+    }
+
+    #[test]
+    fn pods_are_recognised_by_their_namespace_and_name() {
+        for (namespace, name, expected) in [
+            ("ns", "demo-broker-7", Some((Role::Broker, 7))),
+            ("ns", "demo-controller-1002", Some((Role::Controller, 1002))),
+            ("other", "demo-broker-7", None),
+            ("ns", "demo-broker-broker-0", None),
+            ("ns", "demo-broker-07", None),
+            ("ns", "demo-controller-1", None),
+        ] {
+            let pod =
+                serde_json::from_value(json!({"metadata": {"namespace": namespace, "name": name}})).unwrap();
+            assert_eq!(node_of_pod(&ClusterKey::new("ns", "demo"), &pod), expected, "{name}");
+        }
     }
 
     #[test]

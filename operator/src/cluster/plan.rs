@@ -80,7 +80,7 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
     let pods = Pods::new(observed, &ServedRecord::observe(&cluster.key, observed)).defer(inputs);
     let scaling = view.map(|view| scale_up::plan(cluster, view, &pods.all, current));
     let mut unusable = Addresses::new(cluster, observed).unreachable;
-    let brokers = pods.all.iter().filter(|pod| pod.role == Role::Broker).map(|pod| pod.id.0);
+    let brokers = observed.pods.keys().filter(|(role, _)| *role == Role::Broker).map(|(_, id)| *id);
     unusable.extend(brokers.filter(|id| *id >= current.pods));
     let balance = view.map(|view| balance::plan(cluster, view, current, &unusable, is_approved));
     let restart = restart::plan(inputs, &pods, scaling.as_ref().and_then(ScalingPlan::blocks_roll));

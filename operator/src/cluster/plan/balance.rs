@@ -43,12 +43,9 @@ pub(crate) fn plan(
     };
     let unregistered =
         (0..cluster.brokers.max(current.pods)).filter(|id| !view.brokers.contains_key(&NodeId(*id)));
-    // A broker that has registered while its pod was removed stays spare until it is drained.
-    let late = report
-        .spare
-        .iter()
-        .copied()
-        .filter(|id| *id >= cluster.brokers && view.brokers.contains_key(&NodeId(*id)));
+    // A broker can register while its pod is being removed. It stays spare until it is drained, or it is certain that its pod stays.
+    let is_removed = |id: &i32| *id >= cluster.brokers && view.brokers.contains_key(&NodeId(*id));
+    let late = report.spare.iter().copied().filter(|id| current.is_stopping || is_removed(id));
     let spare = unregistered
         .chain(late)
         .chain(unusable.iter().copied())
@@ -142,6 +139,17 @@ mod tests {
         four.balance.as_mut().unwrap().spare = vec![3];
         let planned = plan(&cluster("brokers: 3"), &four, current, &BTreeSet::new(), true);
         assert_eq!((planned.request, &*planned.message), (None, "brokers 3 are being removed"));
+    }
+
+    #[test]
+    fn broker_that_is_wanted_again_stays_spare_until_its_pod_stays() {
+        let mut four = view(&[0, 1, 2], &[3], 4);
+        four.balance.as_mut().unwrap().spare = vec![3];
+        for (is_stopping, expected) in [(true, None), (false, Some(vec![]))] {
+            let current = CurrentNodes { pods: 4, is_stopping, ..CurrentNodes::default() };
+            let request = plan(&cluster("brokers: 4"), &four, current, &BTreeSet::new(), true).request;
+            assert_eq!(request.and_then(|it| it.spare), expected);
+        }
     }
 
     #[test]
