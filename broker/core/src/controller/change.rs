@@ -169,7 +169,10 @@ impl<'a> Change<'a> {
             self.eligible.clear();
             return;
         }
-        let candidates: BTreeSet<NodeId> = self.eligible.iter().chain(&self.before.isr).copied().collect();
+        // Version 0.3.0 could leave an ELR beside an ISR that commits records.
+        let has_committed = self.before.leader != NO_LEADER && self.before.isr.len() >= self.policy.min_isr;
+        let kept = self.eligible.iter().filter(|_| !has_committed);
+        let candidates: BTreeSet<NodeId> = kept.chain(&self.before.isr).copied().collect();
         let stays = |node: &NodeId| {
             self.replicas.contains(node)
                 && !self.isr.contains(node)
@@ -252,7 +255,7 @@ impl<'a> Change<'a> {
             record.leader = leader.0;
             if self.eligible.contains(&leader) {
                 self.isr = vec![leader];
-                self.eligible.retain(|node| *node != leader);
+                self.eligible.retain(|node| *node != leader && self.policy.min_isr > 1);
             }
             if !is_clean {
                 if !self.is_online(leader) {
@@ -288,8 +291,16 @@ impl<'a> Change<'a> {
         if !self.view.has_elr() {
             return;
         }
-        if record.leader == NO_LEADER.0 && known.is_empty() && self.before.leader != NO_LEADER {
-            record.last_known_elr = Some(vec![self.before.leader.0]);
+        let last = match (self.before.leader, &*self.before.isr) {
+            // The leader was lost before ELR was enabled, so it has stayed in the ISR.
+            (NO_LEADER, [last]) if record.isr == Some(Vec::new()) => {
+                Some(last.0).filter(|_| !awaits_first_leader(self.view.image, self.before))
+            }
+            (NO_LEADER, _) => None,
+            (leader, _) => Some(leader.0).filter(|_| record.leader == NO_LEADER.0),
+        };
+        if let Some(last) = last.filter(|_| known.is_empty()) {
+            record.last_known_elr = Some(vec![last]);
         } else if record.leader >= 0 && !known.is_empty() {
             record.last_known_elr = Some(Vec::new());
         }

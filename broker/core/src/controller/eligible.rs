@@ -39,23 +39,24 @@ impl Controller {
         records
     }
 
-    /// If `levels` disables the ELR feature, returns records that fill each empty ISR with the partition's ELR members, or
-    /// else its last known leader. An ISR may be empty only while the feature is enabled.
-    pub(super) fn restore_isrs(&self, levels: &[MetadataRecord]) -> Vec<MetadataRecord> {
-        let ends = |record: &MetadataRecord| {
-            matches!(record, MetadataRecord::FeatureLevelRecord(FeatureLevelRecord { name, feature_level: 0 })
-                if **name == *ELIGIBLE_LEADER_REPLICAS_VERSION)
+    /// Returns the records that must precede `levels` if these enable or disable the ELR feature. An ISR may be empty only while it
+    /// is enabled, so it gets the candidates. No ELR stays, because none is updated while the feature is disabled.
+    pub(super) fn switch_elr(&self, levels: &[MetadataRecord]) -> Vec<MetadataRecord> {
+        let switches = |record: &MetadataRecord| {
+            matches!(record, MetadataRecord::FeatureLevelRecord(FeatureLevelRecord { name, feature_level })
+                if **name == *ELIGIBLE_LEADER_REPLICAS_VERSION && (*feature_level > 0) != self.view().has_elr())
         };
-        if !self.view().has_elr() || !levels.iter().any(ends) {
+        let mut partitions = self.image.topics().flat_map(|topic| topic.partitions());
+        if !levels.iter().any(switches) || partitions.all(|(_, it)| candidates(it).is_empty()) {
             return Vec::new();
         }
         let restored = |partition: &PartitionImage| PartitionChangeRecord {
             isr: partition.isr.is_empty().then(|| raw_ids(candidates(partition))),
-            eligible_leader_replicas: Some(Vec::new()),
-            last_known_elr: Some(Vec::new()),
             ..Default::default()
         };
-        self.change_leaderless_partitions(|_| true, restored).collect()
+        self.change_leaderless_partitions(|_| true, restored)
+            .chain([ClearElrRecord::default().into()])
+            .collect()
     }
 
     /// Returns a change record for every partition of the selected topics that has a candidate, but no leader.

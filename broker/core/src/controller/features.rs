@@ -71,7 +71,7 @@ impl Controller {
                 Err(rejection) => return (Vec::new(), ControllerReply::Done(Err(rejection))),
             }
         }
-        records.splice(..0, self.restore_isrs(&records));
+        records.splice(..0, self.switch_elr(&records));
         if validate_only {
             records.clear();
         }

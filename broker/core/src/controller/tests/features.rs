@@ -73,7 +73,7 @@ fn feature_level_changes_only_if_all_nodes_support_it() {
     assert!(rejection.message.unwrap().ends_with("Broker 2 does not support this feature."));
 }
 
-fn raise(feature: &str, max_version_level: i16, upgrade_type: i8) -> ControllerRequest {
+pub(super) fn raise(feature: &str, max_version_level: i16, upgrade_type: i8) -> ControllerRequest {
     let update =
         FeatureUpdateKey { feature: feature.into(), max_version_level, upgrade_type, ..Default::default() };
     ControllerRequest::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: false })
@@ -188,6 +188,45 @@ fn candidates_of_an_empty_isr_survive_min_isr_and_feature_changes() {
         assert!(was_killed || cluster.partition(0).leader_recovery_state == 0);
         assert_eq!(cluster.state(1), (2, vec![2], vec![]));
     }
+}
+
+#[test]
+fn replica_that_has_missed_committed_records_is_no_longer_eligible() {
+    let set_min_isr = |cluster: &mut Cluster, count| {
+        cluster.quorum.alter(ResourceType::Topic, "t", &[("min.insync.replicas", 0, Some(count))]).unwrap();
+    };
+    for is_offline in [true, false] {
+        let mut cluster = Cluster::new(2);
+        cluster.enable_elr();
+        cluster
+            .quorum
+            .create(with_config(manual("t", &[(0, &[1, 2])]), "min.insync.replicas", Some("2")))
+            .unwrap();
+        cluster.fence(2);
+        if is_offline {
+            cluster.fence(1);
+            set_min_isr(&mut cluster, "1");
+            cluster.unfence(1);
+        } else {
+            cluster.send(raise("eligible.leader.replicas.version", 0, 2));
+            ["1", "2"].into_iter().for_each(|count| set_min_isr(&mut cluster, count));
+            cluster.send(raise("eligible.leader.replicas.version", 1, 1));
+        }
+        cluster.fence(1);
+        cluster.unfence(2);
+        assert_eq!(cluster.state(0), (-1, vec![], vec![1]), "offline: {is_offline}");
+    }
+}
+
+#[test]
+fn last_leader_returns_after_a_power_loss_if_elr_was_enabled_meanwhile() {
+    let mut cluster = Cluster::new(1);
+    cluster.quorum.create(manual("t", &[(0, &[1])])).unwrap();
+    cluster.fence(1);
+    cluster.enable_elr();
+    cluster.register(BrokerRegistrationRequest { previous_broker_epoch: -1, ..incarnation(1, 9) }).unwrap();
+    cluster.unfence(1);
+    assert_eq!(cluster.state(0), (1, vec![1], vec![]));
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! Property test: under random broker and admin actions, the partition state stays consistent and only valid replicas lead.
 
+use std::collections::BTreeSet;
+
 use crate::controller::{ProcessGone, UnregisterBroker};
 use proptest::prelude::*;
 
 use super::brokers::Cluster;
+use super::features::raise;
 use super::*;
 use crate::metadata::PartitionImage;
 
@@ -24,6 +27,7 @@ enum Action {
     Elect { index: i32, election_type: i8 },
     AllowUnclean { allow: bool },
     MinIsr { count: i32 },
+    Elr { level: i16 },
     Pass { ms: i64 },
     FailOver,
 }
@@ -46,7 +50,8 @@ fn act() -> impl Strategy<Value = Action> {
         1 => index.clone().prop_map(|index| Action::Cancel { index }),
         2 => (index, 0..=1i8).prop_map(|(index, election_type)| Action::Elect { index, election_type }),
         1 => any::<bool>().prop_map(|allow| Action::AllowUnclean { allow }),
-        2 => (1..=3i32).prop_map(|count| Action::MinIsr { count }),
+        3 => (1..=3i32).prop_map(|count| Action::MinIsr { count }),
+        2 => (0..=1i16).prop_map(|level| Action::Elr { level }),
         4 => (1..12_000i64).prop_map(|ms| Action::Pass { ms }),
         1 => Just(Action::FailOver),
     ]
@@ -122,6 +127,9 @@ impl Cluster {
                 let change = [("min.insync.replicas", 0, Some(&*count))];
                 self.quorum.alter(ResourceType::Topic, "t", &change).unwrap();
             }
+            Action::Elr { level } => {
+                drop(self.send(raise("eligible.leader.replicas.version", *level, 2 - *level as i8)))
+            }
             Action::Pass { ms } => drop(self.wait_until(self.now + ms)),
             Action::FailOver => {
                 let settings = self.quorum.0.settings.clone();
@@ -131,10 +139,22 @@ impl Cluster {
         }
     }
 
-    fn check(&self, before: &[PartitionImage], has_elr: bool) {
+    /// `behind` has the replicas that may lack committed records.
+    fn check(&self, before: &[PartitionImage], behind: &mut BTreeSet<(i32, NodeId)>) {
+        let view = self.quorum.0.view();
+        let min_isr = view.election_policy(self.image().topic("t").unwrap()).min_isr;
         for (index, before) in (0..).zip(before) {
             let after = self.partition(index);
-            self.check_consistency(after, has_elr);
+            let is_from_elr =
+                before.eligible_leader_replicas.contains(&after.leader) && after.leader_recovery_state == 0;
+            assert!(!is_from_elr || !behind.contains(&(index, after.leader)), "{before:?} {after:?}");
+            behind.retain(|(at, node)| *at != index || !after.isr.contains(node));
+            if after.leader != NodeId::NONE && after.isr.len() >= min_isr {
+                behind.extend(
+                    after.replicas.iter().filter(|it| !after.isr.contains(it)).map(|node| (index, *node)),
+                );
+            }
+            self.check_consistency(after, view.has_elr());
             self.check_leader(after);
             let (earlier, later) = (before.partition_epoch, after.partition_epoch);
             assert!(
@@ -147,8 +167,7 @@ impl Cluster {
     }
 
     fn check_consistency(&self, partition: &PartitionImage, has_elr: bool) {
-        let is_set =
-            |nodes: &[NodeId]| nodes.iter().collect::<std::collections::BTreeSet<_>>().len() == nodes.len();
+        let is_set = |nodes: &[NodeId]| nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len();
         let eligible = &partition.eligible_leader_replicas;
         for nodes in [&partition.isr, eligible, &partition.adding_replicas, &partition.removing_replicas] {
             assert!(is_set(nodes), "{partition:?}");
@@ -199,11 +218,12 @@ proptest! {
         let topic = manual("t", &[(0, &[1, 2, 3]), (1, &[2, 3, 4]), (2, &[5, 1, 2])]);
         let min_isr = min_isr.to_string();
         cluster.quorum.create(with_config(topic, "min.insync.replicas", Some(&min_isr))).unwrap();
+        let mut behind = BTreeSet::new();
         for act in acts {
             let before: Vec<_> = (0..PARTITIONS).map(|index| cluster.partition(index).clone()).collect();
             cluster.now += 1;
             cluster.act(&act);
-            cluster.check(&before, has_elr);
+            cluster.check(&before, &mut behind);
         }
     }
 }
