@@ -47,6 +47,8 @@ const SETTLE_MS: i64 = 3_000;
 const CATCH_UP_MS: i64 = 600_000;
 /// An imbalance that only the load has caused must last this long.
 const PERSISTENCE_MS: i64 = 300_000;
+/// The same, if the load has changed no more than noise could explain.
+const SLIGHT_PERSISTENCE_MS: i64 = 1_800_000;
 /// A plan that makes no progress for this long is made again. A deleted replica can occupy its disk for a minute.
 const STUCK_MS: i64 = 120_000;
 
@@ -66,6 +68,8 @@ pub struct Balancer {
     members: (Vec<(NodeId, i64)>, Timestamp),
     /// Since when every plan has had moves, all of which the load has caused.
     drifts_since: Option<Timestamp>,
+    /// Since when that load has also been clearly different from `baseline`.
+    differs_since: Option<Timestamp>,
     /// The last round that found a new assignment or wish.
     changed_at: Timestamp,
     /// The load with which they first had an empty plan, once the averages had settled.
@@ -162,13 +166,16 @@ impl Balancer {
         } else if self.plan.moves.is_empty() && now.ms_since(self.changed_at) >= PERSISTENCE_MS {
             self.baseline.get_or_insert_with(|| self.plan.measures.clone());
         }
-        let first = self.plan.cause(self.baseline.as_deref());
-        self.plan.moves.retain(|_| first.is_some());
-        let is_drift = first.is_some_and(|it| it >= Reason::Traffic || was_even && it > Reason::Disk);
+        let cause = self.plan.cause(self.baseline.as_deref());
+        let is_urgent = cause.is_some_and(|it| it < Reason::Traffic && (!was_even || it <= Reason::Disk));
+        let is_drift = !is_urgent && !self.plan.moves.is_empty();
         self.drifts_since = is_drift.then(|| self.drifts_since.unwrap_or(now));
-        first.is_some()
-            && !self.is_only_shown
-            && self.drifts_since.is_none_or(|at| now.ms_since(at) >= PERSISTENCE_MS)
+        self.differs_since = (is_drift && cause.is_some()).then(|| self.differs_since.unwrap_or(now));
+        let has_lasted = |since: Option<Timestamp>, ms| since.is_some_and(|at| now.ms_since(at) >= ms);
+        !self.is_only_shown
+            && (is_urgent
+                || has_lasted(self.differs_since, PERSISTENCE_MS)
+                || has_lasted(self.drifts_since, SLIGHT_PERSISTENCE_MS))
     }
 
     /// Returns the reason why no move may start.

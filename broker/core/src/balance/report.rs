@@ -145,7 +145,7 @@ impl Balancer {
         } else if let Some(reason) = &self.waits_for {
             (State::Waiting, reason.clone())
         } else if moves_left > 0 {
-            (State::Waiting, format!("{planned}, if the load stays uneven for five minutes"))
+            (State::Waiting, format!("{planned}, if the load stays uneven"))
         } else {
             let cause = |it: &BrokerImage| match self.wish.drain.contains(&it.id) {
                 true => Some(format!("broker {} is drained", it.id)),

@@ -215,6 +215,20 @@ fn hot_partitions_are_separated_by_elections_alone() {
 }
 
 #[test]
+fn slight_change_of_the_load_is_reported_at_once_and_corrected_if_it_lasts() {
+    let mut cluster = Cluster::new(1);
+    (0..2).for_each(|id| cluster.add_broker(id, None, Some([100.0, 400.0][id as usize] * GIB)));
+    cluster.create("orders", 32, 1, |_| Load { size: 4.95 * GIB, ..SMALL });
+    cluster.wish(|it| (it.enable, it.rate_bytes) = (1, 1 << 30));
+    (0..20).for_each(|_| drop(cluster.tick(20)));
+    cluster.disks.insert(NodeId(0), 98.0 * GIB);
+    let report = (0..80).map(|_| cluster.tick(20)).last().unwrap();
+    assert_eq!((report.known_state(), cluster.steps), (Some(State::Waiting), 0));
+    cluster.settle();
+    assert_eq!(cluster.counts("orders").0, [14, 18]);
+}
+
+#[test]
 fn full_disk_is_relieved_no_further_than_needed() {
     let mut cluster = Cluster::new(1);
     (0..2).for_each(|id| cluster.add_broker(id, None, Some([100.0, 400.0][id as usize] * GIB)));

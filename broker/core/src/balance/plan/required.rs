@@ -106,7 +106,11 @@ impl Layout<'_> {
         let fewest =
             (0..self.brokers.len()).filter(remains).map(|to| self.rack_uses(at, to, Some(from))).min()?;
         let uses_max = fewest.max(self.rack_uses(at, from, Some(from)));
-        self.best_target(at, Some(from), DISK_MAX, |to| self.rack_uses(at, to, Some(from)) <= uses_max)
+        let is_suitable = |to: usize| self.rack_uses(at, to, Some(from)) <= uses_max;
+        // A replica that a lower replication factor would remove needs no room to stay.
+        let has_copy = |to: &usize| self.partitions[at].image.isr.contains(&self.brokers[*to].id);
+        let kept = (0..self.brokers.len()).filter(remains).filter(has_copy).find(|to| is_suitable(*to));
+        self.best_target(at, Some(from), DISK_MAX, is_suitable).or(kept)
     }
 
     /// Returns the best broker for a replica that is new, or leaves `from`.
