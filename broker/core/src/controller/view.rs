@@ -37,7 +37,7 @@ pub(super) struct View<'a> {
 /// The topic configuration that affects ISR changes and elections.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ElectionPolicy {
-    /// `min.insync.replicas`, capped at the replication factor.
+    /// `min.insync.replicas`. A leader needs no more than all replicas, but an ELR exists only while one of them is missing.
     pub(super) min_isr: usize,
     /// `unclean.leader.election.enable`.
     pub(super) unclean: bool,
@@ -102,8 +102,7 @@ impl<'a> View<'a> {
             values.contains_key(topic::MIN_INSYNC_REPLICAS.name)
                 || values.contains_key(topic::UNCLEAN_LEADER_ELECTION_ENABLE.name)
         });
-        let policy = if has_own { resolve() } else { *default.get_or_insert_with(resolve) };
-        ElectionPolicy { min_isr: policy.min_isr.min(clamp::count(topic.replication_factor())), ..policy }
+        if has_own { resolve() } else { *default.get_or_insert_with(resolve) }
     }
 
     /// Returns true if `node` may lead after the transition.

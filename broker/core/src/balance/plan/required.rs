@@ -164,10 +164,19 @@ impl Layout<'_> {
         }
     }
 
+    /// Returns the bytes by which the in-sync replicas that stay on `broker` are smaller than the largest ones of their partitions.
+    fn overestimate(&self, broker: usize) -> f64 {
+        let id = self.brokers[broker].id;
+        let kept =
+            self.partitions.iter().filter(|it| it.replicas.contains(&broker) && it.image.isr.contains(&id));
+        self.loads.broker(id).map_or(0.0, |load| kept.map(|it| it.load.size - load.size_of(it.id)).sum())
+    }
+
     /// Moves the largest replicas off each disk above [`DISK_HIGH`], until it is at [`DISK_LOW`].
     pub(super) fn relieve_disks(&mut self) {
         for from in 0..self.brokers.len() {
-            if self.brokers[from].fullness(0.0) <= DISK_HIGH {
+            let broker = &self.brokers[from];
+            if broker.fullness(0.0) <= DISK_HIGH || broker.fullness(-self.overestimate(from)) <= DISK_HIGH {
                 continue;
             }
             let can_move = |at: &usize| {

@@ -455,6 +455,19 @@ fn elr_fills_below_min_isr_and_provides_the_leader_if_the_isr_is_empty() {
     assert_eq!(cluster.state(0), (2, vec![2, 3], vec![]), "the ISR is large enough");
 }
 
+/// Apache Kafka's controller limits the minimum to the replicas of partition 0, and so keeps no follower in the other ELRs.
+#[test]
+fn elr_does_not_depend_on_the_replicas_of_another_partition() {
+    let mut cluster = Cluster::new(3);
+    cluster.enable_elr();
+    let topic =
+        with_config(manual("t", &[(0, &[1, 2, 3]), (1, &[1, 2, 3])]), "min.insync.replicas", Some("2"));
+    cluster.quorum.create(topic).unwrap();
+    drop(cluster.reassign(0, Some(&[1]), true));
+    [3, 2].into_iter().for_each(|id| cluster.fence(id));
+    assert_eq!((cluster.partition(0).replicas.len(), cluster.state(1)), (1, (1, vec![1], vec![2])));
+}
+
 #[test]
 fn replicas_are_assigned_to_directories() {
     let mut cluster = Cluster::new(2);

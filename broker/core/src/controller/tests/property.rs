@@ -149,7 +149,9 @@ impl Cluster {
                 before.eligible_leader_replicas.contains(&after.leader) && after.leader_recovery_state == 0;
             assert!(!is_from_elr || !behind.contains(&(index, after.leader)), "{before:?} {after:?}");
             behind.retain(|(at, node)| *at != index || !after.isr.contains(node));
-            if after.leader != NodeId::NONE && after.isr.len() >= min_isr {
+            if after.leader != NodeId::NONE
+                && after.isr.len() >= min_isr.min(after.replicas.len() - after.copying().len())
+            {
                 behind.extend(
                     after.replicas.iter().filter(|it| !after.isr.contains(it)).map(|node| (index, *node)),
                 );
