@@ -55,15 +55,13 @@ fn brokers(cluster: &ApprovedSpec, current: CurrentNodes, view: Option<&ClusterV
     let replicas = view.partitions.iter().flat_map(|partition| &partition.replicas);
     // The controller's report has the drain and the replicas of one moment, so no move can start between the two.
     let undrained = view.balance.iter().flat_map(|report| {
-        report
-            .brokers
-            .iter()
-            .filter(|it| it.id < current.pods && (it.replicas > 0 || !report.drain.contains(&it.id)))
+        (0..current.pods).filter(|id| match report.brokers.iter().find(|it| it.id == *id) {
+            Some(broker) => broker.replicas > 0 || !report.drain.contains(id),
+            // The broker can still register while its pod stops.
+            None => !report.spare.contains(id) && !report.drain.contains(id),
+        })
     });
-    let ids = replicas
-        .copied()
-        .chain(undrained.map(|it| NodeId(it.id)))
-        .chain(surplus_voters(cluster, view, current));
+    let ids = replicas.copied().chain(undrained.map(NodeId)).chain(surplus_voters(cluster, view, current));
     // Ids of `most` and above belong to dedicated controllers, or to brokers that this operator does not manage.
     let ids = ids.filter(|id| id.0 < most);
     let needed = ids.map(|id| id.0 + 1).max().unwrap_or(0);

@@ -44,6 +44,7 @@ pub(super) async fn reconcile(
     // A cluster is no single node until its removed brokers are unregistered, and their volumes are deleted.
     let is_single = cluster.is_single()
         && observed.nodes() <= 1
+        && observed.pods.len() <= 1
         && current.volumes <= 1
         && current.leaving_from.is_none();
     let response = match is_single || nodes::is_stopped(cluster, current) {

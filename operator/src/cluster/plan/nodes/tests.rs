@@ -124,3 +124,15 @@ fn empty_broker_runs_until_the_controller_reports_it_drained_and_empty() {
         assert_eq!(running(&cluster, current, Some(&view)).brokers, expected);
     }
 }
+
+#[test]
+fn unregistered_broker_runs_until_the_controller_reports_it_spare() {
+    let (cluster, current) = (cluster("brokers: 3"), CurrentNodes { pods: 4, ..CurrentNodes::default() });
+    for (spare, expected) in [(vec![], 4), (vec![3], 3)] {
+        let view = ClusterView {
+            balance: Some(BalanceResponse { spare, ..Default::default() }),
+            ..view(&[0, 1, 2], &[])
+        };
+        assert_eq!(running(&cluster, current, Some(&view)).brokers, expected);
+    }
+}
