@@ -4,14 +4,16 @@
 //! |---|---|---|
 //! | settled | a follower has reached the high watermark and the start of the epoch | expanding; it already counts as in sync |
 //! | settled | followers lag for too long | shrinking; they count as in sync until the controller accepts the change |
-//! | expanding, shrinking | the controller accepts the change | settled, with the new ISR and partition epoch |
+//! | expanding | the controller accepts the change | settled, with the new ISR and partition epoch |
+//! | shrinking | the controller accepts the change | unchanged until a newer image arrives |
 //! | expanding, shrinking | INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED: not applied | settled, with the old ISR |
 //! | expanding, shrinking | an error that means that this leader's metadata is stale | unchanged until a newer image arrives |
 //! | expanding, shrinking | another error | unchanged; the request is retried |
 //! | any | an image with a newer partition epoch or another leader | settled, with the ISR of the image |
 //!
 //! While a change is pending, the *maximal* ISR is used: the high watermark waits for every replica that may be in the ISR,
-//! whether or not the controller has accepted the change.
+//! whether or not the controller has accepted the change. Unlike in Kafka, a smaller ISR is taken only from an image. That image
+//! also has the `min.insync.replicas` by which the controller has decided whether the removed replicas stay eligible.
 //!
 //! Source: `Partition` of Apache Kafka, KIP-497, KIP-903.
 
@@ -165,6 +167,7 @@ impl Replica {
             Ok(response) => {
                 let Some(leadership) = self.leadership.as_mut() else { return false };
                 if response.leader_epoch == self.leader_epoch
+                    && proposal.isr.len() >= leadership.isr.len()
                     && response.partition_epoch >= self.partition_epoch
                 {
                     leadership.copying.retain(|node| !response.isr.contains(node));

@@ -44,6 +44,11 @@ impl Replica {
         self.move_high_watermark(now);
     }
 
+    /// Raises `min.insync.replicas` ahead of the other settings.
+    pub fn require_min_isr(&mut self, count: usize) {
+        self.settings.min_insync_replicas = self.settings.min_insync_replicas.max(count);
+    }
+
     /// Makes this replica the leader, or updates the replicas and ISR within the same epoch. `brokers` looks up the live brokers
     /// in the image. Does nothing if `leadership` is older than the last AlterPartition response.
     pub fn lead(

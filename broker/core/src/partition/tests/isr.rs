@@ -150,6 +150,11 @@ fn silent_follower_leaves_and_counts_until_that_is_agreed() {
     assert_eq!(replica.shrink(later), None, "one change at a time");
     assert_eq!(replica.high_watermark(), Offset(10));
     assert!(!replica.on_isr_response(&proposal, Ok(mk_response(1, &[1, 2])), later));
+    assert_eq!(replica.high_watermark(), Offset(10), "the metadata before the change may raise the minimum");
+    lead(
+        &mut replica,
+        Leadership { isr: vec![NODE, NodeId(2)], partition_epoch: 1, ..mk_leadership(0, &[1, 2, 3]) },
+    );
     assert_eq!((isr(&replica), replica.high_watermark()), (vec![1, 2], Offset(15)));
 }
 

@@ -114,6 +114,11 @@ impl Partition {
         state.shrink(now())
     }
 
+    /// Commits no more records with fewer in-sync replicas, until the next [`Self::configure`].
+    pub(crate) fn require_min_isr(&self, count: i32) {
+        self.lock().require_min_isr(milena_core::clamp::count(count));
+    }
+
     /// Applies the controller's response to an ISR proposal. Returns true if the proposal must be sent again.
     pub(crate) fn on_isr_response(
         self: &Arc<Self>,

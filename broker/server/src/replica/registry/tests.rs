@@ -6,7 +6,9 @@ use std::path::Path;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use milena_core::config::effective::TopicConfig;
-use milena_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+use milena_protocol::messages::metadata_records::{
+    ConfigRecord, PartitionChangeRecord, PartitionRecord, TopicRecord,
+};
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use milena_storage::{Call, MemDisk, Survival};
@@ -126,6 +128,29 @@ async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
     }
     let killed = only_partition(&open(&disk.crash(Survival::All), &second).await);
     assert_eq!((killed.log_start_offset(), killed.log_end_offset()), (Offset(0), Offset(3)));
+}
+
+#[tokio::test]
+async fn image_that_raises_the_minimum_and_shrinks_the_isr_commits_nothing() {
+    let (mut image, topic_id) = (mk_image(1), Uuid::from_u128(1 << 64 | 1));
+    let change =
+        |isr: &[i32]| PartitionChangeRecord { topic_id, isr: Some(isr.to_vec()), ..Default::default() };
+    let (replicas, directories) = (Some(vec![1, 2]), Some(vec![Uuid::from_u128(1), Uuid::from_u128(2)]));
+    image
+        .replay(Offset(2), &PartitionChangeRecord { replicas, directories, ..change(&[1, 2]) }.into())
+        .unwrap();
+    let partitions = open(&MemDisk::new(), &image).await;
+    produce(&only_partition(&partitions), crate::runtime::clock::now());
+    let (name, value) = ("min.insync.replicas".into(), Some("2".into()));
+    image
+        .replay(
+            Offset(3),
+            &ConfigRecord { resource_type: 2, resource_name: TOPIC.into(), name, value }.into(),
+        )
+        .unwrap();
+    image.replay(Offset(4), &change(&[1]).into()).unwrap();
+    partitions.apply(&image);
+    assert_eq!(only_partition(&partitions).progress().high_watermark, Offset(0));
 }
 
 #[tokio::test]
