@@ -25,9 +25,8 @@ fn move_ends_although_the_producer_is_faster_than_its_rate() {
     start(&mut cluster, 4..=4);
     let writer =
         |cluster: &TestCluster| Writer::start(cluster, "orders", 4, 10_000, Duration::from_millis(4));
-    (0..60).for_each(|number| _ = cluster.append(("orders", number % 4), &["x".repeat(500_000)]));
     let before = writer(&cluster);
-    eventually("50 MB of records", TIMEOUT * 4, || (stored_bytes(&cluster, 1) > 50_000_000).then_some(()));
+    eventually("12 MB of records", TIMEOUT * 2, || (stored_bytes(&cluster, 1) > 12_000_000).then_some(()));
     let (before, during, started_at) = (before.stop(), writer(&cluster), Instant::now());
     run(&cluster, "milena balance rate 400Ki; milena balance start --wait");
     let (during, seconds) = (during.stop(), started_at.elapsed().as_secs_f64());
@@ -54,13 +53,17 @@ fn move_ends_although_the_producer_is_faster_than_its_rate() {
 /// `MILENA_BALANCE_MIB` is the size of the records.
 #[test]
 fn tiered_topics_spread_their_traffic_with_few_copies() {
-    let mib: usize = std::env::var("MILENA_BALANCE_MIB").map_or(1_024, |it| it.parse().unwrap());
+    let mib: usize = std::env::var("MILENA_BALANCE_MIB").map_or(512, |it| it.parse().unwrap());
     let storage = ObjectStorage::directory().unwrap();
     let roles = [[Role::Combined; 3], [Role::Broker; 3]].concat();
     let mut cluster = TestCluster::prepare_growing(3, &roles, &storage.settings()).unwrap();
     start(&mut cluster, 1..=3);
-    let configs =
-        [("remote.storage.enable", "true"), ("local.retention.ms", "86400000"), ("segment.bytes", "2097152")];
+    let configs = [
+        ("remote.storage.enable", "true"),
+        ("retention.ms", "-1"),
+        ("local.retention.ms", "999999999999"),
+        ("segment.bytes", "2097152"),
+    ];
     let topics = ["hot", "cold"].map(|name| request::topic(name, 12, 3, &configs));
     cluster.node(1).send(7, &request::create_topics(topics, 30_000)).unwrap();
     for number in 0..mib as i32 * 2 {

@@ -26,6 +26,7 @@ mod balance;
 mod brokers;
 mod client_quotas;
 mod controllers;
+mod eligible;
 mod features;
 mod lost;
 mod min_isr;

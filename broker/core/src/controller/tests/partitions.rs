@@ -434,41 +434,6 @@ fn unclean_election_runs_periodically_if_enabled() {
 }
 
 #[test]
-fn elr_fills_below_min_isr_and_provides_the_leader_if_the_isr_is_empty() {
-    let mut cluster = Cluster::new(3);
-    cluster.enable_elr();
-    let topic = with_config(manual("t", &[(0, &[1, 2, 3])]), "min.insync.replicas", Some("2"));
-    cluster.quorum.create(topic).unwrap();
-    for (lost, state) in
-        [(3, (1, vec![1, 2], vec![])), (2, (1, vec![1], vec![2])), (1, (-1, vec![], vec![1, 2]))]
-    {
-        cluster.fence(lost);
-        assert_eq!(cluster.state(0), state);
-    }
-    assert_eq!(cluster.partition(0).last_known_elr, [NodeId(1)]);
-    cluster.start(3);
-    assert_eq!(cluster.state(0).0, -1, "3 lacks what 1 and 2 acknowledged");
-    cluster.start(2);
-    assert_eq!((cluster.state(0), cluster.partition(0).leader_recovery_state), ((2, vec![2], vec![1]), 0));
-    assert_eq!(cluster.partition(0).last_known_elr, []);
-    cluster.alter(cluster.mk_alteration(0, &[2, 3])).1.unwrap();
-    assert_eq!(cluster.state(0), (2, vec![2, 3], vec![]), "the ISR is large enough");
-}
-
-/// Apache Kafka's controller limits the minimum to the replicas of partition 0, and so keeps no follower in the other ELRs.
-#[test]
-fn elr_does_not_depend_on_the_replicas_of_another_partition() {
-    let mut cluster = Cluster::new(3);
-    cluster.enable_elr();
-    let topic =
-        with_config(manual("t", &[(0, &[1, 2, 3]), (1, &[1, 2, 3])]), "min.insync.replicas", Some("2"));
-    cluster.quorum.create(topic).unwrap();
-    drop(cluster.reassign(0, Some(&[1]), true));
-    [3, 2].into_iter().for_each(|id| cluster.fence(id));
-    assert_eq!((cluster.partition(0).replicas.len(), cluster.state(1)), (1, (1, vec![1], vec![2])));
-}
-
-#[test]
 fn replicas_are_assigned_to_directories() {
     let mut cluster = Cluster::new(2);
     cluster.create(&[(0, &[1, 2]), (1, &[1, 2])]);

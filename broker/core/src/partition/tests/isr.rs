@@ -155,6 +155,7 @@ fn silent_follower_leaves_and_counts_until_that_is_agreed() {
         &mut replica,
         Leadership { isr: vec![NODE, NodeId(2)], partition_epoch: 1, ..mk_leadership(0, &[1, 2, 3]) },
     );
+    fetch_at(&mut replica, 2, 15, LAG_MS_MAX + 1).unwrap();
     assert_eq!((isr(&replica), replica.high_watermark()), (vec![1, 2], Offset(15)));
 }
 

@@ -133,8 +133,12 @@ async fn checkpoints_of_a_deleted_topic_do_not_hide_records_of_the_next() {
 #[tokio::test]
 async fn image_that_raises_the_minimum_and_shrinks_the_isr_commits_nothing() {
     let (mut image, topic_id) = (mk_image(1), Uuid::from_u128(1 << 64 | 1));
-    let change =
-        |isr: &[i32]| PartitionChangeRecord { topic_id, isr: Some(isr.to_vec()), ..Default::default() };
+    let change = |isr: &[i32]| PartitionChangeRecord {
+        topic_id,
+        partition_id: 0,
+        isr: Some(isr.to_vec()),
+        ..Default::default()
+    };
     let (replicas, directories) = (Some(vec![1, 2]), Some(vec![Uuid::from_u128(1), Uuid::from_u128(2)]));
     image
         .replay(Offset(2), &PartitionChangeRecord { replicas, directories, ..change(&[1, 2]) }.into())
