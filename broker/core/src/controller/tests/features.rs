@@ -1,6 +1,6 @@
 //! Tests of feature level updates and their side effects.
 
-use crate::controller::{ProcessGone, UpdateFeatures};
+use crate::controller::UpdateFeatures;
 use milena_protocol::messages::metadata_records::register_controller_record::ControllerFeature;
 
 use super::brokers::Cluster;

@@ -25,8 +25,7 @@ enum Action {
     Reassign { index: i32, replicas: Vec<i32> },
     Cancel { index: i32 },
     Elect { index: i32, election_type: i8 },
-    AllowUnclean { allow: bool },
-    MinIsr { count: i32 },
+    Configure { name: &'static str, value: String },
     Elr { level: i16 },
     Pass { ms: i64 },
     FailOver,
@@ -49,8 +48,8 @@ fn act() -> impl Strategy<Value = Action> {
         3 => (index.clone(), some()).prop_map(|(index, replicas)| Action::Reassign { index, replicas }),
         1 => index.clone().prop_map(|index| Action::Cancel { index }),
         2 => (index, 0..=1i8).prop_map(|(index, election_type)| Action::Elect { index, election_type }),
-        1 => any::<bool>().prop_map(|allow| Action::AllowUnclean { allow }),
-        3 => (1..=3i32).prop_map(|count| Action::MinIsr { count }),
+        1 => any::<bool>().prop_map(|allow| Action::Configure { name: "unclean.leader.election.enable", value: allow.to_string() }),
+        3 => (1..=3i32).prop_map(|count| Action::Configure { name: "min.insync.replicas", value: count.to_string() }),
         2 => (0..=1i16).prop_map(|level| Action::Elr { level }),
         4 => (1..12_000i64).prop_map(|ms| Action::Pass { ms }),
         1 => Just(Action::FailOver),
@@ -117,15 +116,8 @@ impl Cluster {
             Action::Reassign { index, replicas } => drop(self.reassign(*index, Some(replicas), true)),
             Action::Cancel { index } => drop(self.reassign(*index, None, true)),
             Action::Elect { index, election_type } => drop(self.elect(*election_type, *index)),
-            Action::AllowUnclean { allow } => {
-                let value = if *allow { "true" } else { "false" };
-                let change = [("unclean.leader.election.enable", 0, Some(value))];
-                self.quorum.alter(ResourceType::Topic, "t", &change).unwrap();
-            }
-            Action::MinIsr { count } => {
-                let count = count.to_string();
-                let change = [("min.insync.replicas", 0, Some(&*count))];
-                self.quorum.alter(ResourceType::Topic, "t", &change).unwrap();
+            Action::Configure { name, value } => {
+                self.quorum.alter(ResourceType::Topic, "t", &[(name, 0, Some(value))]).unwrap();
             }
             Action::Elr { level } => {
                 drop(self.send(raise("eligible.leader.replicas.version", *level, 2 - *level as i8)))
