@@ -418,6 +418,21 @@ spec:
                           Whether the volumes and their records are deleted with the pod. Meant for
                           tests. Immutable.
                         type: boolean
+                      expansionPauseSeconds:
+                        description: >-
+                          The provider's pause between two expansions of a volume. Each automatic
+                          expansion is sized to last that long.
+                        format: int32
+                        maximum: 604800.0
+                        minimum: 0.0
+                        type: integer
+                      maxSize:
+                        description: >-
+                          Lets the brokers' volumes grow by themselves up to this size, before they fill
+                          up. The storage class must allow expansion.
+                        maxLength: 32
+                        minLength: 1
+                        type: string
                       size:
                         description: >-
                           Size of each volume, such as 100Gi. It can be raised while the brokers run if
@@ -472,6 +487,14 @@ spec:
                   - name
                   type: object
                 type: array
+              ipFamilyPolicy:
+                description: The ipFamilyPolicy of all Services. If unset, Kubernetes chooses.
+                enum:
+                - SingleStack
+                - PreferDualStack
+                - RequireDualStack
+                - null
+                type: string
               listeners:
                 description: Client listeners. The default is one listener named `plain` on port 9092.
                 items:
@@ -1854,6 +1877,23 @@ spec:
                   Whether replicas and leaders move, so that racks, disks, counts and traffic
                   stay even. This copies records over the network.
                 type: boolean
+              recovery:
+                description: What happens when a broker stays down.
+                properties:
+                  delaySeconds:
+                    default: 900
+                    description: Time after which other brokers get its replicas. 0 means never.
+                    format: int32
+                    maximum: 2147483647
+                    minimum: 0.0
+                    type: integer
+                  replaceVolumes:
+                    default: false
+                    description: >-
+                      Whether a node gets empty volumes once the Kubernetes node of its local volumes
+                      has not existed for delaySeconds.
+                    type: boolean
+                type: object
               resources:
                 description: CPU and memory of each broker. The default requests are 100m and 512Mi.
                 properties:
@@ -1877,6 +1917,15 @@ spec:
                       x-kubernetes-int-or-string: true
                     type: object
                 type: object
+              restartPauseSeconds:
+                description: >-
+                  Time for which a restarted broker must be ready before the next one stops, so
+                  that load balancers find it healthy. Defaults to 30 with a LoadBalancer listener,
+                  and otherwise to 0.
+                format: int32
+                maximum: 86400.0
+                minimum: 0.0
+                type: integer
               stopped:
                 description: >-
                   Whether all nodes are stopped. Their PVCs and Services stay. Not allowed with
@@ -1898,6 +1947,21 @@ spec:
                       Whether the volumes and their records are deleted with the pod. Meant for
                       tests. Immutable.
                     type: boolean
+                  expansionPauseSeconds:
+                    description: >-
+                      The provider's pause between two expansions of a volume. Each automatic
+                      expansion is sized to last that long.
+                    format: int32
+                    maximum: 604800.0
+                    minimum: 0.0
+                    type: integer
+                  maxSize:
+                    description: >-
+                      Lets the brokers' volumes grow by themselves up to this size, before they fill
+                      up. The storage class must allow expansion.
+                    maxLength: 32
+                    minLength: 1
+                    type: string
                   size:
                     description: >-
                       Size of each volume, such as 100Gi. It can be raised while the brokers run if
@@ -2022,6 +2086,9 @@ spec:
                   type: integer
                 description: The finalized feature levels.
                 type: object
+              grownSize:
+                description: The size to which the brokers' volumes have grown by themselves.
+                type: string
               labelSelector:
                 description: Label selector of the broker pods, for autoscalers.
                 type: string

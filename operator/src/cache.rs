@@ -96,6 +96,8 @@ pub(crate) struct Queues {
     pub(crate) users: Queue,
     /// Each entry names a cluster. All mirrors of that cluster are reconciled together.
     pub(crate) mirrors: Queue,
+    /// Each entry names a cluster whose pods have changed.
+    pub(crate) pods: Queue,
     /// Each entry names a resource that cannot be decoded.
     pub(crate) unreadable: Queue,
 }
@@ -121,6 +123,7 @@ impl Watches<'_> {
             queues.clusters.push(key.clone());
             queues.topics.push(key.clone());
             queues.mirrors.push(key.clone());
+            queues.pods.push(key.clone());
             queues.users.push(key);
         });
         let caches = Caches {
@@ -148,7 +151,12 @@ impl Watches<'_> {
             service_accounts: self.watch_owned::<ServiceAccount>(),
             network_policies: self.watch_owned::<NetworkPolicy>(),
             disruption_budgets: self.watch_owned::<PodDisruptionBudget>(),
-            pods: self.watch_owned::<Pod>(),
+            pods: self.watch(true, |pod: &Pod, queues| {
+                if let Some(key) = owning_cluster(pod) {
+                    queues.pods.push(key.clone());
+                    queues.clusters.push(key);
+                }
+            }),
             pvcs: self.watch_owned::<PersistentVolumeClaim>(),
         };
         caches.wait().await;

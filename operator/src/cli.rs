@@ -86,10 +86,9 @@ pub(crate) struct RunOptions {
     /// Connect to every broker at this host:port. Use it when cluster DNS cannot resolve the pods.
     #[arg(long, env = "MILENA_BROKER_ADDRESS_OVERRIDE")]
     pub(crate) broker_address_override: Option<String>,
-    /// Whether to label pods with the zone of their node. The default is true before Kubernetes 1.35, which adds the label
-    /// itself.
-    #[arg(long, env = "MILENA_COPY_ZONES")]
-    pub(crate) copy_zones: Option<bool>,
+    /// Whether to label pods with the zone of their node, if Kubernetes has not.
+    #[arg(long, env = "MILENA_COPY_ZONES", default_value_t = true, action = clap::ArgAction::Set)]
+    pub(crate) copy_zones: bool,
     /// Seconds between checks of a cluster's topics for changes made directly in Kafka.
     #[arg(long, env = "MILENA_DRIFT_INTERVAL", default_value = "30", value_parser = seconds)]
     pub(crate) drift_interval: Duration,

@@ -17,8 +17,8 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::{CustomResourceExt, ResourceExt};
 
 pub(crate) use cluster::{
-    Approval, AuditLog, ClusterStatus, Controllers, KafkaCluster, KafkaClusterSpec, Leaving, ListenerStatus,
-    Moves, NetworkAccess, Plan, PodTemplate, Storage, TopicDeletion, TopicNames,
+    Approval, AuditLog, ClusterStatus, Controllers, IpFamilyPolicy, KafkaCluster, KafkaClusterSpec, Leaving,
+    ListenerStatus, Moves, NetworkAccess, Plan, PodTemplate, Recovery, Storage, TopicDeletion, TopicNames,
 };
 pub(crate) use console::Console;
 pub(crate) use listener::{Gateway, Listener, ListenerType, NodeAddressType};

@@ -8,7 +8,7 @@
 //! - holding -> lost: another process holds the Lease, or no renewal succeeded for two thirds of the duration.
 //! - holding -> released: clean shutdown.
 //!
-//! A process that loses the Lease exits, so that none of its work continues.
+//! A process that loses the Lease starts again, so that none of its work continues.
 
 use std::time::Duration;
 

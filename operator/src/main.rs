@@ -12,13 +12,14 @@
 //! | apps, core, networking.k8s.io, policy | the objects of a cluster | get, list, watch, create, patch, delete | `get` checks the owner before the first apply; `delete` removes unused objects |
 //! | core | pods | list, watch, create, patch, delete | setting the zone label, refreshing changed addresses, testing a new storage class |
 //! | core | persistentvolumeclaims | get, list, watch, create, patch, delete | expanding volumes, removing nodes, testing and changing the storage class |
+//! | core | pods/status | patch | removing a fenced broker from its Services |
 //! | core | pods/eviction | create | |
 //! | core | secrets | get, list, watch, create, patch, delete | certificates and user credentials; `get` reads the Secrets that listeners, users and mirrors refer to |
 //! | cert-manager.io | certificates | get, list, create, patch, delete | listeners with an `issuerRef` |
 //! | gateway.networking.k8s.io | tlsroutes, httproutes | get, list, create, patch, delete | listeners and consoles with a `gateway` |
 //! | events.k8s.io | events | list, create, patch | `list` finds out why pods are not created |
 //!
-//! It may get nodes. If it watches all namespaces, it may also get and patch PersistentVolumes. In its own namespace, it may create
+//! It may get and list nodes. If it watches all namespaces, it may also get and patch PersistentVolumes. In its own namespace, it may create
 //! Events and Leases (coordination.k8s.io), get and update the Lease of its release, and get and scale its Deployment. Objects that
 //! a cluster owns are deleted with it; PVCs follow the StatefulSet's retention policy.
 
@@ -41,6 +42,7 @@ mod mirror;
 mod names;
 mod operator;
 mod ownership;
+mod pods;
 mod queue;
 mod report;
 mod run;

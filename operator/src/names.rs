@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::OnceLock;
 
 /// The field manager for server-side apply, and the reporting controller of Events.
 pub(crate) const MANAGER: &str = "milena-operator";
@@ -37,6 +38,24 @@ pub(crate) const FIRST_CONTROLLER_ID: i32 = 1000;
 
 /// The pod volume with the credentials of mirrors.
 pub(crate) const MIRRORS_VOLUME: &str = "milena-mirrors";
+
+static DOMAIN: OnceLock<String> = OnceLock::new();
+
+/// Takes the DNS domain of the Kubernetes cluster from the operator's own `resolv.conf`, in which the kubelet lists `svc.DOMAIN`.
+pub(crate) fn set_domain(resolver_config: &str) {
+    let searched = resolver_config
+        .lines()
+        .filter_map(|line| line.strip_prefix("search"))
+        .flat_map(str::split_whitespace);
+    if let Some(domain) = searched.filter_map(|name| name.strip_prefix("svc.")).last() {
+        DOMAIN.get_or_init(|| domain.trim_end_matches('.').to_owned());
+    }
+}
+
+/// Returns the DNS domain of the Kubernetes cluster.
+pub(crate) fn domain() -> &'static str {
+    DOMAIN.get().map_or("cluster.local", String::as_str)
+}
 
 /// The role of the pods of a StatefulSet. Without dedicated controllers, brokers also act as controllers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

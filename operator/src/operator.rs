@@ -26,8 +26,7 @@ pub(crate) struct Operator {
     pub(crate) options: RunOptions,
     pub(crate) caches: Caches,
     pub(crate) queues: Arc<Queues>,
-    /// True if the operator copies the zone label from nodes to pods.
-    pub(crate) copies_zones: bool,
+    pub(crate) fence_watches: crate::pods::FenceWatches,
     pub(crate) sessions: Sessions,
     /// Mirrors have their own connections, because the check of a source delays all later requests on a connection.
     pub(crate) mirror_sessions: Sessions,

@@ -5,6 +5,8 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,7 +23,6 @@ use tracing::Instrument as _;
 use crate::cache::{Queues, Watches, unreadable};
 use crate::cli::RunOptions;
 use crate::cluster::apply::server_side::ApplyTracker;
-use crate::cluster::apply::zone;
 use crate::error::ReconcileError;
 use crate::http::{self, Readiness};
 use crate::kafka::Sessions;
@@ -32,9 +33,9 @@ use crate::operator::Operator;
 use crate::queue::{Queue, Requeue};
 use crate::report::OperatorEvents;
 use crate::shutdown;
-use crate::{cluster, mirror, topic, user};
+use crate::{cluster, mirror, names, pods, topic, user};
 
-/// Number of workers for each of the queues of clusters, topics, users and mirrors.
+/// Number of workers for each of the queues.
 const WORKERS: usize = 8;
 /// How long a shutdown waits for the workers. Must be shorter than the Lease duration, so that running work ends before another
 /// operator can take over.
@@ -60,10 +61,11 @@ struct Process {
     tasks: TaskTracker,
 }
 
-/// Runs until SIGTERM or SIGINT, or until the Lease is lost.
+/// Runs until SIGTERM or SIGINT.
 pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     stop_on_signals(&stop)?;
+    names::set_domain(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
     let (metrics, readiness) = (Metrics::default(), Readiness::default());
     let socket =
         listen(options.http_listen).await.with_context(|| format!("bind {}", options.http_listen))?;
@@ -84,14 +86,22 @@ pub(crate) async fn run(options: RunOptions) -> anyhow::Result<()> {
     let process = Process { options, client, watch_client, metrics, readiness, stop, tasks };
     let outcome = tokio::select! {
         outcome = process.lead() => outcome,
-        // The Lease is lost, so all running work must stop immediately.
-        () = candidate.hold(lease) => std::process::exit(1),
+        () = candidate.hold(lease) => start_again(),
     };
     let (client, options) = (process.client.clone(), process.options.clone());
     process.end().await;
     shutdown::release_finalizers(&client, &options).await;
     candidate.release().await;
     outcome
+}
+
+/// Ends all work at once, and competes for the Lease again. An exit would add the kubelet's back-off to an outage of the API server.
+fn start_again() -> ! {
+    let mut arguments = std::env::args_os();
+    let error =
+        Command::new("/proc/self/exe").arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    tracing::error!(%error, "cannot start again");
+    std::process::exit(1)
 }
 
 /// Binds to `address`. On a machine without IPv6, `::` falls back to `0.0.0.0`.
@@ -147,6 +157,7 @@ impl Process {
             |it, key| Box::pin(mirror::reconcile(it, key)),
         );
         self.start_workers(&operator, "user", |it| &it.users, |it, key| Box::pin(user::reconcile(it, key)));
+        self.start_workers(&operator, "pods", |it| &it.pods, |it, key| Box::pin(pods::reconcile(it, key)));
         self.readiness.set(true);
         self.stop.cancelled().await;
         Ok(())
@@ -169,12 +180,8 @@ impl Process {
             stop: self.stop.clone(),
             tasks: &self.tasks,
         };
-        let copies_zones = match self.options.copy_zones {
-            Some(copies) => copies,
-            None => zone::needs_copying(&self.client).await.context("cannot get the API server's version")?,
-        };
         Ok(Operator {
-            copies_zones,
+            fence_watches: Default::default(),
             caches: watches.start().await,
             queues,
             reporter,

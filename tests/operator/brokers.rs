@@ -43,7 +43,7 @@ async fn objects_of_three_brokers_are_created() -> Result<()> {
     }
     // The budget stays at 0 until the cluster confirms that a broker may stop.
     let budget = fixture.await_object("PodDisruptionBudget", "demo-broker").await;
-    assert_eq!(budget.data["spec"]["maxUnavailable"], 0);
+    assert_eq!(budget.data["spec"]["maxUnavailable"], "0%");
     fixture.await_condition("KafkaCluster", "demo", ("Ready", "False", "BrokersStarting")).await;
     let message = json!("0 of 3 brokers ready; waiting for demo-broker-0, demo-broker-1, demo-broker-2");
     fixture.await_field("KafkaCluster", "demo", "/status/conditions/0/message", message).await;

@@ -163,7 +163,6 @@ impl Fixture {
         let mut command = Command::new(paths::binary("milena-operator"));
         command
             .args(["run", "--http-listen", "127.0.0.1:0"])
-            .args(["--copy-zones", "true"])
             .args(["--drift-interval", &drift_interval])
             .env("KUBECONFIG", self.plane.kubeconfig(&self.user(), &[])?)
             .env("MILENA_WATCH_NAMESPACES", self.namespaces().cloned().collect::<Vec<_>>().join(","))

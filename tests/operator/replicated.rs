@@ -38,7 +38,8 @@ async fn uid(fixture: &Fixture, id: i32) -> Option<String> {
 
 async fn await_budget(fixture: &Fixture, unavailable_max: i32) {
     let path = "/spec/maxUnavailable";
-    fixture.await_field("PodDisruptionBudget", "demo-broker", path, json!(unavailable_max)).await;
+    let expected = if unavailable_max == 0 { json!("0%") } else { json!(unavailable_max) };
+    fixture.await_field("PodDisruptionBudget", "demo-broker", path, expected).await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 30] = [
+const ORDER: [&str; 31] = [
     "runtime",
     "logging",
     "metrics",
@@ -32,6 +32,7 @@ const ORDER: [&str; 30] = [
     "broker",
     "transactions",
     "growth",
+    "silence",
     "api",
     "network",
     "http",

@@ -39,7 +39,7 @@
 //! - The high watermark is sent again if the client ignored it in the previous response. This happens when that response had a
 //!   diverging epoch or a preferred read replica, or when the client's leader epoch has changed.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use bytestring::ByteString;
 use milena_protocol::messages::fetch::FetchPartition;
@@ -189,11 +189,11 @@ impl<W> Sessions<W> {
         self.cache.expire_one(now)
     }
 
-    /// Makes the consumers of `topics` refresh their metadata. The Java client and franz-go do so after the error that their
+    /// Makes the consumers of changed topics refresh their metadata. The Java client and franz-go do so after the error that their
     /// next request gets, and then start a new session.
-    pub fn refresh_metadata(&mut self, topics: &HashSet<TopicId>) {
+    pub fn refresh_metadata(&mut self, is_changed: impl Fn(TopicId) -> bool) {
         for session in self.cache.sessions_mut().filter(|session| !session.is_follower) {
-            session.has_old_metadata |= session.partitions.keys().any(|key| topics.contains(&key.topic_id));
+            session.has_old_metadata |= session.partitions.keys().any(|key| is_changed(key.topic_id));
         }
     }
 

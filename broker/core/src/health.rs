@@ -3,7 +3,7 @@
 //!
 //! The metadata shows most problems. [`Facts`] adds those that only the brokers and the active controller know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::{ByteString, Message, NodeId};
 
@@ -66,6 +66,7 @@ pub enum Reason {
     DiskNearlyFull,
     ReplicaDamaged,
     ReplicasOutOfSync,
+    MoveStalled,
     VoterBehind,
     BrokerUnchecked,
 }
@@ -103,6 +104,8 @@ pub struct Facts {
     pub logs: BTreeMap<NodeId, CheckLogsResponse>,
     /// The error of each broker that could not be asked.
     pub failures: BTreeMap<NodeId, String>,
+    /// True if the active controller reports that the running moves make no progress.
+    pub are_moves_stalled: bool,
 }
 
 /// The inputs of a report.
@@ -124,6 +127,7 @@ impl Report<'_> {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = partitions::problems(self);
         problems.extend(self.of_quorum());
+        problems.extend(self.of_moves());
         self.image.brokers().for_each(|it| problems.extend(self.of_broker(it.id, it.fenced)));
         problems.sort_by_cached_key(|it| (!it.stops_clients, it.reason.parse::<Reason>().ok()));
         problems
@@ -151,6 +155,17 @@ impl Report<'_> {
             )
         };
         behind.map(|(id, _)| problem(*id)).collect()
+    }
+
+    fn of_moves(&self) -> Option<Problem> {
+        let topics = self.image.topics().take_while(|_| self.facts.are_moves_stalled);
+        let targets = topics.flat_map(|it| it.partitions()).flat_map(|(_, it)| &it.adding_replicas);
+        let targets = BTreeSet::from_iter(targets.copied());
+        targets.first()?;
+        let names = Vec::from_iter(targets.iter().map(NodeId::to_string)).join(", ");
+        let what = format!("The moves of replicas to broker {names} make no progress.");
+        let advice = "Check the logs of these brokers and the replication throttles, or cancel the moves.";
+        Some(Problem::new(Reason::MoveStalled, targets, what, advice))
     }
 
     fn of_broker(&self, id: NodeId, is_fenced: bool) -> Vec<Problem> {

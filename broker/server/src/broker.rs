@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytestring::ByteString;
 use milena_core::fetch_session::Sessions;
 use milena_core::group::Coordinator;
@@ -38,7 +38,7 @@ use crate::replication::alter_partition::IsrChanges;
 use crate::replication::leader_liveness::LeaderLiveness;
 use crate::request::connection_limits::Connections;
 use crate::request::quotas::Quotas;
-use crate::request::{GrownTopic, LocalChannel, ProducerConnections, RequestContext};
+use crate::request::{LocalChannel, ProducerConnections, RequestContext, Silence, TopicChange};
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::rpc::topic_creations::TopicCreations;
@@ -90,7 +90,8 @@ pub(crate) struct Broker {
     /// Cancelled when the task that applies new metadata images panics.
     pub(crate) follower_panicked: CancellationToken,
     pub(crate) fetch_sessions: Mutex<Sessions<Watcher>>,
-    pub(crate) grown_topics: ArcSwap<HashMap<ByteString, Arc<GrownTopic>>>,
+    pub(crate) grown_topics: ArcSwap<HashMap<ByteString, Arc<TopicChange>>>,
+    pub(crate) silence: ArcSwapOption<Silence>,
     pub(crate) producer_connections: ProducerConnections,
     pub(crate) _log_dirs: Vec<LogDirLock>,
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
-use crate::request::GrownTopic;
+use crate::request::{Software, TopicChange};
 use crate::runtime::task;
 
 /// The time for the other brokers to apply the same metadata. A client can refresh from any of them.
@@ -39,13 +39,16 @@ pub(crate) fn apply(broker: &Arc<Broker>, delta: &MetadataDelta, image: &Metadat
         broker.grown_topics.rcu(|known| {
             let added = names
                 .iter()
-                .map(|(name, first_new)| (name.clone(), Arc::new(GrownTopic::new(now, *first_new))));
+                .map(|(name, first_new)| (name.clone(), Arc::new(TopicChange::new(now, *first_new))));
             HashMap::from_iter(HashMap::clone(known).into_iter().chain(added))
         });
-        broker.fetch_sessions.lock().refresh_metadata(&ids);
+        broker.fetch_sessions.lock().refresh_metadata(|topic| ids.contains(&topic));
         // A coordinator that does not respond is loading or has stopped. The end of a load checks all groups too.
-        join(broker.coordinators.call_all(&TopicsGrown), broker.producer_connections.close_silent(&ids))
-            .await;
+        join(
+            broker.coordinators.call_all(&TopicsGrown),
+            broker.producer_connections.close_idle(&ids, Software::Java),
+        )
+        .await;
         drop(broker);
         sleep(METADATA_AGE_MAX).await;
         weak.upgrade()?.grown_topics.rcu(|known| {

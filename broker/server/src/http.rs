@@ -1,5 +1,5 @@
 //! HTTP endpoints for metrics and health checks: `/metrics`, `/metrics/kafka-exporter`, `/metrics/certificates`, `/livez`,
-//! `/readyz`, `/health`, `/backup`, `/node`.
+//! `/readyz`, `/health`, `/backup`, `/node`, `/fenced`.
 //!
 //! `/livez` succeeds if the event loop runs and no essential task has panicked. It never depends on the quorum: a failed liveness
 //! probe restarts this broker, and that would not repair the other nodes. `/readyz` succeeds if the logs are recovered and this
@@ -17,13 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::header::{CONTENT_TYPE, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use milena_core::lifecycle;
+use milena_core::metadata::MetadataImage;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -49,6 +50,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// otherwise notice the end of the start up to a second late. The wait is shorter than the shortest timeout of a probe.
 const PROBE_WAIT_MAX: Duration = Duration::from_millis(900);
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long `/fenced` waits for a change.
+const FENCED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The listen address of the metrics and health endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,6 +122,7 @@ pub(crate) async fn serve(socket: TcpListener, state: HttpState, stop: Cancellat
         .route("/readyz", get(ready))
         .route("/health", get(health))
         .route("/node", get(node))
+        .route("/fenced", get(fenced))
         .route("/backup", get(backup))
         .route("/metrics", get(async |state| metrics(state, Dialect::Milena).await))
         .route("/metrics/kafka-exporter", get(async |state| metrics(state, Dialect::KafkaExporter).await))
@@ -195,7 +199,22 @@ async fn node(State(state): State<HttpState>) -> Response {
     let image = broker.quorum.committed();
     let features = BTreeMap::from_iter(image.features().iter().map(|(name, level)| (&**name, level)));
     let version = env!("CARGO_PKG_VERSION");
-    Json(json!({"clusterId": &*broker.cluster_id, "version": version, "features": features})).into_response()
+    let disks = Vec::from_iter(broker.partitions.dirs().iter().map(|dir| *dir.usage.lock()));
+    Json(json!({"clusterId": &*broker.cluster_id, "version": version, "features": features, "disks": disks}))
+        .into_response()
+}
+
+/// Returns the ids of the fenced brokers, separated by commas. If the query has the same text, waits for a change.
+async fn fenced(State(state): State<HttpState>, RawQuery(known): RawQuery) -> Response {
+    let Some(broker) = state.broker.get().filter(|it| it.readiness().is_ok()) else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response();
+    };
+    let list = |image: &MetadataImage| {
+        Vec::from_iter(image.brokers().filter(|it| it.fenced).map(|it| it.id.to_string())).join(",")
+    };
+    let changed = broker.quorum.committed_where(|image| Some(list(image)) != known);
+    tokio::time::timeout(FENCED_WAIT_MAX, changed).await.ok();
+    list(&broker.quorum.committed()).into_response()
 }
 
 async fn backup(State(state): State<HttpState>) -> Response {

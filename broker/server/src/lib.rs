@@ -34,6 +34,7 @@ mod rpc;
 mod runtime;
 mod security;
 mod share;
+mod silence;
 mod startup;
 pub mod storage_tool;
 mod transactions;

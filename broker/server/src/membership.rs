@@ -5,3 +5,4 @@ pub(crate) mod cluster_id;
 pub(crate) mod controller_registration;
 pub(crate) mod failure_detector;
 pub(crate) mod lifecycle;
+pub(crate) mod probe;

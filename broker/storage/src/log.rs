@@ -70,6 +70,7 @@ pub use inspect::Inspection;
 pub use read::{ReadLimits, TimestampedOffset};
 pub use remote::Resume;
 pub use replay::ProducersAt;
+pub use retain::Cut;
 pub use summary::{SegmentSummary, SegmentTimes};
 pub use unreadable::set_aside_unreadable;
 

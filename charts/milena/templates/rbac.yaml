@@ -50,6 +50,9 @@
   resources: [pods]   # to label them with their zone, if Kubernetes does not
   verbs: [list, watch, create, patch, delete]   # create, delete: to test that a new storage class can bind a volume
 - apiGroups: [""]
+  resources: [pods/status]   # to remove a fenced broker from its Services
+  verbs: [patch]
+- apiGroups: [""]
   resources: [pods/eviction]
   verbs: [create]
 - apiGroups: [events.k8s.io]
@@ -72,8 +75,8 @@ rules:
     resources: [persistentvolumes]   # to reserve a volume of a new storage class for its broker
     verbs: [get, patch]
   - apiGroups: [""]
-    resources: [nodes]   # for their addresses and, before Kubernetes 1.35, their zones
-    verbs: [get]
+    resources: [nodes]   # for their addresses and zones; list: to find out that a volume's node is gone
+    verbs: [get, list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -107,8 +110,8 @@ rules:
     resources: [kafkaclusters]   # to confirm that their cluster is deleted
     verbs: [list, watch]
   - apiGroups: [""]
-    resources: [nodes]   # for their addresses and, before Kubernetes 1.35, their zones
-    verbs: [get]
+    resources: [nodes]   # for their addresses and zones; list: to find out that a volume's node is gone
+    verbs: [get, list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

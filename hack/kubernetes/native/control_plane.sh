@@ -31,7 +31,7 @@ start etcd etcd --name milena --data-dir "$run/etcd" --unsafe-no-fsync --log-lev
 start kube-apiserver kube-apiserver --etcd-servers=http://127.0.0.1:2379 \
   --advertise-address="$address" --bind-address="$address" --secure-port=6443 \
   --service-cluster-ip-range="$services" --authorization-mode=Node,RBAC --allow-privileged=true \
-  --feature-gates=PodTopologyLabelsAdmission=true --enable-admission-plugins=NodeRestriction \
+  --enable-admission-plugins=NodeRestriction \
   --kubelet-preferred-address-types=InternalIP \
   --client-ca-file="$pki/ca.crt" --tls-cert-file="$pki/apiserver.crt" --tls-private-key-file="$pki/apiserver.key" \
   --kubelet-client-certificate="$pki/apiserver-kubelet-client.crt" \

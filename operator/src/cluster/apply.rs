@@ -8,9 +8,10 @@ mod evict;
 mod managed_fields;
 mod manifests;
 pub(crate) mod server_side;
-pub(crate) mod zone;
 
 use std::time::Duration;
+
+use kube::runtime::events::EventType;
 
 use super::certificates::reconcile::{CertificatesOutcome, reconcile_certificates};
 use super::objects::Manifest;
@@ -20,7 +21,7 @@ use super::plan::{ClusterPlan, PlanInputs};
 use super::volumes::apply as volumes;
 use super::writes::{ApplyError, Objects};
 use crate::operator::Operator;
-use crate::report::error_message;
+use crate::report::{error_message, publish};
 
 /// The longest delay between reconciles while a change to a multi-node cluster is in progress and has not failed.
 pub(super) const REQUEUE_DELAY: Duration = Duration::from_secs(1);
@@ -86,6 +87,9 @@ pub(crate) async fn apply(
         failures.push(failure.ok_or(Interruption::Recreating)?);
     } else if may_replace_pods {
         let failure = volumes::delete_and_replace(objects, observed, &plan.volumes).await.err();
+        if let Some(message) = plan.volumes.announcement.as_ref().filter(|_| failure.is_none()) {
+            publish(operator, inputs.resource, EventType::Warning, "VolumeReplaced", message).await;
+        }
         may_replace_pods = failure.is_none() || plan.volumes.replacement.is_none();
         failures.extend(failure);
     }

@@ -46,6 +46,8 @@ pub(crate) struct Target {
     pub(crate) destructive: Option<Plan>,
     /// True if this reconcile is the first one to apply `cluster`.
     pub(crate) is_new: bool,
+    /// The size that replaces the brokers' `storage.size` in `cluster`.
+    pub(crate) grown_size: Option<String>,
     applied: AppliedSpec,
 }
 
@@ -80,6 +82,7 @@ impl Target {
                     pending_approval,
                     destructive,
                     is_new: false,
+                    grown_size: None,
                     applied,
                 }
             }
@@ -106,9 +109,22 @@ impl Target {
                     requested_pods: is_requested.then_some(pods),
                 };
                 let cluster = ApprovedSpec(Spec::clone(&desired));
-                Self { cluster, proposed: None, pending_approval, destructive, is_new, applied }
+                Self {
+                    cluster,
+                    proposed: None,
+                    pending_approval,
+                    destructive,
+                    is_new,
+                    grown_size: None,
+                    applied,
+                }
             }
         }
+    }
+
+    pub(crate) fn set_grown_size(&mut self, size: Option<String>) {
+        size.iter().for_each(|size| self.cluster.0.storage.size.clone_from(size));
+        self.grown_size = size;
     }
 
     /// Returns the user's spec, whether or not it is approved.
@@ -159,6 +175,8 @@ fn with_immediate_changes(mut held: Spec, desired: &Spec) -> Spec {
     let update = |held: &mut Storage, desired: &Storage| {
         if !held.ephemeral && held.storage_class_name == desired.storage_class_name {
             (held.size, held.annotations) = (desired.size.clone(), desired.annotations.clone());
+            (held.max_size, held.expansion_pause_seconds) =
+                (desired.max_size.clone(), desired.expansion_pause_seconds);
         }
     };
     update(&mut held.storage, &desired.storage);
@@ -170,6 +188,8 @@ fn with_immediate_changes(mut held: Spec, desired: &Spec) -> Spec {
         ca: desired.ca.clone(),
         delete_claims: desired.delete_claims,
         move_rate: desired.move_rate,
+        recovery: desired.recovery,
+        restart_pause_seconds: desired.restart_pause_seconds,
         ..held
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod health;
+mod hosts;
 pub(crate) mod kafka;
 pub(crate) mod nodes;
 pub(crate) mod object_storage;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{NodeAddress, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Resource, ResourceExt};
 use milena_protocol::TopicId;
 use serde::Serialize;
@@ -27,7 +29,7 @@ use self::kafka::ClusterView;
 use self::nodes::CurrentNodes;
 use self::records::{LEAVING_ANNOTATION, applied_spec};
 use super::objects::pod::{is_ready, variable};
-use super::objects::{Kind, Node, REPLACEMENT_LABEL, STOPPED_ANNOTATION};
+use super::objects::{CLUSTER_KIND, Kind, Node, REPLACEMENT_LABEL, STOPPED_ANNOTATION};
 use super::template::config;
 use super::validate::layout::{CONTROLLER_PORT_ANNOTATION, Layout};
 use super::validate::{Spec, VOLUMES_MAX};
@@ -54,6 +56,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) replacement_pods: Vec<Arc<Pod>>,
     /// The addresses of each broker's Kubernetes node.
     pub(crate) node_addresses: BTreeMap<i32, Result<Vec<NodeAddress>, kube::Error>>,
+    /// By PVC name: the Kubernetes node of its volume if that no longer exists, or the reason why this is unknown.
+    pub(crate) missing_hosts: BTreeMap<String, Result<String, String>>,
     /// The state of the backup on each node that has responded.
     pub(crate) backups: BTreeMap<Node, object_storage::BackupReport>,
     /// The bucket in the spec that was applied last.
@@ -120,7 +124,7 @@ fn has_label(key: &ClusterKey, object: &impl Resource, label: &str) -> bool {
 }
 
 /// Returns the node of a pod, or `None` if it does not belong to the cluster `key`.
-fn node_of_pod(key: &ClusterKey, pod: &Pod) -> Option<Node> {
+pub(crate) fn node_of_pod(key: &ClusterKey, pod: &Pod) -> Option<Node> {
     let name =
         pod.metadata.name.as_deref().filter(|_| pod.metadata.namespace.as_ref() == Some(&key.namespace))?;
     let id: i32 = name.rsplit_once('-')?.1.parse().ok()?;
@@ -223,6 +227,24 @@ impl ObservedCluster {
         let stays = |pvc: &PersistentVolumeClaim| pvc.metadata.deletion_timestamp.is_none();
         let ids = self.pvcs.iter().filter(|(((node_role, _), _), pvc)| *node_role == role && stays(pvc));
         ids.map(|(((_, id), _), _)| id + 1 - role.first_id()).max().unwrap_or(0)
+    }
+
+    /// Names an object that Kubernetes is about to delete with an earlier cluster of the same name. A new cluster must not take its id.
+    pub(crate) fn earlier_object(&self, uid: &str) -> Option<String> {
+        let is_doomed = |metadata: &&ObjectMeta| {
+            let has_lost_owner = |owner: &OwnerReference| match owner.kind.as_str() {
+                CLUSTER_KIND => owner.uid != uid,
+                "StatefulSet" => {
+                    self.stateful_sets.values().all(|set| set.uid().as_ref() != Some(&owner.uid))
+                }
+                _ => false,
+            };
+            metadata.deletion_timestamp.is_some()
+                || metadata.owner_references.iter().flatten().any(has_lost_owner)
+        };
+        let sets = self.stateful_sets.values().map(|it| &it.metadata);
+        let pods = self.pods.values().map(|it| &it.metadata);
+        sets.chain(pods).chain(self.pvcs.values().map(|it| &it.metadata)).find(is_doomed)?.name.clone()
     }
 
     /// Returns the Kafka cluster id. The id that the ready nodes report is preferred, because new PVCs can have retained volumes.

@@ -36,8 +36,9 @@ use super::observe::kafka::ClusterView;
 use super::observe::nodes::CurrentNodes;
 use super::observe::object_storage::CredentialsError;
 use super::observe::records::{LEAVING_ANNOTATION, OpenedTimeline, SPEC_ANNOTATION, TIMELINE_ANNOTATION};
+use super::volumes::growth::GROWN_ANNOTATION;
 use super::volumes::loss::{self, LOSS_ANNOTATION, VOLUMES_ANNOTATION, VolumeRecord};
-use super::volumes::{self, PvcPlan};
+use super::volumes::{self, PvcPlan, stranded};
 use crate::crd::KafkaCluster;
 use crate::names::Role;
 
@@ -79,6 +80,7 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
     let (cluster, is_approved) = (&target.cluster, target.pending_approval.is_none());
     let pods = Pods::new(observed, &ServedRecord::observe(&cluster.key, observed))
         .with_remounts(observed, inputs.now)
+        .with_missing_racks(observed, view)
         .defer(inputs);
     let scaling = view.map(|view| scale_up::plan(cluster, view, &pods.all, current));
     let mut unusable = Addresses::new(cluster, observed).unreachable;
@@ -91,7 +93,10 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
         && scaling.as_ref().is_some_and(ScalingPlan::is_done)
         && balance.as_ref().is_none_or(|it| it.reason != MOVING)
         && pods.all.iter().all(|pod| pod.ready && !pod.stopping);
-    let volumes = volumes::plan(cluster, observed, view, is_settled);
+    let mut volumes = volumes::plan(cluster, observed, view, is_settled);
+    let restarting =
+        pods.all.iter().filter(|it| it.is_outdated() || it.stopping).map(|it| (it.role, it.id.0));
+    stranded::plan(&mut volumes, cluster, observed, view, &Vec::from_iter(restarting), inputs.now);
     let mut first_voters = observed.first_voters(cluster, view);
     let used_volumes = loss::plan(cluster, observed, &mut first_voters);
     let running = running_spec(inputs, &pods, &volumes, used_volumes);
@@ -105,6 +110,7 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
             bucket::IGNORED_RESTORE_ANNOTATION,
             bucket::ignored_restore(cluster, observed).map(|hash| json!(hash).to_string()),
         ),
+        (GROWN_ANNOTATION, target.grown_size.as_ref().map(|it| json!(it).to_string())),
         (TIMELINE_ANNOTATION, OpenedTimeline::record(cluster, observed)),
     ];
     let step = scaling.as_ref().and_then(|it| it.step.as_ref()).zip(view);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use k8s_openapi::jiff::Timestamp;
 
 use super::approve::{Target, compatibility};
+use super::volumes::growth;
 use super::{observe, status, validate};
 use crate::conditions::{self, Health};
 use crate::crd::{ClusterStatus, KafkaCluster};
@@ -54,6 +55,13 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         return Ok(Requeue::Never);
     }
     let mut observed = observe::read(operator, &cluster).await.map_err(Box::new)?;
+    let is_new = cluster.status.as_ref().is_none_or(|it| it.cluster_id.is_none());
+    if let Some(name) = observed.earlier_object(uid).filter(|_| is_new) {
+        let message =
+            format!("{name} belongs to an earlier cluster with the same name and is about to be deleted");
+        report::health(operator, &*cluster, &Health::failing("EarlierCluster", message)).await?;
+        return Ok(Requeue::Backoff);
+    }
     if cluster.spec.brokers.is_none() {
         return Ok(brokers::restore(operator, &cluster, &observed).await.map_err(Box::new)?);
     }
@@ -64,7 +72,11 @@ pub(crate) async fn reconcile(operator: &Operator, key: &ClusterKey) -> Result<R
         match desired.and_then(|it| compatibility::check(&cluster, &it, &observed).map(|()| it)) {
             Err(error) => invalid::reconcile(operator, &error, &cluster, uid, &observed).await,
             Ok(desired) => {
-                let target = Target::choose(&cluster, desired, image, &observed);
+                let mut target = Target::choose(&cluster, desired, image, &observed);
+                target.set_grown_size(growth::size(&target.cluster, &observed, Timestamp::now()));
+                if target.cluster.recovery.replace_volumes && target.cluster.recovery.delay_seconds > 0 {
+                    observed.read_missing_hosts(&operator.client).await;
+                }
                 let may_have_unused = target.is_new || has_failed_write(&cluster);
                 observed
                     .read_optional_kinds(&operator.client, &target.cluster, may_have_unused)

@@ -142,7 +142,12 @@ pub(crate) fn build(cluster: &RunningSpec, context: &BuildContext<'_>) -> Vec<Ma
     }
     parts
         .into_iter()
-        .map(|(kind, role, name, body)| manifest(key, &cluster.uid, kind, role, name, body))
+        .map(|(kind, role, name, mut body)| {
+            if kind == Kind::Service {
+                set(&mut body["spec"], "ipFamilyPolicy", json!(cluster.ip_family_policy));
+            }
+            manifest(key, &cluster.uid, kind, role, name, body)
+        })
         .collect()
 }
 

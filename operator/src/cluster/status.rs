@@ -15,7 +15,6 @@ use milena_client::ClientError;
 use milena_core::metadata::features::METADATA_VERSION;
 use milena_core::metadata::releases;
 use milena_core::quantity::list;
-use milena_protocol::NodeId;
 
 use self::spread::SPREAD;
 use super::apply::Applied;
@@ -26,14 +25,14 @@ use super::observe::kafka::ClusterView;
 use super::observe::{ObservedCluster, kafka_uuid};
 use super::plan::balance::{BalancePlan, EVEN};
 use super::plan::bucket;
-use super::plan::restart::pods::{Pods, describe};
+use super::plan::restart::pods::{Pods, describe, without_rack};
 use super::plan::restart::{ROLL_STOPPED, Roll};
 use super::plan::scale_up::ScalingPlan;
 use super::volumes::migration::{self, VolumeMigration};
 use super::volumes::{PvcPlan, size};
 use crate::conditions::{self, Health};
 use crate::crd::{ClusterStatus, KafkaCluster};
-use crate::names::{Role, ZONE_LABEL};
+use crate::names::Role;
 
 /// Maximum number of failures that a message lists.
 const FAILURES_MAX: usize = 3;
@@ -252,16 +251,13 @@ fn assess_brokers(cluster: &ApprovedSpec, observed: &ObservedCluster, inputs: &S
 
 /// Returns the ready state. Adds a warning if a broker has no rack although its pod has a zone label.
 fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Health {
-    let has_rack = |id: i32| view.brokers.get(&NodeId(id)).is_none_or(|broker| broker.rack.is_some());
-    let in_zone = observed.pods.iter().filter(|(_, pod)| pod.labels().contains_key(ZONE_LABEL));
-    let brokers = in_zone.filter(|((role, id), _)| *role == Role::Broker && !has_rack(*id));
-    let ids: Vec<_> = brokers.map(|((_, id), _)| id.to_string()).collect();
+    let ids = Vec::from_iter(without_rack(observed, view).iter().map(i32::to_string));
     if ids.is_empty() {
         return Health::Ready { message };
     }
     let concern = format!(
-        "brokers {} started before their pods were labelled with a zone, so replicas are not spread over zones; \
-         Kubernetes 1.35 labels pods in time",
+        "brokers {} started before their pods were labelled with a zone, so replicas are not spread over zones \
+         until they restart",
         ids.join(", ")
     );
     Health::ReadyWithWarning { message, reason: "RacksMissing", warning: concern }
@@ -296,6 +292,7 @@ pub(crate) const BALANCED: &str = "Balanced";
 mod tests {
     use std::sync::Arc;
 
+    use milena_protocol::NodeId;
     use serde_json::json;
 
     use super::*;
@@ -303,6 +300,7 @@ mod tests {
     use crate::cluster::observe::kafka::BrokerView;
     use crate::cluster::validate::layout::Layout;
     use crate::crd::KafkaCluster;
+    use crate::names::ZONE_LABEL;
 
     fn cluster() -> ApprovedSpec {
         let spec = json!({"brokers": 1, "storage": {"size": "1Gi"}});

@@ -11,7 +11,7 @@ use super::objects::{CONFIG_ANNOTATION, CONTAINER, hash_of, set};
 use super::validate::Spec;
 use super::validate::encryption::ENCRYPTION_ANNOTATION;
 use crate::crd::ListenerType;
-use crate::names::{CONSOLE_PORT, HTTP_PORT, REPLICATION_PORT, Role, ZONE_LABEL, volume_name};
+use crate::names::{CONSOLE_PORT, HTTP_PORT, REPLICATION_PORT, Role, ZONE_LABEL, domain, volume_name};
 
 /// The UID and GID of the broker process.
 const USER: i64 = 10001;
@@ -268,7 +268,7 @@ fn console_variables(cluster: &Spec) -> Vec<Value> {
     let Some(console) = &cluster.console else { return Vec::new() };
     let (service, namespace) = (cluster.key.console(), &cluster.key.namespace);
     let long = cluster.key.service_host(&service);
-    let mut hosts = vec![format!("{service}.{namespace}"), format!("{long}.cluster.local"), long, service];
+    let mut hosts = vec![format!("{service}.{namespace}"), format!("{long}.{}", domain()), long, service];
     hosts.extend(console.hosts.iter().chain(console.route.iter().map(|route| &route.host)).cloned());
     let mut variables = vec![
         json!({"name": "MILENA_CONSOLE_LISTEN", "value": format!("0.0.0.0:{CONSOLE_PORT}")}),

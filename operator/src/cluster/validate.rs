@@ -14,8 +14,8 @@ use thiserror::Error;
 use self::encryption::Encryption;
 use self::layout::Layout;
 use crate::crd::{
-    AuditLog, ClusterCa, Console, Controllers, KafkaCluster, KafkaClusterSpec, Listener, NetworkAccess,
-    ObjectStorage, PodTemplate, Storage, TopicNames,
+    AuditLog, ClusterCa, Console, Controllers, IpFamilyPolicy, KafkaCluster, KafkaClusterSpec, Listener,
+    ListenerType, NetworkAccess, ObjectStorage, PodTemplate, Recovery, Storage, TopicNames,
 };
 use crate::names::{CLUSTER_LABEL, ClusterKey, FIRST_CONTROLLER_ID, Role};
 
@@ -32,6 +32,8 @@ const BROKERS_MAX: i32 = FIRST_CONTROLLER_ID;
 const CONTROLLERS_MAX: i32 = 9;
 /// Maximum size or rate in bytes. Kubernetes caps quantities that do not fit into 64 bits.
 const BYTES_MAX: f64 = 1e18;
+/// A typical load balancer uses a new target after three successful checks, ten seconds apart.
+const HEALTH_CHECK_SECONDS: i32 = 30;
 /// Maximum number of volumes per node.
 pub(crate) const VOLUMES_MAX: i32 = 16;
 /// Number of brokers that are voters in a cluster without dedicated controllers. A cluster with fewer brokers than this has one
@@ -79,6 +81,9 @@ pub(crate) struct Spec {
     pub(crate) rebalance: bool,
     /// Limit on each broker's reassignment traffic, in bytes per second.
     pub(crate) move_rate: Option<i64>,
+    pub(crate) recovery: Recovery,
+    pub(crate) restart_pause_seconds: i32,
+    pub(crate) ip_family_policy: Option<IpFamilyPolicy>,
     pub(crate) image: String,
     pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
     pub(crate) storage: Storage,
@@ -252,6 +257,8 @@ pub(crate) enum ValidationError {
     InvalidVolumes(i32),
     #[error("storage: size {0:?} is not a positive quantity of at most 1E")]
     InvalidStorage(String),
+    #[error("storage: maxSize applies only to the persistent volumes of brokers")]
+    CannotGrow,
 }
 
 impl ValidationError {
@@ -275,7 +282,7 @@ impl ValidationError {
             Self::InvalidMetadataVersion(_) => "InvalidMetadataVersion",
             Self::ImageTooOld { .. } => "ImageTooOld",
             Self::InvalidVolumes(_) | Self::StopsEphemeralStorage => "InvalidStorage",
-            Self::InvalidStorage(_) => "InvalidStorage",
+            Self::InvalidStorage(_) | Self::CannotGrow => "InvalidStorage",
         }
     }
 }
@@ -315,6 +322,9 @@ pub(crate) fn validate(
         },
         rebalance: spec.rebalance,
         move_rate: spec.move_rate.as_deref().map(move_rate).transpose()?,
+        recovery: spec.recovery.unwrap_or_default(),
+        restart_pause_seconds: restart_pause_seconds(spec),
+        ip_family_policy: spec.ip_family_policy,
         image: spec.image.clone().unwrap_or_else(|| default_image.to_owned()),
         image_pull_secrets: spec.image_pull_secrets.clone(),
         storage: spec.storage.clone(),
@@ -357,6 +367,10 @@ fn check_nodes(spec: &KafkaClusterSpec) -> Result<(), ValidationError> {
         }
         check_storage(&controllers.storage)?;
     }
+    let controllers = spec.controllers.iter().map(|it| &it.storage);
+    if controllers.chain(spec.storage.ephemeral.then_some(&spec.storage)).any(|it| it.max_size.is_some()) {
+        return Err(ValidationError::CannotGrow);
+    }
     let is_ephemeral =
         spec.storage.ephemeral || spec.controllers.as_ref().is_some_and(|it| it.storage.ephemeral);
     if spec.stopped == Some(true) && is_ephemeral {
@@ -386,6 +400,11 @@ pub(crate) fn check_adoption(cluster: &Spec, left: impl Fn(Role) -> i32) -> Resu
     Ok(())
 }
 
+fn restart_pause_seconds(spec: &KafkaClusterSpec) -> i32 {
+    let has_load_balancer = spec.listeners.iter().any(|it| it.kind == ListenerType::LoadBalancer);
+    spec.restart_pause_seconds.unwrap_or(if has_load_balancer { HEALTH_CHECK_SECONDS } else { 0 })
+}
+
 fn window(text: &str) -> Result<Schedule, ValidationError> {
     // The operator would miss a window of a few seconds.
     let schedule = text.parse::<Schedule>().ok().filter(|it| it.seconds().is_all());
@@ -402,10 +421,10 @@ fn check_storage(storage: &Storage) -> Result<(), ValidationError> {
     if !(1..=VOLUMES_MAX).contains(&storage.volumes) {
         return Err(ValidationError::InvalidVolumes(storage.volumes));
     }
-    if quantity::bytes(&storage.size).is_some_and(|bytes| (1.0..=BYTES_MAX).contains(&bytes)) {
-        return Ok(());
-    }
-    Err(ValidationError::InvalidStorage(storage.size.clone()))
+    let is_valid =
+        |size: &&String| quantity::bytes(size).is_some_and(|bytes| (1.0..=BYTES_MAX).contains(&bytes));
+    let invalid = [&storage.size].into_iter().chain(&storage.max_size).find(|size| !is_valid(size));
+    invalid.map_or(Ok(()), |size| Err(ValidationError::InvalidStorage(size.clone())))
 }
 
 /// Validates the topic name pattern. Brokers must be able to parse it, and it must fit on one line of their config file.

@@ -3,19 +3,23 @@
 //! | state | action |
 //! |---|---|
 //! | a volume is smaller than the spec's size | request that size; see [`size`] |
+//! | a volume will fill up, and the spec has a `maxSize` | raise that size; see [`growth`] |
 //! | a node is removed | delete its PVCs, if the spec allows it |
 //! | a PVC template differs from the spec, and a PVC is about to be created from it | recreate the StatefulSet |
 //! | a PVC from such a template has never been bound | delete it, so that it is created from the new template |
 //! | the user has marked a PVC as lost, and other nodes have all its data | delete it |
+//! | the Kubernetes node of a local volume is gone, and the spec allows it | the same; see [`stranded`] |
 //! | a pod waits for a PVC that is gone | delete the pod, because the StatefulSet controller does not watch PVCs |
 //! | a bound PVC has another storage class | bind a replacement first; see [`migration`] |
 
 pub(crate) mod apply;
+pub(crate) mod growth;
 pub(crate) mod loss;
 pub(crate) mod migration;
 pub(crate) mod pvc;
 pub(crate) mod replacement;
 pub(crate) mod size;
+pub(crate) mod stranded;
 pub(crate) mod templates;
 
 use std::collections::BTreeMap;
@@ -56,6 +60,8 @@ pub(crate) struct PvcPlan {
     pub(crate) found: Vec<Pvc>,
     /// The reason why a PVC that is marked as lost is not deleted.
     pub(crate) lost_blocker: Option<String>,
+    /// The message of the Event for a replacement that the user has not asked for.
+    pub(crate) announcement: Option<String>,
     pub(crate) replacement: Option<Replacement>,
     /// What to do with `replacement` now.
     pub(crate) step: Option<ReplacementStep>,

@@ -10,6 +10,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::core::Rule;
 use kube::{CustomResource, KubeSchema};
+use milena_core::balance::wish::RESTORE_SECONDS_DEFAULT;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -65,6 +66,8 @@ pub(crate) struct KafkaClusterSpec {
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("moveRate must be a positive quantity such as 50Mi"))]
     pub(crate) move_rate: Option<String>,
+    /// What happens when a broker stays down.
+    pub(crate) recovery: Option<Recovery>,
     /// Storage of each broker. It can be expanded.
     pub(crate) storage: Storage,
     /// A bucket for tiered storage and a continuous backup. A cluster whose volumes are all empty restores that backup.
@@ -92,6 +95,8 @@ pub(crate) struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(max = 63), pattern("^[a-z]([-a-z0-9]*[a-z0-9])?$")))]
     pub(crate) bootstrap_aliases: Vec<String>,
+    /// The ipFamilyPolicy of all Services. If unset, Kubernetes chooses.
+    pub(crate) ip_family_policy: Option<IpFamilyPolicy>,
     /// Enables ACLs. If unset, all operations are allowed. Requires TLS between the nodes.
     pub(crate) authorization: Option<Authorization>,
     /// Enables the audit log, which each node writes to its standard output.
@@ -132,6 +137,10 @@ pub(crate) struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 20), inner(length(max = 200)))]
     pub(crate) maintenance_time_windows: Vec<String>,
+    /// Time for which a restarted broker must be ready before the next one stops, so that load balancers find it healthy. Defaults to
+    /// 30 with a LoadBalancer listener, and otherwise to 0.
+    #[schemars(range(min = 0, max = 86400))]
+    pub(crate) restart_pause_seconds: Option<i32>,
     /// Whether the PVCs, and the records on them, are deleted with this resource.
     #[serde(default)]
     pub(crate) delete_claims: bool,
@@ -161,6 +170,32 @@ fn no_shrinking(guard: &str, storage: &str) -> Rule {
     Rule::new(format!("!({guard} && {is_lower}) || {is_unmet}")).message("a volume can grow, but not shrink")
 }
 
+/// What happens when a broker stays down.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Recovery {
+    /// Time after which other brokers get its replicas. 0 means never.
+    #[schemars(range(min = 0))]
+    pub(crate) delay_seconds: i32,
+    /// Whether a node gets empty volumes once the Kubernetes node of its local volumes has not existed for delaySeconds.
+    pub(crate) replace_volumes: bool,
+}
+
+impl Default for Recovery {
+    fn default() -> Self {
+        Self { delay_seconds: RESTORE_SECONDS_DEFAULT, replace_volumes: false }
+    }
+}
+
+/// The address families of a Service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[allow(clippy::enum_variant_names, reason = "Kubernetes defines the names")]
+pub(crate) enum IpFamilyPolicy {
+    SingleStack,
+    PreferDualStack,
+    RequireDualStack,
+}
+
 /// The audit log.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -185,6 +220,14 @@ pub(crate) struct Storage {
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("storage.size must be a positive quantity such as 100Gi"))]
     pub(crate) size: String,
+    /// Lets the brokers' volumes grow by themselves up to this size, before they fill up. The storage class must allow expansion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 32))]
+    pub(crate) max_size: Option<String>,
+    /// The provider's pause between two expansions of a volume. Each automatic expansion is sized to last that long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 604_800))]
+    pub(crate) expansion_pause_seconds: Option<i32>,
     /// Number of volumes per node. Partitions are spread across them. Immutable.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 16))]
@@ -396,6 +439,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) leaving: Option<Leaving>,
     /// Number of volumes that are missing, unbound or smaller than the size in the spec. Absent if there are none.
     pub(crate) undersized_volumes: Option<i32>,
+    /// The size to which the brokers' volumes have grown by themselves.
+    pub(crate) grown_size: Option<String>,
     /// Number of existing brokers.
     #[serde(default)]
     pub(crate) brokers: i32,

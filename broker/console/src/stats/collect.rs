@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use milena_client::admin::{GroupProgress, OffsetSpec, TopicPartition};
 use milena_client::{Admin, ClientError};
+use milena_core::balance::messages::BalanceRequest;
 use milena_core::check_logs::CheckLogsRequest;
 use milena_core::metadata::{MetadataImage, TopicImage};
 use milena_protocol::{ByteString, NodeId};
@@ -57,6 +58,10 @@ pub(super) async fn cluster_stats(
         if let Err(error) = collector.groups(broker).await {
             collector.next.facts.failures.insert(broker, error.to_string());
         }
+    }
+    if image.partition_counts().reassigning > 0 {
+        let report = async { admin.connection().await?.send(&BalanceRequest::default()).await };
+        collector.next.facts.are_moves_stalled = report.await.is_ok_and(|it| it.is_stalled);
     }
     if let Some(earlier) = previous.started_at {
         collector.rates(started_at.duration_since(earlier).as_secs_f64()).await;

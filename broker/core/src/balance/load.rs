@@ -120,6 +120,7 @@ pub(super) struct Loads {
     brokers: BTreeMap<NodeId, BrokerLoad>,
     partitions: BTreeMap<PartitionId, PartitionLoad>,
     has_new_report: bool,
+    merged_at: Timestamp,
     /// The first and the last merge of complete reports.
     averaged: Option<(Timestamp, Timestamp)>,
 }
@@ -134,6 +135,7 @@ impl Loads {
 
     /// Derives the load of the partitions from the latest reports.
     pub(super) fn merge(&mut self, now: Timestamp, image: &MetadataImage) {
+        self.merged_at = now;
         self.brokers.retain(|id, _| image.broker(*id).is_some());
         for broker in image.brokers() {
             let down_since = &mut self.brokers.entry(broker.id).or_default().down_since;
@@ -162,6 +164,11 @@ impl Loads {
             }
         }
         self.partitions.retain(|_, load| load.size + load.produced + load.consumed >= 1.0);
+    }
+
+    /// Returns true if the broker had been down for `ms` at the last merge.
+    pub(super) fn is_down_for(&self, id: NodeId, ms: i64) -> bool {
+        self.broker(id).and_then(|it| it.down_since).is_some_and(|at| self.merged_at.ms_since(at) >= ms)
     }
 
     /// Returns false while a new controller has too few measurements to move anything for traffic.

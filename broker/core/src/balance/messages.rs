@@ -58,6 +58,9 @@ pub struct BalanceRequest {
     /// 0 selects the default.
     #[field(default = -1)]
     pub rate_bytes: i64,
+    /// The time after which the replicas of a fenced broker are restored on others. 0 means never.
+    #[field(default = -1)]
+    pub restore_seconds: i32,
     #[field(nullable, default = null)]
     pub drain: Option<Vec<i32>>,
     #[field(nullable, default = null)]
@@ -95,6 +98,9 @@ pub struct BalanceResponse {
     pub is_enabled: bool,
     pub is_paused: bool,
     pub rate_bytes: i64,
+    /// The stored value, or -1.
+    #[field(default = -1)]
+    pub restore_seconds: i32,
     pub drain: Vec<i32>,
     pub spare: Vec<i32>,
     pub factors: Vec<Factor>,
@@ -113,6 +119,8 @@ pub struct BalanceResponse {
     pub bytes_total: i64,
     #[field(default = -1)]
     pub seconds_left: i64,
+    /// True if running moves make no progress.
+    pub is_stalled: bool,
     pub brokers: Vec<BrokerBalance>,
     /// The running moves come first.
     pub moves: Vec<DescribedMove>,

@@ -42,6 +42,7 @@ pub(super) struct Obstacle(pub(super) String);
 #[strum(serialize_all = "kebab-case")]
 pub(super) enum Reason {
     ReplicationFactor,
+    Restore,
     Drain,
     Racks,
     Disk,
@@ -54,7 +55,7 @@ pub(super) enum Reason {
 /// The goals of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Replication factors and drains, and the leaders of the partitions that they change.
+    /// Replication factors, brokers that are gone, drains, and the leaders of the partitions that they change.
     Required,
     All,
 }
@@ -102,7 +103,7 @@ impl Plan {
             pairs.any(|(old, new)| (new - old).abs() > old.max(mean) * NOISE[kind])
         });
         self.moves.iter().map(|it| it.reason).find(|reason| match reason {
-            Reason::ReplicationFactor | Reason::Drain => true,
+            Reason::ReplicationFactor | Reason::Restore | Reason::Drain => true,
             Reason::Traffic => traffic,
             _ => bytes || fullness,
         })

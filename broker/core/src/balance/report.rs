@@ -168,6 +168,7 @@ impl Balancer {
             is_enabled: wish.is_enabled,
             is_paused: wish.is_paused,
             rate_bytes: wish.rate(),
+            restore_seconds: wish.restore_seconds.unwrap_or(-1),
             drain: wish.drain.iter().map(|node| node.0).collect(),
             spare: wish.spare.iter().map(|node| node.0).collect(),
             factors: wish.factors.iter().filter_map(|(id, replicas)| factor((*id, replicas))).collect(),
@@ -178,6 +179,8 @@ impl Balancer {
             bytes_left: self.progress.bytes_left as i64,
             bytes_total: self.progress.bytes_total as i64,
             seconds_left: self.seconds_left(now),
+            is_stalled: image.partition_counts().reassigning > 0
+                && now.ms_since(self.progress.advanced_at) >= STALLED_MS,
             brokers: self.brokers(image),
             moves: entries.map(|it| self.describe(image, it)).collect(),
             ..BalanceResponse::default()

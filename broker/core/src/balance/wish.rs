@@ -15,11 +15,14 @@ use crate::remote::state_record;
 
 /// Bytes per second that a broker sends or receives for moves, unless the user has set a rate.
 pub const RATE_BYTES_DEFAULT: i64 = 50 << 20;
+/// While balancing is enabled, the replicas of a broker that is fenced for this long are restored on others.
+pub const RESTORE_SECONDS_DEFAULT: i32 = 900;
 /// The prefix of all keys.
 pub(crate) const PREFIX: &str = "balance.";
 const ENABLE: &str = "balance.enable";
 const PAUSE: &str = "balance.pause";
 const RATE: &str = "balance.rate.bytes";
+const RESTORE: &str = "balance.restore.seconds";
 pub(crate) const DRAIN: &str = "balance.drain";
 pub(crate) const SPARE: &str = "balance.spare";
 /// Followed by a topic id.
@@ -36,6 +39,8 @@ pub struct Wish {
     pub is_paused: bool,
     /// Replaces [`RATE_BYTES_DEFAULT`].
     pub rate_bytes: Option<i64>,
+    /// Replaces [`RESTORE_SECONDS_DEFAULT`], also while balancing is off. 0 means never.
+    pub restore_seconds: Option<i32>,
     /// The brokers that give up all replicas. An entry ends when its broker is empty and unregistered.
     pub drain: BTreeSet<NodeId>,
     /// The brokers that clients cannot reach yet. They get no leaders, and balancing waits for them.
@@ -57,6 +62,7 @@ impl Wish {
             is_enabled: value(image, ENABLE).is_some(),
             is_paused: value(image, PAUSE).is_some(),
             rate_bytes: value(image, RATE).and_then(|it| it.parse().ok()).filter(|it| *it > 0),
+            restore_seconds: value(image, RESTORE).and_then(|it| it.parse().ok()),
             drain: brokers(image, DRAIN),
             spare: brokers(image, SPARE),
             factors: stored(image).filter_map(factor).collect(),
@@ -68,6 +74,12 @@ impl Wish {
         self.rate_bytes.unwrap_or(RATE_BYTES_DEFAULT)
     }
 
+    /// Returns the time after which the replicas of a fenced broker are restored on others, or `None` if they never are.
+    pub(super) fn restore_ms(&self) -> Option<i64> {
+        let seconds = self.restore_seconds.or(self.is_enabled.then_some(RESTORE_SECONDS_DEFAULT));
+        seconds.filter(|it| *it > 0).map(|it| i64::from(it) * 1_000)
+    }
+
     /// Returns the stored wish with the changes of `request`.
     pub fn requested(image: &MetadataImage, request: &BalanceRequest) -> Result<Self, Rejection> {
         let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
@@ -77,6 +89,9 @@ impl Wish {
         wish.is_paused = switch(request.pause, wish.is_paused) || request.cancels;
         if request.rate_bytes >= 0 {
             wish.rate_bytes = Some(request.rate_bytes).filter(|it| *it > 0);
+        }
+        if request.restore_seconds >= 0 {
+            wish.restore_seconds = Some(request.restore_seconds);
         }
         let is_known = |id| {
             image.broker(id).is_some() || wish.drain.contains(&id) || image.partition_counts().of(id).0 > 0
@@ -117,7 +132,7 @@ impl Wish {
 
     /// Returns true if a plan for `before` also serves this wish.
     pub(super) fn plans_like(&self, before: &Self) -> bool {
-        (&self.drain, &self.spare) == (&before.drain, &before.spare)
+        (&self.drain, &self.spare, self.restore_ms()) == (&before.drain, &before.spare, before.restore_ms())
             && self.factors.iter().all(|(topic, factor)| before.factors.get(topic) == Some(factor))
     }
 
@@ -144,6 +159,7 @@ impl Wish {
             (ENABLE, self.is_enabled.then(|| true.to_string())),
             (PAUSE, self.is_paused.then(|| true.to_string())),
             (RATE, self.rate_bytes.map(|it| it.to_string())),
+            (RESTORE, self.restore_seconds.map(|it| it.to_string())),
             (DRAIN, list(&self.drain)),
             (SPARE, list(&self.spare)),
         ];

@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::membership::advertised::Addresses;
+use crate::membership::failure_detector::{FAST_HEARTBEAT_FEATURE, FAST_HEARTBEAT_MS};
 use crate::quorum::QuorumHandle;
 use crate::replica::registry::Partitions;
 use crate::rpc::controller_channel::ControllerChannel;
@@ -388,11 +389,18 @@ async fn until(due: Option<Instant>) {
 fn settings(config: &Config) -> Settings {
     let ms = |key| i64::from(config.properties.int(key));
     Settings {
-        heartbeat_interval_ms: ms(&quorum::BROKER_HEARTBEAT_INTERVAL_MS),
+        heartbeat_interval_ms: match has_fast_heartbeats(config) {
+            true => FAST_HEARTBEAT_MS,
+            false => ms(&quorum::BROKER_HEARTBEAT_INTERVAL_MS),
+        },
         registration_timeout_ms: ms(&quorum::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS),
         controlled_shutdown_timeout_ms: i64::try_from(CONTROLLED_SHUTDOWN_TIMEOUT.as_millis())
             .unwrap_or(i64::MAX),
     }
+}
+
+fn has_fast_heartbeats(config: &Config) -> bool {
+    config.properties.explicit(&quorum::BROKER_HEARTBEAT_INTERVAL_MS).is_none()
 }
 
 fn session_timeout(config: &Config) -> Duration {
@@ -450,7 +458,8 @@ fn features(image: &MetadataImage, of_config: &[Feature]) -> Vec<Feature> {
 fn config_features(config: &Config) -> Vec<Feature> {
     let min_isr = range(min_isr::FILE_FEATURE.into(), 0, min_isr::file_level(&config.properties));
     let no_authorizer = config.rejects_acls().then(|| range(NO_AUTHORIZER_FEATURE.into(), 0, 1));
-    [min_isr].into_iter().chain(no_authorizer).collect()
+    let is_fast = has_fast_heartbeats(config).then(|| range(FAST_HEARTBEAT_FEATURE.into(), 0, 1));
+    [min_isr].into_iter().chain(no_authorizer).chain(is_fast).collect()
 }
 
 fn range(name: ByteString, min: i16, max: i16) -> Feature {

@@ -41,6 +41,7 @@ mod created_logs;
 mod flusher;
 mod health;
 mod run_markers;
+mod usage;
 
 use activity::Activity;
 pub(super) use activity::Work;
@@ -77,6 +78,8 @@ pub(crate) struct LogDir {
     pub(super) changes: Mutex<()>,
     pub(super) truncations: Mutex<()>,
     pub(crate) activity: Activity,
+    /// Never held during a disk call.
+    pub(crate) usage: Mutex<usage::DiskUsage>,
     /// Held while a checkpoint file is written.
     pub(super) checkpoint_writes: Mutex<()>,
     /// The image with which `.milena_history` was last written. Held during that write.
@@ -120,6 +123,7 @@ impl LogDir {
             changes: Mutex::default(),
             truncations: Mutex::default(),
             activity: Activity::default(),
+            usage: Mutex::default(),
             stored_history: Mutex::default(),
             checkpoint_writes: Mutex::default(),
             checkpoints: Mutex::default(),

@@ -55,6 +55,7 @@ mod retention;
 mod retention_limit;
 mod staged;
 mod tier;
+mod trim;
 mod watchers;
 
 pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
@@ -145,6 +146,8 @@ pub(crate) struct Partition {
     /// append holds this lock while it creates, renames or deletes files.
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
+    /// True until a lower retention limit has been applied.
+    is_trim_due: AtomicBool,
     retention_limit: OnceLock<Box<Mutex<retention_limit::State>>>,
     failures: failure::Failures,
     producer_charges: producer_memory::ProducerCharges,
@@ -271,6 +274,7 @@ impl Partition {
         self.log().set_config(log_config(&config));
         let mut state = self.lock();
         state.set_settings(replica_rules(&config, self.index, self.lag_ms_max), now());
+        self.note_retention(&config);
         self.config.store(config);
         drop(state);
         Promotion(self).complete_log();

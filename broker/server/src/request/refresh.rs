@@ -1,5 +1,5 @@
 //! Makes a running producer refresh its metadata after a topic has grown. Until then, it sends the keys of the new partitions to
-//! the old ones, by default for up to five minutes.
+//! the old ones, by default for up to five minutes. A [`Silence`] uses the same means.
 //!
 //! Producers refresh only after an error. So on each older connection, one partition of the topic rejects batches as in a leader
 //! change, until the producer sends the first of them again. A batch for a new partition shows that this is not needed.
@@ -11,7 +11,7 @@
 //! | librdkafka with its own timestamps, or Java without idempotence | A retry could reorder it, so the coordinators wait for its own refresh. |
 //! | any other | None, because it may not retry. |
 //!
-//! A silent producer gets no error. The Java client also refreshes when it loses a connection, so that is closed, even if it has only
+//! An idle producer gets no error. The Java client also refreshes when it loses a connection, so that is closed, even if it has only
 //! asked for the topic's metadata. librdkafka would report that all brokers are down, which ends programs such as kcat.
 
 use std::collections::{HashMap, HashSet};
@@ -33,6 +33,9 @@ use tokio_util::sync::CancellationToken;
 use self::rejected::{RETURN_TIME, Rejected};
 
 mod rejected;
+mod silence;
+
+pub(crate) use silence::Silence;
 
 /// Produce, and the requests that can precede it.
 const PRODUCER_APIS: [i16; 7] = [
@@ -52,8 +55,8 @@ const CLOCK_MS: i64 = 5_000;
 const DRAIN_TIME: Duration = Duration::from_millis(700);
 /// franz-go refreshes its metadata at most every five seconds.
 const SWITCH_TIME_MAX: Duration = Duration::from_secs(6);
-/// A connection without a batch for this long is silent. Its producer must refresh before the coordinators take their barriers.
-const SILENT_TIME: Duration = Duration::from_millis(300);
+/// A connection without a batch for this long is idle. Its producer must refresh before the coordinators take their barriers.
+const IDLE_TIME: Duration = Duration::from_millis(300);
 
 /// The refreshes of one connection. Clones share the state.
 #[derive(Debug, Clone)]
@@ -72,12 +75,16 @@ struct State {
     described: Option<u64>,
     is_registered: bool,
     has_new_batch: bool,
+    is_idempotent: bool,
+    /// The time of the last [`Silence`] that the client was told about.
+    told: Option<Instant>,
     /// The last refresh for each topic, with the time of the growth that has caused it.
     topics: HashMap<ByteString, (Instant, Refresh)>,
 }
 
+/// The library of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Software {
+pub(crate) enum Software {
     Java,
     Librdkafka,
     Other,
@@ -85,9 +92,9 @@ enum Software {
 
 #[derive(Debug)]
 enum Refresh {
-    /// Holds a clone of [`GrownTopic::unswitched`].
+    /// Holds a clone of [`TopicChange::unswitched`].
     Awaited { _token: Arc<()> },
-    /// Holds a clone of [`GrownTopic::last_retry`].
+    /// Holds a clone of [`TopicChange::last_retry`].
     Forced(Rejected, Arc<Mutex<Instant>>),
     /// The producer has sent the rejected batch again.
     Retried,
@@ -107,6 +114,13 @@ pub(crate) struct Arrival<'a> {
     pub(crate) now: Timestamp,
 }
 
+impl State {
+    /// Returns true if the connection belongs to a producer that may use one of the topics with these [`bits`].
+    fn knows(&self, topics: u64) -> bool {
+        (self.written | self.described.unwrap_or(0)) & topics != 0
+    }
+}
+
 impl Default for Refreshes {
     fn default() -> Self {
         let (opened, topics) = (Instant::now(), HashMap::new());
@@ -118,6 +132,8 @@ impl Default for Refreshes {
             described: Some(0),
             is_registered: false,
             has_new_batch: false,
+            is_idempotent: false,
+            told: None,
             topics,
         };
         Self(Arc::new(Mutex::new(state)))
@@ -156,8 +172,11 @@ impl Refreshes {
     }
 
     /// Records a batch that gets a response.
-    pub(crate) fn wrote(&self, topic: TopicId, producers: &ProducerConnections) {
+    pub(crate) fn wrote(&self, topic: TopicId, records: &[u8], producers: &ProducerConnections) {
         self.change(producers, |state| {
+            if state.written == 0 {
+                state.is_idempotent = BatchHeader::parse(records).is_ok_and(|it| it.has_producer_id());
+            }
             (state.written, state.has_new_batch) = (state.written | bits([topic]), true)
         });
     }
@@ -165,7 +184,8 @@ impl Refreshes {
     fn change(&self, producers: &ProducerConnections, change: impl FnOnce(&mut State)) {
         let mut state = self.0.lock();
         change(&mut state);
-        if state.software == Some(Software::Java) && !std::mem::replace(&mut state.is_registered, true) {
+        let is_known = matches!(state.software, Some(Software::Java | Software::Librdkafka));
+        if is_known && !std::mem::replace(&mut state.is_registered, true) {
             drop(state);
             let mut all = producers.0.lock();
             if all.len() == all.capacity() {
@@ -181,7 +201,7 @@ impl Refreshes {
     pub(crate) fn rejects(
         &self,
         arrival: &Arrival<'_>,
-        grown: &GrownTopic,
+        grown: &TopicChange,
         budget: &mut CodecBudget,
     ) -> bool {
         let Ok(batch) = BatchHeader::parse(arrival.records) else { return false };
@@ -215,7 +235,7 @@ impl Refresh {
         software: Software,
         arrival: &Arrival<'_>,
         batch: &BatchHeader,
-        grown: &GrownTopic,
+        grown: &TopicChange,
         budget: &mut CodecBudget,
     ) -> Option<Self> {
         if arrival.index >= grown.first_new {
@@ -234,7 +254,7 @@ impl Refresh {
         if is_safe && arrival.is_first {
             return Some(Self::Forced(Rejected::new(arrival, batch, budget), grown.last_retry.clone()));
         }
-        if arrival.at - grown.at >= SILENT_TIME {
+        if arrival.at - grown.at >= IDLE_TIME {
             grown.delay(arrival.at);
         }
         None
@@ -245,7 +265,7 @@ impl Refresh {
         &mut self,
         arrival: &Arrival<'_>,
         batch: &BatchHeader,
-        grown: &GrownTopic,
+        grown: &TopicChange,
         budget: &mut CodecBudget,
     ) -> bool {
         let Self::Forced(rejected, last_retry) = self else { return false };
@@ -261,34 +281,34 @@ impl Refresh {
     }
 }
 
-/// The connections of Java producers.
+/// The connections of Java and librdkafka producers.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerConnections(Mutex<Vec<Weak<Mutex<State>>>>);
 
 impl ProducerConnections {
-    /// Closes the silent connections of producers that know one of `topics`. Others stay, because a client that is sending can lose
+    /// Closes the idle connections of producers that know one of `topics`. Others stay, because a client that is sending can lose
     /// the last responses.
-    pub(crate) async fn close_silent(&self, topics: &HashSet<TopicId>) {
-        let grown = bits(topics.iter().copied());
-        let knows = |it: &State| (it.written | it.described.unwrap_or(0)) & grown != 0;
+    pub(crate) async fn close_idle(&self, topics: &HashSet<TopicId>, software: Software) {
+        let changed = bits(topics.iter().copied());
+        let knows = |it: &State| it.software == Some(software) && it.knows(changed);
         let mut writers = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade));
         writers.retain(|it| knows(&it.lock()));
         writers.iter().for_each(|it| it.lock().has_new_batch = false);
-        sleep(SILENT_TIME).await;
+        sleep(IDLE_TIME).await;
         for state in writers.iter().map(|it| it.lock()).filter(|it| !it.has_new_batch && knows(it)) {
             state.stop.iter().for_each(CancellationToken::cancel);
         }
     }
 }
 
-/// Topic ids are random. If two share a bit, a silent producer of the other topic has to connect again.
+/// Topic ids are random. If two share a bit, an idle producer of the other topic has to connect again.
 fn bits(topics: impl IntoIterator<Item = TopicId>) -> u64 {
     topics.into_iter().fold(0, |bits, topic| bits | 1 << (topic.0.as_bytes()[15] % 64))
 }
 
-/// A topic that has grown recently.
+/// A topic that has recently grown, or has lost a silent leader.
 #[derive(Debug)]
-pub(crate) struct GrownTopic {
+pub(crate) struct TopicChange {
     pub(crate) at: Instant,
     first_new: PartitionIndex,
     /// Each connection that waits for a retry has a clone.
@@ -299,7 +319,7 @@ pub(crate) struct GrownTopic {
     unswitched: Arc<()>,
 }
 
-impl GrownTopic {
+impl TopicChange {
     pub(crate) fn new(at: Instant, first_new: PartitionIndex) -> Self {
         Self {
             at,

@@ -48,21 +48,7 @@ impl Broker {
             stopped.run_until_cancelled(security.watch_for_changes(live)).await;
         });
         if self.config.roles.is_controller {
-            let probing = self.failure_detector.run(self.quorum.clone(), self.config.clone(), stop.clone());
-            task::spawn_essential("prober", probing);
-            let (broker, stopped) = (self.clone(), stop.clone());
-            task::spawn_essential("balance", async move {
-                stopped.run_until_cancelled(broker.balance.run(&broker.quorum)).await;
-            });
-            let registered = controller_registration::keep_registered(
-                self.config.clone(),
-                self.quorum.clone(),
-                self.controller.clone(),
-            );
-            let stop = stop.clone();
-            task::spawn_essential("controller registration", async move {
-                stop.run_until_cancelled(registered).await;
-            });
+            self.start_controller_tasks(stop);
         }
         if self.config.roles.is_broker {
             let (quorum, controller) = (&self.quorum, &self.controller);
@@ -99,6 +85,26 @@ impl Broker {
         }
         self.repairs.start(&self.live, tasks, stop);
         Ok(())
+    }
+
+    fn start_controller_tasks(self: &Arc<Self>, stop: &CancellationToken) {
+        let (broker, stopped) = (self.clone(), stop.clone());
+        task::spawn_essential("prober", async move {
+            stopped.run_until_cancelled(broker.failure_detector.run(&broker.quorum, &broker.config)).await;
+        });
+        let (broker, stopped) = (self.clone(), stop.clone());
+        task::spawn_essential("balance", async move {
+            stopped.run_until_cancelled(broker.balance.run(&broker.quorum)).await;
+        });
+        let registered = controller_registration::keep_registered(
+            self.config.clone(),
+            self.quorum.clone(),
+            self.controller.clone(),
+        );
+        let stop = stop.clone();
+        task::spawn_essential("controller registration", async move {
+            stop.run_until_cancelled(registered).await;
+        });
     }
 
     fn maintain_coordinators(self: &Arc<Self>, stop: &CancellationToken) {
@@ -155,6 +161,7 @@ impl Broker {
                 follower.transactions.apply(delta, image);
                 follower.share_states.apply(delta, image);
                 crate::growth::apply(&follower, delta, image);
+                crate::silence::apply(&follower, delta, image);
             }
         });
         let panicked = self.follower_panicked.clone().drop_guard();

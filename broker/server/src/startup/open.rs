@@ -102,6 +102,7 @@ impl Broker {
                 connections: task::block_in_place(|| ConnectionTables::new(&config)),
                 fetch_sessions: Mutex::new(fetch_sessions(&config)),
                 grown_topics: Default::default(),
+                silence: Default::default(),
                 producer_connections: Default::default(),
                 memory,
                 config,

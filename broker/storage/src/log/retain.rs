@@ -11,7 +11,38 @@ use crate::error::StorageError;
 use crate::producers::ProducerState;
 use crate::segment::Segment;
 
+/// A batch boundary inside the first segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cut {
+    /// The base offset of the batch after it.
+    pub offset: Offset,
+    /// The bytes of the segment before it.
+    pub freed_bytes: u64,
+    /// The bytes of the segment after it.
+    pub copied_bytes: u64,
+}
+
 impl Log {
+    /// Returns the size of the active segment.
+    pub fn active_bytes(&self) -> u64 {
+        self.active().end().position.into()
+    }
+
+    /// Returns the last boundary inside the first segment after which the log has at least `bytes`.
+    ///
+    /// # Errors
+    /// Disk errors and `Corrupt`.
+    pub fn cut_keeping(&self, bytes: u64) -> Result<Option<Cut>, StorageError> {
+        let segments = self.segments.load_full();
+        let (first, end) = (&segments[0], segments[0].end().position);
+        let size: u64 = segments.iter().map(|it| u64::from(it.end().position)).sum();
+        let limit = u32::try_from(size.saturating_sub(bytes)).unwrap_or(end).min(end.saturating_sub(1));
+        let position = first.last_boundary(0, limit, end)?;
+        let next = first.walk(position, end).next().filter(|_| position > 0).transpose()?;
+        let (freed_bytes, copied_bytes) = (position.into(), (end - position).into());
+        Ok(next.map(|(_, header)| Cut { offset: header.base_offset, freed_bytes, copied_bytes }))
+    }
+
     /// Describes the segments for retention. It reads only the files that can show a record before `cutoff`, or a log of at least
     /// `bytes_max`. A size or a time that could make a segment expire is verified.
     ///

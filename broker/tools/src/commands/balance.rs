@@ -54,6 +54,11 @@ enum Command {
         #[arg(value_parser = rate)]
         rate: i64,
     },
+    /// Restore the replicas of a broker on others once it has been down for this many seconds; 0 means never
+    RestoreAfter {
+        #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+        seconds: i32,
+    },
     /// Move all replicas off these brokers too; without brokers, end all drains
     Drain {
         #[arg(value_name = "BROKER", value_delimiter = ',')]
@@ -89,6 +94,7 @@ pub(super) async fn run(
         Some(Command::Resume) => request.pause = 0,
         Some(Command::Cancel) => request.cancels = true,
         Some(Command::Rate { rate }) => request.rate_bytes = *rate,
+        Some(Command::RestoreAfter { seconds }) => request.restore_seconds = *seconds,
         Some(Command::Drain { ids }) if ids.is_empty() => request.drain = Some(Vec::new()),
         Some(Command::Drain { ids }) => {
             request.drain = Some([send(cluster, &request).await?.drain, ids.clone()].concat())

@@ -1,6 +1,6 @@
 //! Reads the state of a pod.
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
@@ -8,6 +8,8 @@ use super::CONTAINER;
 
 /// The init container that Velero adds to a restored pod.
 pub(crate) const RESTORE_CONTAINER: &str = "restore-wait";
+/// The reason of the condition Ready while the operator has set it to false.
+pub(crate) const FENCED_REASON: &str = "BrokerFenced";
 /// Container waiting reasons that usually do not resolve by themselves.
 pub(crate) const FAILURE_REASONS: [&str; 6] = [
     "CrashLoopBackOff",
@@ -18,11 +20,16 @@ pub(crate) const FAILURE_REASONS: [&str; 6] = [
     "InvalidImageName",
 ];
 
+pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
+    pod.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == kind)
+}
+
 pub(crate) fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    conditions.is_some_and(|all| {
-        all.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
-    })
+    condition(pod, "Ready").is_some_and(|it| it.status == "True")
+}
+
+pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
+    Some(condition(pod, "Ready").filter(|_| is_ready(pod))?.last_transition_time.as_ref()?.0)
 }
 
 /// Returns true if the broker container is running, regardless of sidecars. A ready pod always counts as running.
@@ -72,7 +79,7 @@ pub(crate) fn pod_failure(pod: &Pod) -> Option<(String, String)> {
             return Some((reason, format!("{}: {message}", pod.name_any())));
         }
     }
-    let scheduled = status.conditions.iter().flatten().find(|condition| condition.type_ == "PodScheduled")?;
+    let scheduled = condition(pod, "PodScheduled")?;
     if scheduled.status == "False" {
         let message = scheduled.message.clone().unwrap_or_default();
         return Some(("Unschedulable".to_owned(), format!("{}: {message}", pod.name_any())));
@@ -92,7 +99,6 @@ pub(crate) fn host_of(pod: &Pod) -> Option<&str> {
 /// Returns true if the pod waits for Velero's File System Backup. Its successor would start with a part of the files.
 pub(crate) fn is_being_restored(pod: &Pod) -> bool {
     let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     containers.any(|it| it.name == RESTORE_CONTAINER)
-        && !conditions.any(|it| it.type_ == "Initialized" && it.status == "True")
+        && condition(pod, "Initialized").is_none_or(|it| it.status != "True")
 }

@@ -117,10 +117,10 @@ impl PartitionView {
         self.min_in_sync.max(1).min(self.target().len().saturating_sub(1))
     }
 
-    /// Returns the first replica that is out of sync. Replicas that are being added or removed are ignored.
-    fn lagging(&self) -> Option<NodeId> {
+    /// Returns the replicas that are out of sync. Replicas that are being added or removed are ignored.
+    pub(crate) fn lagging(&self) -> impl Iterator<Item = NodeId> {
         let is_settled = |node: &&NodeId| !self.adding.contains(node) && !self.removing.contains(node);
-        self.replicas.iter().filter(is_settled).find(|node| !self.isr.contains(node)).copied()
+        self.replicas.iter().filter(is_settled).filter(|node| !self.isr.contains(node)).copied()
     }
 
     fn survives(&self, stopped: &BTreeSet<NodeId>) -> bool {
@@ -160,7 +160,7 @@ impl ClusterView {
         if let Some((id, _)) = self.voters.iter().find(is_new) {
             return Some(format!("node {id} lost its metadata log and is not a voter yet"));
         }
-        let mut lagging = self.partitions.iter().filter_map(|it| it.lagging().map(|node| (it, node)));
+        let mut lagging = self.partitions.iter().filter_map(|it| it.lagging().next().map(|node| (it, node)));
         let (partition, node) = lagging.next()?;
         let more = lagging.count();
         let others = if more == 0 { String::new() } else { format!(", and {more} more partitions") };

@@ -16,6 +16,19 @@ pub(crate) struct NodeReport {
     pub(crate) cluster_id: String,
     pub(crate) version: String,
     features: BTreeMap<String, i32>,
+    /// Empty for version 0.3.0.
+    #[serde(default)]
+    pub(crate) disks: Vec<DiskUsage>,
+}
+
+/// The file system of one volume. The rates are averages of its growth, in bytes per second.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DiskUsage {
+    pub(crate) total_bytes: f64,
+    pub(crate) used_bytes: f64,
+    pub(crate) recent_rate: f64,
+    pub(crate) hourly_rate: f64,
 }
 
 impl ObservedCluster {

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn fetch(pods: Vec<&Pod>, path: &'static str) -> BTreeMap<String, Option<String>> {
     let mut requests = Vec::new();
     for pod in pods {
-        requests.push(async move { (pod.name_any(), fetch_from(pod, path).await) });
+        requests.push(async move { (pod.name_any(), fetch_from(pod, path, TIMEOUT).await) });
     }
     stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
 }
@@ -36,11 +36,11 @@ pub(super) async fn fetch_json<T: DeserializeOwned>(
     pods.into_iter().filter_map(|(node, pod)| Some((*node, decode(pod)?))).collect()
 }
 
-async fn fetch_from(pod: &Pod, path: &str) -> Option<String> {
+pub(crate) async fn fetch_from(pod: &Pod, path: &str, timeout: Duration) -> Option<String> {
     let address = pod.status.as_ref()?.pod_ip.as_deref()?;
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
     let place = Place::new(&format!("http://{host}:{HTTP_PORT}{path}"), &|_| None).ok()?;
-    let page = tokio::time::timeout(TIMEOUT, place.read()).await.ok()?;
+    let page = tokio::time::timeout(timeout, place.read()).await.ok()?;
     let page =
         page.inspect_err(|error| tracing::debug!(name = pod.name_any(), path, %error, "cannot read page"));
     String::from_utf8(page.ok()?.into()).ok()

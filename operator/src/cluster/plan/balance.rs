@@ -51,14 +51,16 @@ pub(crate) fn plan(
         .chain(unusable.iter().copied())
         .filter(|id| *id < cluster.brokers || !report.drain.contains(id));
     let (spare, is_enabled) = (Vec::from_iter(BTreeSet::from_iter(spare)), cluster.rebalance && is_approved);
-    let is_current = (report.is_enabled, report.rate_bytes, &report.spare)
-        == (is_enabled, cluster.move_rate.unwrap_or(RATE_BYTES_DEFAULT), &spare);
+    let restore_seconds = cluster.recovery.delay_seconds;
+    let is_current = (report.is_enabled, report.rate_bytes, report.restore_seconds, &report.spare)
+        == (is_enabled, cluster.move_rate.unwrap_or(RATE_BYTES_DEFAULT), restore_seconds, &spare);
     // After a cancelled scale-down, a broker stays drained until it is certain that its pod stays.
     let are_pods_staying = current.pods >= cluster.brokers && !current.is_stopping;
     let drain = scale_down::drain_without_retained(cluster, view, current).filter(|_| are_pods_staying);
     let request = (!is_current || drain.is_some()).then(|| BalanceRequest {
         enable: is_enabled.into(),
         rate_bytes: cluster.move_rate.unwrap_or(0),
+        restore_seconds,
         spare: Some(spare),
         drain,
         ..BalanceRequest::default()

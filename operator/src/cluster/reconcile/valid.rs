@@ -7,7 +7,7 @@ use milena_client::ClientError;
 
 use self::kafka::ClusterView;
 use super::{Outcome, Target};
-use crate::cluster::apply::{self, Applied, Interruption, REQUEUE_DELAY, REQUEUE_DELAY_MIN, admin, zone};
+use crate::cluster::apply::{self, Applied, Interruption, REQUEUE_DELAY, REQUEUE_DELAY_MIN, admin};
 use crate::cluster::observe::nodes::CurrentNodes;
 use crate::cluster::observe::{ObservedCluster, balance, kafka, object_storage, pod_events, service_probe};
 use crate::cluster::plan::balance::{MOVING, WAITING};
@@ -25,7 +25,8 @@ use crate::queue::Requeue;
 
 /// The requeue delay is the duration of the last reconcile times this factor, within `REQUEUE_DELAY_MIN` and `REQUEUE_DELAY`.
 const REQUEUE_DELAY_FACTOR: u32 = 10;
-/// The longest delay between two readings of the health report, and of the Events of a pod that does not start.
+/// The longest delay between two readings of the health report, and of the Events of a pod that does not start or the use of
+/// volumes that grow.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(20);
 const START_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -39,9 +40,6 @@ pub(super) async fn reconcile(
     observed: &ObservedCluster,
 ) -> Outcome {
     let (started_at, cluster) = (Instant::now(), &target.cluster);
-    if operator.copies_zones {
-        zone::copy(&operator.client, &cluster.key, observed).await;
-    }
     let cluster_id = observed.cluster_id(resource, &cluster.uid);
     let current = observed.present(&cluster.key, resource.status.as_ref());
     // A cluster is no single node until its removed brokers are unregistered, and their volumes are deleted.
@@ -74,6 +72,7 @@ pub(super) async fn reconcile(
         Err(interruption) => interrupted(operator, &inputs, &interruption),
     };
     outcome.status.cluster_id = Some(cluster_id);
+    outcome.status.grown_size.clone_from(&target.grown_size);
     outcome.status.listeners = resources::bootstrap_servers(cluster, &Addresses::new(cluster, observed));
     outcome
 }
@@ -185,8 +184,9 @@ fn requeue(
         || health.is_ready() && results.scaling.is_none_or(ScalingPlan::is_done);
     let soon = (started_at.elapsed() * REQUEUE_DELAY_FACTOR).clamp(REQUEUE_DELAY_MIN, REQUEUE_DELAY);
     let is_starting = pod_events::starting_pods(inputs.observed).next().is_some();
+    let is_watchful = is_starting || inputs.target.cluster.storage.max_size.is_some();
     let later =
-        operator.options.drift_interval.min(if is_starting { START_INTERVAL } else { HEALTH_INTERVAL });
+        operator.options.drift_interval.min(if is_watchful { START_INTERVAL } else { HEALTH_INTERVAL });
     let delay = match applied.retry_after {
         _ if results.is_stopped => later,
         Some(delay) => delay,

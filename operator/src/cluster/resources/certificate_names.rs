@@ -5,18 +5,16 @@ use std::collections::BTreeSet;
 
 use crate::cluster::plan::external_access::Addresses;
 use crate::cluster::validate::Spec;
-use crate::names::Role;
+use crate::names::{Role, domain};
 
 /// Maximum number of brokers that are listed by name in the certificate, because Java clients read at most 32 KiB of a
 /// certificate. A larger cluster gets one wildcard name that covers all Services of the namespace.
 const NAMED_MAX: i32 = 200;
-/// The default DNS domain of Kubernetes clusters.
-const DOMAIN: &str = "cluster.local";
 
 pub(crate) fn for_pool(cluster: &Spec, role: Role, addresses: &Addresses) -> Vec<String> {
     let key = &cluster.key;
     let peers = key.service_host(&key.headless_service(role));
-    let mut names = BTreeSet::from([format!("*.{peers}"), format!("*.{peers}.{DOMAIN}")]);
+    let mut names = BTreeSet::from([format!("*.{peers}"), format!("*.{peers}.{}", domain())]);
     let quorum = cluster.quorum_nodes().filter(|(node_role, _)| *node_role == role);
     // In a cluster created by version 0.1.0 (`is_first`), the controller hosts are pod names, which the wildcards above already
     // cover.
@@ -48,7 +46,7 @@ pub(crate) fn for_listener(cluster: &Spec, name: &str, addresses: &Addresses) ->
 fn bootstrap_names(cluster: &Spec) -> impl Iterator<Item = String> {
     cluster.bootstrap_services().flat_map(|service| {
         let host = cluster.key.service_host(&service);
-        [format!("{service}.{}", cluster.key.namespace), format!("{host}.{DOMAIN}"), host, service]
+        [format!("{service}.{}", cluster.key.namespace), format!("{host}.{}", domain()), host, service]
     })
 }
 

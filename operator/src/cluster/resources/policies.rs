@@ -120,7 +120,8 @@ pub(crate) fn console_peers(console: &Console) -> Peers {
 /// Builds the PodDisruptionBudget of a role. An unhealthy pod may always be evicted, so that it cannot block a node drain.
 pub(super) fn disruption_budget(key: &ClusterKey, role: Role, unavailable_max: usize) -> Value {
     json!({"spec": {
-        "maxUnavailable": unavailable_max,
+        // Gatekeeper's library accepts a closed budget only as a percentage.
+        "maxUnavailable": if unavailable_max == 0 { json!("0%") } else { json!(unavailable_max) },
         "unhealthyPodEvictionPolicy": "AlwaysAllow",
         "selector": {"matchLabels": key.selector(role)},
     }})

@@ -10,6 +10,9 @@ use crate::cluster::plan::routing::{ACCESS_ANNOTATION, Backend, Routing, access_
 use crate::crd::{Gateway, Listener};
 use crate::names::{POD_NAME_LABEL, REPLICATION_PORT, Role};
 
+/// The number of the external Services for [`distinguish`]. Their listeners have different ports.
+const EXTERNAL_LABELS: usize = 2;
+
 /// Builds the headless Service for peer discovery. It includes unready pods, because the quorum must form before any pod is
 /// ready.
 pub(super) fn headless(cluster: &RunningSpec, role: Role) -> Value {
@@ -33,11 +36,12 @@ pub(super) fn headless(cluster: &RunningSpec, role: Role) -> Value {
 pub(super) fn for_clients(cluster: &RunningSpec, routing: &Routing) -> Vec<(Kind, String, Value)> {
     let key = &cluster.key;
     let brokers = || cluster.ids(Role::Broker).map(Backend::Broker);
-    let mut objects = Vec::from_iter(
-        cluster
-            .bootstrap_services()
-            .map(|name| (Kind::Service, name, internal(cluster, routing, Backend::All))),
-    );
+    let mut objects = Vec::new();
+    for (number, name) in (0..).filter(|it| *it != EXTERNAL_LABELS).zip(cluster.bootstrap_services()) {
+        let mut service = internal(cluster, routing, Backend::All);
+        distinguish(&mut service, cluster, number);
+        objects.push((Kind::Service, name, service));
+    }
     for id in cluster.ids(Role::Broker) {
         objects.push((Kind::Service, key.broker(id), internal(cluster, routing, Backend::Broker(id))));
     }
@@ -50,6 +54,16 @@ pub(super) fn for_clients(cluster: &RunningSpec, routing: &Routing) -> Vec<(Kind
         }
     }
     objects
+}
+
+/// Adds the `number`-th set of labels that all pods of the cluster have, but that selectors do not need. Some platforms reject a
+/// Service with the selector and a port of another one.
+fn distinguish(service: &mut Value, cluster: &RunningSpec, number: usize) {
+    let mut labels = cluster.key.labels(Role::Broker);
+    labels.retain(|name, _| !cluster.key.selector(Role::Broker).contains_key(name));
+    for (_, (name, value)) in labels.into_iter().enumerate().filter(|(bit, _)| number >> bit & 1 == 1) {
+        service["spec"]["selector"][name] = json!(value);
+    }
 }
 
 fn internal(cluster: &RunningSpec, routing: &Routing, backend: Backend) -> Value {
@@ -107,6 +121,7 @@ fn external(cluster: &RunningSpec, routing: &Routing, backend: Backend, listener
             "ports": [port],
         },
     });
+    distinguish(&mut service, cluster, EXTERNAL_LABELS);
     service["metadata"]["annotations"][ACCESS_ANNOTATION] = json!(access_hash(listener));
     let spec = &mut service["spec"];
     let ip = bootstrap.map(|it| &it.load_balancer_ip).or(broker.map(|it| &it.load_balancer_ip));

@@ -255,7 +255,7 @@ fn initial_voters_are_cleared_without_restarting_pods() {
     let annotations = &set["spec"]["volumeClaimTemplates"][0]["metadata"]["annotations"];
     let initial = &annotations["kafka.milena.dev/initial-controllers"];
     assert_eq!(initial, &Value::Null, "a PVC template is immutable");
-    assert_eq!(find(&built, Kind::PodDisruptionBudget, "demo-broker")["spec"]["maxUnavailable"], 0);
+    assert_eq!(find(&built, Kind::PodDisruptionBudget, "demo-broker")["spec"]["maxUnavailable"], "0%");
 }
 
 #[test]

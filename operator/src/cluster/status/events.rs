@@ -2,6 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
+use milena_core::quantity::is_same;
 
 use super::BALANCED;
 use super::spread::SPREAD;
@@ -36,6 +37,21 @@ pub(crate) fn new(
             _ => Some(event(EventType::Normal, new)),
         }
     }));
+    if let Some(size) =
+        after.grown_size.as_ref().filter(|size| before.is_some_and(|it| it.grown_size.as_ref() != Some(size)))
+    {
+        let is_last = cluster.spec.storage.max_size.as_ref().is_some_and(|limit| is_same(size, limit));
+        let (kind, remark) = if is_last {
+            (EventType::Warning, ", which is storage.maxSize")
+        } else {
+            (EventType::Normal, "")
+        };
+        events.push((
+            kind,
+            "VolumesGrowing".to_owned(),
+            format!("the brokers' volumes grow to {size}{remark}"),
+        ));
+    }
     let (from, to) = (observed.replicas(Role::Broker), cluster.spec.brokers());
     let is_new_spec = before.is_some_and(|it| it.observed_generation != after.observed_generation);
     if is_new_spec && from > 0 && from != to && !matches!(health, Health::Rejected { .. }) {

@@ -9,7 +9,7 @@ use milena_core::health::Reason;
 use milena_core::quantity::list;
 
 use super::spread::COMBINED_VOTERS;
-use crate::cluster::objects::pod::age_seconds;
+use crate::cluster::objects::pod::{FENCED_REASON, age_seconds, condition};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::health::Problem;
 use crate::conditions::Health;
@@ -84,14 +84,19 @@ impl Restarts<'_> {
             return self.creates_pods;
         };
         let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
         // On a dead node, only the condition Ready becomes false.
         let is_starting = containers.all(|it| it.restart_count == 0)
-            && conditions.any(|it| it.type_ == "ContainersReady" && it.status == "False");
+            && condition(pod, "ContainersReady").is_some_and(|it| it.status == "False");
         match &pod.metadata.deletion_timestamp {
             // This is the end of the grace period. A pod on a dead node stays after it.
             Some(deadline) => self.now < deadline.0,
             None if is_starting && !stops_clients => age_seconds(pod, self.now) < SLOW_START_SECONDS,
+            // A pod that has served, and is no longer ready, is not starting.
+            None if condition(pod, "Ready").is_some_and(|it| it.reason.as_deref() == Some(FENCED_REASON))
+                && !is_starting =>
+            {
+                false
+            }
             None => age_seconds(pod, self.now) < RESTART_SECONDS,
         }
     }

@@ -89,6 +89,12 @@ pub(crate) fn too_small(cluster: &ApprovedSpec, observed: &ObservedCluster) -> O
         let desired = desired(cluster, role);
         let size = capacity(pvc).filter(|size| is_less(size, desired))?;
         let conditions = pvc.status.as_ref()?.conditions.iter().flatten();
+        // Growing by itself is the normal work of such a volume.
+        if cluster.storage_of(role).max_size.is_some()
+            && !conditions.clone().any(|it| it.type_.ends_with("Error"))
+        {
+            return None;
+        }
         let details: String =
             conditions.map(|it| format!("; {}", it.message.as_ref().unwrap_or(&it.type_))).collect();
         Some(format!("the PVC {} has {size} of {desired}{details}", pvc.name_any()))

@@ -29,6 +29,8 @@ pub(super) struct Broker {
     /// True if the broker may get replicas, at least once it is up.
     pub(super) takes: bool,
     pub(super) is_up: bool,
+    /// True if the broker has been down so long that others get its replicas, where they can.
+    pub(super) is_gone: bool,
     pub(super) is_spare: bool,
     pub(super) is_measured: bool,
     disk: Option<Disk>,
@@ -143,12 +145,14 @@ impl<'a> Layout<'a> {
 
     fn add_broker(&mut self, id: NodeId, rack: Option<usize>, image: Option<&BrokerImage>) {
         let stays = !self.wish.drain.contains(&id);
+        let is_gone = self.wish.restore_ms().is_some_and(|ms| self.loads.is_down_for(id, ms));
         let load = image.and_then(|it| self.loads.current(it));
         self.brokers.push(Broker {
             id,
             rack,
             stays,
-            takes: stays && image.is_some_and(BrokerImage::takes_replicas),
+            is_gone,
+            takes: stays && !is_gone && image.is_some_and(BrokerImage::takes_replicas),
             is_up: image.is_some_and(BrokerImage::is_active),
             is_spare: self.wish.spare.contains(&id),
             is_measured: load.is_some(),

@@ -1,8 +1,10 @@
-//! The goals that protect records: replication factors, drains, racks and room on disks.
+//! The goals that protect records: replication factors, brokers that are gone, drains, racks and room on disks.
 //!
-//! A broker that is down keeps its rack. A replica waits for it rather than share a rack with another one.
+//! A broker that is down keeps its rack, until it counts as gone. A replica waits for it rather than share a rack with another one.
 
 use std::collections::BTreeSet;
+
+use milena_protocol::NodeId;
 
 use super::layout::{Layout, REPLICAS};
 use super::{DISK_HIGH, DISK_LOW, DISK_MAX, Obstacle, Reason};
@@ -24,7 +26,10 @@ impl Layout<'_> {
                 let count = self.partitions[at].replicas.len();
                 let wanted = wished.unwrap_or(count.max(internal.unwrap_or(0).min(taking)));
                 let wanted = if internal.is_some() { wanted.min(staying).max(1) } else { wanted };
-                affected.extend((wanted != count || self.leaver(at).is_some()).then_some((at, wanted)));
+                let has_gone = self.partitions[at].replicas.iter().any(|it| self.brokers[*it].is_gone);
+                affected.extend(
+                    (wanted != count || has_gone || self.leaver(at).is_some()).then_some((at, wanted)),
+                );
             }
         }
         let too_wide = affected.iter().filter(|(at, wanted)| *wanted > staying && self.leaver(*at).is_some());
@@ -79,6 +84,7 @@ impl Layout<'_> {
             })?;
             self.shift(at, Reason::Drain, from, to);
         }
+        self.restore(at);
         while self.partitions[at].replicas.len() < wanted {
             let Some(to) = self.best_target(at, None, DISK_MAX, |_| true) else {
                 let staying = self.brokers.iter().filter(|it| it.stays).count();
@@ -100,9 +106,25 @@ impl Layout<'_> {
         Ok(())
     }
 
+    /// Replaces the replicas on brokers that are gone. A partition without a leader keeps them, because one has its records.
+    fn restore(&mut self, at: usize) {
+        for from in self.partitions[at].replicas.clone() {
+            if self.brokers[from].is_gone
+                && self.partitions[at].image.leader != NodeId::NONE
+                && let Some(to) = self.best_target(at, Some(from), DISK_MAX, |to| self.brokers[to].is_up)
+            {
+                self.shift(at, Reason::Restore, from, to);
+            }
+        }
+    }
+
     /// Returns the broker for the replica that leaves `from`. The racks get worse only if no remaining broker could keep them.
     fn successor(&self, at: usize, from: usize) -> Option<usize> {
-        let remains = |to: &usize| self.brokers[*to].stays && !self.partitions[at].replicas.contains(to);
+        let remains = |to: &usize| {
+            self.brokers[*to].stays
+                && !self.brokers[*to].is_gone
+                && !self.partitions[at].replicas.contains(to)
+        };
         let fewest =
             (0..self.brokers.len()).filter(remains).map(|to| self.rack_uses(at, to, Some(from))).min()?;
         let uses_max = fewest.max(self.rack_uses(at, from, Some(from)));

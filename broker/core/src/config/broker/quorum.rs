@@ -5,13 +5,13 @@
 use super::super::{Valid, table::keys};
 
 keys! {
-    /// Time between two heartbeats from a broker to the controller.
+    /// Time between two heartbeats from a broker to the controller. If it is not set, it is 250, and the broker is fenced after 1.5 seconds of silence.
     BROKER_HEARTBEAT_INTERVAL_MS "broker.heartbeat.interval.ms" Int = Some("2000"), Valid::Any, ReadOnly, Medium;
     /// Older name of `node.id`.
     BROKER_ID "broker.id" Int = Some("-1"), Valid::Any, ReadOnly, High;
     /// Rack or zone of this broker; replicas are spread over racks.
     BROKER_RACK "broker.rack" String = None, Valid::Any, ReadOnly, Medium;
-    /// Time without a heartbeat after which the controller fences a broker.
+    /// Time without a heartbeat after which the controller fences a broker. A value above the default also applies to a silent broker.
     BROKER_SESSION_TIMEOUT_MS "broker.session.timeout.ms" Int = Some("9000"), Valid::Any, ReadOnly, Medium;
     /// Names of the listeners that carry controller traffic.
     CONTROLLER_LISTENER_NAMES "controller.listener.names" List = None, Valid::SomeEntry, ReadOnly, High;

@@ -22,6 +22,7 @@ pub(crate) async fn handle(
     request: BrokerHeartbeatRequest,
 ) -> BrokerHeartbeatResponse {
     let registered = RegistrationId { broker: NodeId(request.broker_id), epoch: request.broker_epoch };
+    broker.failure_detector.heard(&broker.quorum.committed(), registered.broker);
     match broker.quorum.submit_for_peer(request).await.flatten() {
         Ok(heartbeat) => {
             // Remember which broker uses this connection. When the connection closes, the failure detector checks whether that

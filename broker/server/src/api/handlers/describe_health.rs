@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use milena_client::{ClientError, Refused};
+use milena_core::balance::messages::BalanceRequest;
 use milena_core::check_logs::{CheckLogsRequest, CheckLogsResponse};
 use milena_core::clamp;
 use milena_core::health::{DescribeHealthRequest, DescribeHealthResponse, Facts, Problem, Quorum, Report};
@@ -51,8 +52,9 @@ pub(crate) async fn problems(broker: &Arc<Broker>) -> Option<Vec<Problem>> {
 
 async fn facts(broker: &Broker) -> Facts {
     let ids = Vec::from_iter(broker.quorum.committed().brokers().filter(|it| !it.fenced).map(|it| it.id));
-    let responses = join_all(ids.iter().map(|id| timeout(TIMEOUT, ask(broker, *id)))).await;
-    let mut facts = Facts::default();
+    let responses = join_all(ids.iter().map(|id| timeout(TIMEOUT, ask(broker, *id))));
+    let (responses, is_stalled) = join(responses, timeout(TIMEOUT, are_moves_stalled(broker))).await;
+    let mut facts = Facts { are_moves_stalled: is_stalled.unwrap_or(false), ..Facts::default() };
     for (id, response) in ids.into_iter().zip(responses) {
         match response {
             Ok(Ok((free_percent, logs))) => {
@@ -64,6 +66,16 @@ async fn facts(broker: &Broker) -> Facts {
         }
     }
     facts
+}
+
+async fn are_moves_stalled(broker: &Broker) -> bool {
+    match broker.balance.latest() {
+        _ if broker.quorum.committed().partition_counts().reassigning == 0 => false,
+        Some(report) => report.is_stalled,
+        None => {
+            broker.forwarding.send_to_leader(&BalanceRequest::default()).await.is_ok_and(|it| it.is_stalled)
+        }
+    }
 }
 
 /// Returns the free share of a broker's fullest disk, and the state of its logs.

@@ -190,6 +190,10 @@ impl<'a> Fetch<'a> {
         fetch.add_targets(requested).await;
         if is_follower {
             fetch.record_idle_fetch(request);
+        } else if let Some(first) = fetch.targets.values_mut().next()
+            && broker.silence.load().as_ref().is_some_and(|it| it.takes_fetch_error(context))
+        {
+            first.partition = Err(ErrorCode::NotLeaderOrFollower);
         }
         Ok(fetch)
     }

@@ -11,6 +11,7 @@
 //! - Version 0 omits replicas that are not alive and reports REPLICA_NOT_AVAILABLE. Later versions list them as offline.
 //! - If this broker has lost its connection to a partition leader, the response waits briefly until it is known whether that
 //!   leader has failed. A leader that has exited stays in the broker list for a short time. See `leader_liveness`.
+//! - After a silent leader was fenced, a Java producer can get REBOOTSTRAP_REQUIRED (version 13). See `silence`.
 //! - If no broker is active, all registered brokers are listed, because a client with an empty list has no broker to retry with.
 //! - The controller id is a random live broker, because clients cannot reach the controllers (KIP-590).
 
@@ -105,7 +106,11 @@ fn respond(
         brokers = image.brokers().filter_map(|found| address(found, context)).collect();
     }
     let alive = image.brokers().filter(|found| !found.fenced && address(found, context).is_some());
+    let rebootstraps = context.version >= 13
+        && broker.silence.load().as_ref().is_some_and(|it| it.takes_rebootstrap(context));
     MetadataResponse {
+        // The rest stays valid, for a client that ignores this error.
+        error_code: if rebootstraps { ErrorCode::RebootstrapRequired.code() } else { 0 },
         controller_id: alive.choose(&mut rand::rng()).map_or(-1, |broker| broker.id.0),
         brokers,
         cluster_id: Some(broker.cluster_id.clone()),

@@ -306,16 +306,18 @@ impl<'a> Target<'a> {
         if !self.has_response {
             return false;
         }
-        self.context.refreshes.wrote(partition.topic_id(), &self.broker.producer_connections);
-        let Some(grown) = self.broker.grown_topics.load().get(partition.topic()).cloned() else {
+        let Some(Records::Bytes(records)) = &data.records else { return false };
+        self.context.refreshes.wrote(partition.topic_id(), records, &self.broker.producer_connections);
+        let grown = self.broker.grown_topics.load().get(partition.topic()).cloned();
+        let Some(change) = grown.or_else(|| self.broker.silence.load().as_ref()?.change_for(self.context))
+        else {
             return false;
         };
-        let Some(Records::Bytes(records)) = &data.records else { return false };
         let (topic, index, is_first) =
             (partition.topic(), partition.index(), self.context.position.is_first());
         self.context.refreshes.rejects(
             &Arrival { topic, index, records, is_first, at: Instant::now(), now: now() },
-            &grown,
+            &change,
             budget,
         )
     }

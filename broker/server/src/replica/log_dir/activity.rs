@@ -16,13 +16,15 @@ pub(crate) enum Work {
     FlushAndSweep,
     AdvanceRecoveryPoint,
     Compact,
+    /// Applies a retention limit that was lowered.
+    Trim,
     /// Copies the offsets to the checkpoint lines, once after each change.
     StoreOffsets,
 }
 
 impl Work {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::FlushAndSweep, Self::AdvanceRecoveryPoint, Self::Compact, Self::StoreOffsets];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::FlushAndSweep, Self::AdvanceRecoveryPoint, Self::Compact, Self::Trim, Self::StoreOffsets];
 }
 
 #[derive(Debug, Default)]

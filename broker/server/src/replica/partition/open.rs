@@ -118,6 +118,7 @@ impl Partition {
             unchecked_bytes: AtomicU32::new(0),
             is_retired: Mutex::new(false),
             compaction: Compaction::default(),
+            is_trim_due: Default::default(),
             retention_limit: Default::default(),
             failures: Default::default(),
             producer_charges: Default::default(),

@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 use super::{Inner, LogDir, Partitions};
 use crate::replica::log_dir::{File, Work};
 use crate::replica::partition::Partition;
+use crate::runtime::clock::now;
 use crate::runtime::task;
 use crate::runtime::turn::with_yields;
 
@@ -37,7 +38,7 @@ impl Partitions {
         let start_offsets = interval(&log::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
         let high_watermarks = millis(properties.long(&server::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS));
         // A failed checkpoint write is retried after the next interval.
-        let dir_tasks: [(&str, Duration, DirTask); 9] = [
+        let dir_tasks: [(&str, Duration, DirTask); 10] = [
             ("log flush", SCAN_INTERVAL, |it, dir| it.flush_and_sweep_in(dir)),
             ("topic ids", SCAN_INTERVAL, |it, dir| it.sync_topic_ids_in(dir)),
             ("offline replicas", RESUME_INTERVAL, Self::report_failures_in),
@@ -47,6 +48,7 @@ impl Partitions {
             ("checkpoints", high_watermarks, |it, dir| _ = it.checkpoint_in(dir, File::HighWatermarks)),
             ("checkpoints", recovery_points, |it, dir| _ = it.checkpoint_in(dir, File::CleanerOffsets)),
             ("retention", retention, |it, dir| it.clean_in(dir)),
+            ("disk space", SCAN_INTERVAL, |it, dir| it.free_space_in(dir)),
         ];
         for (name, interval, work) in dir_tasks {
             for dir in self.dirs() {
@@ -100,6 +102,16 @@ impl Partitions {
             partition.flush_if_old().ok();
             partition.sweep().ok();
         }
+    }
+
+    /// Measures the disk, and applies the retention limits that were lowered.
+    pub(super) fn free_space_in(&self, dir: &LogDir) {
+        let space = self.0.disk.space(&dir.path).ok().filter(|it| it.total_bytes > 0);
+        if space.is_some_and(|space| dir.usage.lock().measure(now(), space)) {
+            // The partition has handled a failure.
+            self.scan(|partition| _ = partition.is_in(dir).then(|| partition.roll_if_large()));
+        }
+        self.0.due(dir, Work::Trim).iter().for_each(Partition::trim);
     }
 
     pub(super) fn clean_in(&self, dir: &LogDir) {

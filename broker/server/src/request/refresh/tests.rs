@@ -11,7 +11,7 @@ const JAVA: &str = "apache-kafka-java";
 /// A connection from before the growth, and the fields of its next batch.
 struct Producer {
     refreshes: Refreshes,
-    grown: GrownTopic,
+    grown: TopicChange,
     at: Instant,
     budget: CodecBudget,
     index: i32,
@@ -24,7 +24,7 @@ impl Producer {
     fn new(software: &str) -> Self {
         let refreshes = Refreshes::default();
         refreshes.set_software(software, "1");
-        let grown = GrownTopic::new(Instant::now() + DRAIN_TIME, PartitionIndex(2));
+        let grown = TopicChange::new(Instant::now() + DRAIN_TIME, PartitionIndex(2));
         Self {
             at: grown.at + DRAIN_TIME,
             refreshes,
@@ -75,11 +75,11 @@ async fn only_silent_java_producers_of_the_topic_are_closed() {
         let (refreshes, stop) = (Refreshes::default(), CancellationToken::new());
         refreshes.set_software(name, "1");
         refreshes.set_stop(stop.clone());
-        refreshes.wrote(topic, &producers);
+        refreshes.wrote(topic, &[], &producers);
         (refreshes, stop)
     });
-    let active = async { all[2].0.wrote(other, &producers) };
-    futures::future::join(producers.close_silent(&[grown].into()), active).await;
+    let active = async { all[2].0.wrote(other, &[], &producers) };
+    futures::future::join(producers.close_idle(&[grown].into(), Software::Java), active).await;
     assert_eq!(all.map(|it| it.1.is_cancelled()), [true, false, false, false, false]);
 }
 
@@ -95,7 +95,7 @@ async fn connection_that_has_only_asked_for_metadata_is_closed_unless_it_fetches
         refreshes.described([topic].into_iter(), &producers);
         (refreshes, stop)
     });
-    producers.close_silent(&[topic].into()).await;
+    producers.close_idle(&[topic].into(), Software::Java).await;
     assert_eq!(all.map(|it| it.1.is_cancelled()), [true, false]);
 }
 

@@ -52,7 +52,9 @@ impl Log {
             return Err(self.out_of_range(offsets.start));
         }
         let group = SegmentGroup { segments: all[first..last].to_vec(), end: offsets.end, truncations };
-        self.check_space(group.size_bytes(), 0)?;
+        // The index of a damaged segment may be unreadable.
+        let deleted = all[first].position_before(offsets.start, all[first].end()).unwrap_or(0);
+        self.check_space(group.size_bytes().saturating_sub(deleted.into()), 0)?;
         let open = (offsets.start > next).then(OpenTransactions::default);
         Ok(Rewrite { group, start: offsets.start, finished: Vec::new(), current: None, next, open })
     }

@@ -6,13 +6,14 @@ use milena_protocol::NodeId;
 use super::pods::{PodView, Pods};
 use super::{ROLL_STOPPED, Roll, rolling};
 use crate::cluster::approve::plan_id;
-use crate::cluster::objects::pod::is_being_restored;
+use crate::cluster::objects::pod::{is_being_restored, ready_since};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::observe::object_storage::BackupReport;
 use crate::cluster::plan::PlanInputs;
 use crate::cluster::volumes::migration::only_copies;
 use crate::crd::ObjectStorage;
+use crate::names::Role;
 
 /// Returns the first guard that keeps one of the pods `next` running.
 pub(super) fn check(inputs: &PlanInputs<'_>, pods: &Pods, next: &[String]) -> Option<Roll> {
@@ -23,6 +24,19 @@ pub(super) fn check(inputs: &PlanInputs<'_>, pods: &Pods, next: &[String]) -> Op
     approval(inputs.target.pending_approval.as_deref().filter(|_| !must_finish()), &pods.all, next)
         .or_else(|| volumes(observed, inputs.view, next))
         .or_else(|| bucket(cluster.object_storage.as_ref()?, observed, &pods.all, next))
+        .or_else(|| pause(inputs, &pods.all, next))
+}
+
+/// Keeps ready pods running while a load balancer may not use a restarted broker yet.
+fn pause(inputs: &PlanInputs<'_>, pods: &[PodView], next: &[String]) -> Option<Roll> {
+    let seconds = inputs.target.cluster.restart_pause_seconds;
+    let is_recent = |view: &&PodView| {
+        let since = inputs.observed.pods.get(&(Role::Broker, view.id.0)).and_then(|pod| ready_since(pod));
+        since.is_some_and(|at| inputs.now.as_second() - at.as_second() < seconds.into())
+    };
+    let recent = pods.iter().filter(|it| seconds > 0 && !it.is_outdated()).find(is_recent)?;
+    serves_clients(pods, next)
+        .then(|| rolling(format!("{} must be ready for {seconds} seconds", recent.name)))
 }
 
 fn serves_clients(pods: &[PodView], next: &[String]) -> bool {
@@ -90,7 +104,6 @@ mod tests {
 
     use super::*;
     use crate::cluster::plan::tests::{in_sync, ready_pod, view};
-    use crate::names::Role;
 
     #[test]
     fn unready_pods_restart_without_approval() {

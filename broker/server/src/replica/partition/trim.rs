@@ -1,0 +1,112 @@
+//! Frees space soon after a retention limit was lowered, also inside a segment.
+//!
+//! Retention deletes whole segments. If the oldest remaining one mostly has records beyond `retention.bytes`, the log start moves
+//! into it, and its other records are copied. That needs room for the copy, so active segments also roll while a disk fills up.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::Context as _;
+use milena_core::config::effective::TopicConfig;
+use milena_core::retention::Limits;
+use milena_protocol::Offset;
+use milena_storage::log::copied_end;
+
+use super::tier::remote_part;
+use super::{DeferredProducers, Failure, LogRewrite, Partition};
+use crate::runtime::clock::now;
+
+/// The size of one read of the copy.
+const COPY_BYTES: usize = 1 << 20;
+/// A copy must free at least one byte for this many of its own.
+const COPIED_PER_FREED_BYTE: u64 = 4;
+/// An active segment below this size does not roll for a filling disk.
+const ROLLED_BYTES_MIN: u64 = 1 << 20;
+
+impl Partition {
+    /// Must precede the change to `config`.
+    pub(super) fn note_retention(&self, config: &TopicConfig) {
+        let (old, new) = (Limits::total(&self.config.load()), Limits::total(config));
+        let is_lower = new.bytes_max.is_some_and(|new| old.bytes_max.is_none_or(|old| new < old))
+            || new.age_ms_max.is_some_and(|new| old.age_ms_max.is_none_or(|old| new < old));
+        self.is_trim_due.fetch_or(is_lower, Ordering::AcqRel);
+    }
+
+    /// Applies the lower limit. After a failure, it stays due. Blocks.
+    pub(crate) fn trim(self: &Arc<Self>) {
+        self.is_trim_due.store(false, Ordering::Release);
+        if let Err(error) = self.try_trim() {
+            tracing::debug!(topic = %self.topic, partition = self.index.0, %error, "cannot apply the lower retention yet");
+            self.is_trim_due.store(true, Ordering::Release);
+            self.mark_changed();
+        }
+    }
+
+    fn try_trim(self: &Arc<Self>) -> anyhow::Result<()> {
+        self.clean()?;
+        if let Some(start) = self.plan_trim()? {
+            if start >= self.log().active_base_offset() {
+                self.roll()?;
+            }
+            self.flush()?;
+            self.move_start(start).ok().context("the log start cannot move")?;
+            self.drop_deleted_records()?;
+        }
+        self.with_dir_lock(|| self.change_log(|log| log.sweep_now()))?;
+        Ok(())
+    }
+
+    /// Returns the new log start, if it is worth a copy of the first segment.
+    fn plan_trim(&self) -> anyhow::Result<Option<Offset>> {
+        let (config, log) = (self.config.load_full(), self.log.load_full());
+        let is_local = !config.cleanup_compact && !config.keeps_remote() && remote_part(&log).is_empty();
+        let Some(bytes) = Limits::total(&config).bytes_max.filter(|_| is_local) else { return Ok(None) };
+        let cut = self.read_log(|log| log.cut_keeping(bytes)).ok().context("the log cannot be read")?;
+        let Some(cut) = cut.filter(|it| it.freed_bytes * COPIED_PER_FREED_BYTE >= it.copied_bytes) else {
+            return Ok(None);
+        };
+        let is_permitted = cut.offset <= self.high_watermark()
+            && self.retention_limit().permitted_end(cut.offset) == cut.offset;
+        anyhow::ensure!(is_permitted, "the records are not committed or not uploaded");
+        log.check_space(cut.copied_bytes, cut.copied_bytes / COPIED_PER_FREED_BYTE)?;
+        Ok(Some(cut.offset))
+    }
+
+    /// Replaces the first segment by a copy without the records below the log start.
+    fn drop_deleted_records(self: &Arc<Self>) -> anyhow::Result<()> {
+        let start = self.log_start_offset();
+        let end = self.log().segments().iter().map(|it| it.base_offset).find(|base| *base > start);
+        let Some(mut rest) = end.map(|end| start..end) else { return Ok(()) };
+        let mut output = LogRewrite::begin(self.clone(), rest.clone())?;
+        let mut copy = || {
+            while !rest.is_empty() {
+                let batches = self
+                    .read_log(|log| log.copy(rest.clone(), COPY_BYTES))
+                    .ok()
+                    .context("the log cannot be read")?;
+                rest.start = copied_end(batches.clone(), &rest).context("the log is damaged")?;
+                output.write(|rewrite, log| rewrite.append(log, batches))?;
+            }
+            output.write(|rewrite, log| rewrite.finish(log))
+        };
+        match copy() {
+            Ok(()) => output.swap(None),
+            Err(error) => output.discard().and(Err(error)),
+        }
+    }
+
+    /// Begins a new segment if the active one is large, so that retention can delete its records without a copy. Blocks.
+    pub(crate) fn roll_if_large(&self) -> Result<(), Failure> {
+        let is_large = self.config.load().cleanup_delete && self.log().active_bytes() >= ROLLED_BYTES_MIN;
+        if is_large { self.roll() } else { Ok(()) }
+    }
+
+    fn roll(&self) -> Result<(), Failure> {
+        let rolled = self.with_dir_lock(|| {
+            let _writes = self.lock_writes();
+            self.change_log(|log| log.begin_segment_with(now(), &DeferredProducers::new(self)))
+        });
+        self.mark_changed();
+        rolled.map(drop)
+    }
+}

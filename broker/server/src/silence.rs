@@ -1,0 +1,90 @@
+//! The other brokers' part after a silent leader was fenced. Its clients would wait for their own timeouts, because a dead machine
+//! closes no connection. Each client that also has a connection to this broker is made to leave the silent one:
+//!
+//! | client | it gets | it then |
+//! |---|---|---|
+//! | consumer | one error for a Fetch | refreshes its metadata, and fetches from the new leaders |
+//! | librdkafka producer | the refresh of `request::refresh` | closes its connection to the broker that Metadata omits |
+//! | idempotent Java producer | the same, and REBOOTSTRAP_REQUIRED (KIP-1102) | closes all its connections |
+//!
+//! A Java producer could bootstrap from the silent broker, which would stall all its partitions. It therefore waits until that
+//! broker's address refuses connections. On Kubernetes, this shows that the operator has removed the pod from its Services.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use milena_core::metadata::{BrokerImage, MetadataDelta, MetadataImage};
+use milena_protocol::{NodeId, TopicId};
+use tokio::time::{sleep, timeout};
+
+use crate::broker::Broker;
+use crate::membership::probe::{Reaction, react};
+use crate::request::{Silence, Software};
+use crate::runtime::task;
+
+/// The time for a probe. The other brokers apply the same metadata meanwhile, so a client can refresh from any of them.
+const PROBE_TIME: Duration = Duration::from_millis(100);
+/// After this time, the Java client's own timeout has ended its requests.
+const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The same for librdkafka.
+const SILENCE_TIME: Duration = Duration::from_secs(60);
+
+/// Acts on the leaders that were fenced in `delta`.
+pub(crate) fn apply(broker: &Arc<Broker>, delta: &MetadataDelta, image: &MetadataImage) {
+    let is_fenced = |id| id != broker.node_id && image.broker(id).is_some_and(|it| it.fenced);
+    if !delta.changed_brokers.iter().copied().any(is_fenced) {
+        return;
+    }
+    let mut led = BTreeMap::<NodeId, HashSet<TopicId>>::new();
+    for (old, _) in &delta.changed_topics {
+        for (_, partition) in old.partitions().filter(|(_, it)| is_fenced(it.leader)) {
+            led.entry(partition.leader).or_default().insert(old.id);
+        }
+    }
+    for (fenced, topics) in
+        led.into_iter().filter_map(|(id, topics)| Some((image.broker(id)?.clone(), topics)))
+    {
+        let (broker, offset) = (broker.clone(), image.next_offset());
+        task::spawn(broker.coordinators.stopped().clone().run_until_cancelled_owned(async move {
+            let address = fenced.endpoint(&broker.config.inter_broker_listener())?;
+            let probe = react(&address.host, address.port, PROBE_TIME);
+            if join(probe, broker.quorum.applied(offset)).await.0 == Reaction::Silent {
+                redirect_clients(&broker, &fenced, topics).await;
+            }
+            Some(())
+        }));
+    }
+}
+
+async fn redirect_clients(broker: &Broker, silent: &BrokerImage, mut topics: HashSet<TopicId>) {
+    tracing::info!(broker = silent.id.0, "a fenced leader is silent; making clients refresh their metadata");
+    topics.extend(broker.silence.load().iter().flat_map(|earlier| &earlier.topics));
+    let silence = Arc::new(Silence::new(topics));
+    broker.silence.store(Some(silence.clone()));
+    broker.fetch_sessions.lock().refresh_metadata(|_| true);
+    // A client without another connection would send its Metadata request to the silent broker, so only one broker closes any.
+    let active = Vec::from_iter(broker.image().brokers().filter(|it| it.is_active()).map(|it| it.id));
+    let close_idle = async |software| {
+        if active.len() > 1 && active[0] == broker.node_id {
+            broker.producer_connections.close_idle(&silence.topics, software).await;
+        }
+    };
+    let await_refusal = async |listener: &str| {
+        let address = silent.endpoint(listener)?;
+        while react(&address.host, address.port, PROBE_TIME).await != Reaction::Refuses {
+            broker.image().broker(silent.id).filter(|it| it.fenced)?;
+            // The pause limits the connections that a frozen process must accept later.
+            sleep(silence.age() / 10).await;
+        }
+        silence.set_refused(listener);
+        close_idle(Software::Java).await;
+        Some(())
+    };
+    let listeners = broker.config.listeners.iter().filter(|it| !it.is_controller);
+    let refusals = timeout(REFUSAL_WAIT_MAX, join_all(listeners.map(|it| await_refusal(&it.name))));
+    join(close_idle(Software::Librdkafka), refusals).await.1.ok();
+    sleep(SILENCE_TIME.saturating_sub(silence.age())).await;
+    broker.silence.compare_and_swap(&Some(silence.clone()), None);
+}
