@@ -9,7 +9,7 @@ import time
 from cluster import BOOTSTRAP, CACHE, INSIDE, ROOT, until
 
 FAMILIES = ("java", "librdkafka")
-PARTITIONS, RATE = 6, 500
+PARTITIONS = 6
 
 
 def now() -> int:
@@ -20,13 +20,13 @@ def now() -> int:
 class Client:
     """A running producer or consumer, with the time of each record that it has written or read."""
 
-    def __init__(self, family: str, verb: str) -> None:
+    def __init__(self, family: str, verb: str, rate: int = 120) -> None:
         programs = ROOT / "bench/clients"
         java = ["java", "-Xmx512m", "-Dlog4j2.level=ERROR", "-cp", f"{CACHE}/kafka/libs/*"]
         command = [str(CACHE / "clients/venv/bin/python"), f"{programs}/{verb}.py"]
         if family == "java":
             command = [*java, f"{programs}/{verb.title()}.java"]
-        arguments = [INSIDE, *command, BOOTSTRAP, family, str(PARTITIONS), str(RATE)]
+        arguments = [INSIDE, *command, BOOTSTRAP, family, str(PARTITIONS), str(rate)]
         self.name, self.errors = f"{family} {verb}r", 0
         self.numbers: set[int] = set()
         self.moments: list[list[int]] = [[] for _ in range(PARTITIONS)]

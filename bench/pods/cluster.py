@@ -99,11 +99,11 @@ def is_in_sync(topic: str) -> bool:
 @contextmanager
 def namespace() -> Iterator[None]:
     """Provides the namespace of the measurement."""
-    kubectl("create", "namespace", NAMESPACE)
+    run("kubectl", "create", "namespace", NAMESPACE)
     try:
         yield
     finally:
-        kubectl("delete", "namespace", NAMESPACE)
+        run("kubectl", "delete", "namespace", NAMESPACE)
 
 
 @contextmanager

@@ -74,7 +74,7 @@ def main(count: int) -> None:
     start()
     for family in FAMILIES:
         apply_topic(family, partitions=PARTITIONS)
-    clients = [Client(family, "produce") for family in FAMILIES]
+    clients = [Client(family, "produce", 1000) for family in FAMILIES]
     for client in clients:
         client.await_records(0)
     print("| roll | ready again, s | java, longest gap, ms | librdkafka, longest gap, ms |\n|---|---|---|---|")

@@ -39,7 +39,7 @@ class Volume:
         spec = {"capacity": {"storage": size}, "accessModes": ["ReadWriteOnce"], "storageClassName": CLASS}
         place = {"local": {"path": str(self.path)}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
         apply("PersistentVolume", self.name, "v1", spec=spec | place)
-        stack.callback(kubectl, "delete", "persistentvolume", self.name)
+        stack.callback(run, "kubectl", "delete", "persistentvolume", self.name)
 
     def expand(self, claim: str, size: str) -> None:
         """Does the work of a provider and a kubelet."""
@@ -66,5 +66,5 @@ def volumes(nodes: list[str], size: str) -> Iterator[dict[str, Volume]]:
     with tempfile.TemporaryDirectory(prefix="milena-volumes-") as directory, ExitStack() as stack:
         options = {"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}
         apply("StorageClass", CLASS, "storage.k8s.io/v1", allowVolumeExpansion=True, **options)
-        stack.callback(kubectl, "delete", "storageclass", CLASS)
+        stack.callback(run, "kubectl", "delete", "storageclass", CLASS)
         yield {node: Volume(stack, Path(directory), node, size) for node in nodes}

@@ -7,6 +7,7 @@ source "$(dirname "$0")/native/settings.sh"
 
 (($#)) || die "usage: inside.sh COMMAND..."
 [[ -f $run/pid/coredns ]] || die "the native cluster is not up"
-printf 'nameserver %s\nsearch svc.cluster.local cluster.local\noptions ndots:5\n' "$dns" > "$run/resolv.conf"
+# Commands that are running still read the file.
+[[ -s $run/resolv.conf ]] || printf 'nameserver %s\nsearch svc.cluster.local cluster.local\noptions ndots:5\n' "$dns" > "$run/resolv.conf"
 # shellcheck disable=SC2016
 exec unshare --mount bash -c 'mount --bind "$0" /etc/resolv.conf && exec "$@"' "$run/resolv.conf" "$@"

@@ -38,7 +38,9 @@ use crate::replication::alter_partition::IsrChanges;
 use crate::replication::leader_liveness::LeaderLiveness;
 use crate::request::connection_limits::Connections;
 use crate::request::quotas::Quotas;
-use crate::request::{LocalChannel, ProducerConnections, RequestContext, Silence, TopicChange};
+use crate::request::{
+    BootstrapConnections, LocalChannel, ProducerConnections, RequestContext, Silence, TopicChange,
+};
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::rpc::topic_creations::TopicCreations;
@@ -92,6 +94,7 @@ pub(crate) struct Broker {
     pub(crate) fetch_sessions: Mutex<Sessions<Watcher>>,
     pub(crate) grown_topics: ArcSwap<HashMap<ByteString, Arc<TopicChange>>>,
     pub(crate) silence: ArcSwapOption<Silence>,
+    pub(crate) bootstrap_connections: BootstrapConnections,
     pub(crate) producer_connections: ProducerConnections,
     pub(crate) _log_dirs: Vec<LogDirLock>,
 }

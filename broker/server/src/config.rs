@@ -83,6 +83,10 @@ pub struct Config {
     pub(crate) create_users: Vec<InitialUser>,
     /// The path from which advertised addresses are read, if they can change at runtime.
     pub(crate) addresses: Option<PathBuf>,
+    /// The same for the rack.
+    pub(crate) rack_file: Option<PathBuf>,
+    /// The hosts and ports that spread the first connections of clients over the brokers.
+    pub(crate) bootstrap_services: Vec<(String, u16)>,
     /// The only directory from which mirrors read their client properties.
     pub(crate) mirror_config_dir: PathBuf,
     /// Listeners that accept both TLS and plaintext while a cluster migrates between the two.
@@ -165,6 +169,8 @@ impl Config {
             create_topics: source_config.create_topics,
             create_users: source_config.create_users,
             addresses: source_config.addresses,
+            rack_file: source_config.rack_file,
+            bootstrap_services: source_config.bootstrap_services,
             mirror_config_dir: source_config
                 .mirror_config_dir
                 .unwrap_or_else(|| mirror::CONFIG_DIR_DEFAULT.into()),

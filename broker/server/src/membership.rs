@@ -5,4 +5,3 @@ pub(crate) mod cluster_id;
 pub(crate) mod controller_registration;
 pub(crate) mod failure_detector;
 pub(crate) mod lifecycle;
-pub(crate) mod probe;

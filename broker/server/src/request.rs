@@ -28,7 +28,9 @@ pub(crate) mod session;
 
 pub(crate) use meter::Meter;
 pub(crate) use pipeline::{Overlap, PipelinePosition};
-pub(crate) use refresh::{Arrival, ProducerConnections, Refreshes, Silence, Software, TopicChange};
+pub(crate) use refresh::{
+    Arrival, BootstrapConnections, ProducerConnections, Refreshes, Silence, Software, TopicChange,
+};
 
 const WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 

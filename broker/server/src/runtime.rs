@@ -6,6 +6,7 @@ pub(crate) mod backoff;
 pub(crate) mod clock;
 pub(crate) mod mailbox;
 pub(crate) mod net;
+pub(crate) mod probe;
 pub(crate) mod task;
 pub(crate) mod turn;
 

@@ -7,27 +7,34 @@
 //! | librdkafka producer | the refresh of `request::refresh` | closes its connection to the broker that Metadata omits |
 //! | idempotent Java producer | the same, and REBOOTSTRAP_REQUIRED (KIP-1102) | closes all its connections |
 //!
-//! A Java producer could bootstrap from the silent broker, which would stall all its partitions. It therefore waits until that
-//! broker's address refuses connections. On Kubernetes, this shows that the operator has removed the pod from its Services.
+//! A Java producer could bootstrap from the silent broker, which would stall all its partitions. It therefore waits until its
+//! listener's address in `bootstrap.services` leads only to other brokers. On Kubernetes, that holds soon after the operator has
+//! marked the pod as not ready.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use futures::{StreamExt as _, stream};
 use milena_core::metadata::{BrokerImage, MetadataDelta, MetadataImage};
 use milena_protocol::{NodeId, TopicId};
 use tokio::time::{sleep, timeout};
 
 use crate::broker::Broker;
-use crate::membership::probe::{Reaction, react};
+use crate::config::Listener;
 use crate::request::{Silence, Software};
+use crate::runtime::net::lookup_host;
+use crate::runtime::probe::{Reaction, react};
 use crate::runtime::task;
 
 /// The time for a probe. The other brokers apply the same metadata meanwhile, so a client can refresh from any of them.
 const PROBE_TIME: Duration = Duration::from_millis(100);
+/// A Service chooses its pods at random. So many probes miss one of them in less than 0.05% of all cases.
+const PROBES_PER_BROKER: usize = 8;
+const CONCURRENT_PROBES_MAX: usize = 16;
 /// After this time, the Java client's own timeout has ended its requests.
-const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(30);
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The same for librdkafka.
 const SILENCE_TIME: Duration = Duration::from_secs(60);
 
@@ -71,20 +78,37 @@ async fn redirect_clients(broker: &Broker, silent: &BrokerImage, mut topics: Has
             broker.producer_connections.close_idle(&silence.topics, software).await;
         }
     };
-    let await_refusal = async |listener: &str| {
-        let address = silent.endpoint(listener)?;
-        while react(&address.host, address.port, PROBE_TIME).await != Reaction::Refuses {
+    let await_removal = async |listener: &Listener| {
+        let (host, port) =
+            broker.config.bootstrap_services.iter().find(|(_, port)| *port == listener.port)?;
+        while !always_responds(host, *port, active.len() + 1).await {
             broker.image().broker(silent.id).filter(|it| it.fenced)?;
             // The pause limits the connections that a frozen process must accept later.
-            sleep(silence.age() / 10).await;
+            sleep(silence.age() / 20).await;
         }
-        silence.set_refused(listener);
+        tracing::info!(
+            broker = silent.id.0,
+            listener = listener.name,
+            "the silent broker is no bootstrap server any more"
+        );
+        silence.set_removed(&listener.name);
         close_idle(Software::Java).await;
         Some(())
     };
     let listeners = broker.config.listeners.iter().filter(|it| !it.is_controller);
-    let refusals = timeout(REFUSAL_WAIT_MAX, join_all(listeners.map(|it| await_refusal(&it.name))));
-    join(close_idle(Software::Librdkafka), refusals).await.1.ok();
+    let removals = timeout(REMOVAL_WAIT_MAX, join_all(listeners.map(await_removal)));
+    join(close_idle(Software::Librdkafka), removals).await.1.ok();
     sleep(SILENCE_TIME.saturating_sub(silence.age())).await;
     broker.silence.compare_and_swap(&Some(silence.clone()), None);
+}
+
+/// Returns true if a Service leads to no silent one of its `brokers`.
+async fn always_responds(service: &str, port: u16, brokers: usize) -> bool {
+    let Ok(Some(address)) = lookup_host((service, port)).await.map(|mut it| it.next()) else { return false };
+    let host = address.ip().to_string();
+    let probes = Vec::from_iter((0..PROBES_PER_BROKER * brokers).map(|_| react(&host, port, PROBE_TIME)));
+    stream::iter(probes)
+        .buffer_unordered(CONCURRENT_PROBES_MAX)
+        .all(async |it| it == Reaction::Responds)
+        .await
 }

@@ -80,7 +80,7 @@ pub(crate) async fn apply(
     // After a change to a StatefulSet the caches are out of date, so the steps below wait for the next reconcile.
     let are_pods_pending = written.are_pods_pending;
     let mut may_replace_pods = !are_pods_pending && can_start && !running.is_stopped;
-    addresses::refresh_pods(&operator.client, running, observed, &plan.addresses).await;
+    addresses::refresh_pods(&operator.client, inputs, plan).await;
     // The API server has accepted the rest of the StatefulSet, so it will also accept its successor.
     if may_replace_pods && !plan.volumes.recreate.is_empty() {
         let failure = volumes::recreate_stateful_sets(objects, observed, &plan.volumes).await.err();

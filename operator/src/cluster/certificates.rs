@@ -8,6 +8,7 @@ pub(crate) mod plan;
 pub(crate) mod provided;
 pub(crate) mod reconcile;
 mod reports;
+mod trust_store;
 
 use std::collections::BTreeMap;
 
@@ -51,6 +52,9 @@ async fn ensure_secrets(
     }
     if certificate_plan.secrets.iter().all(|(name, files)| cached.get(name) == Some(files)) {
         refresh_pods(&operator.client, desired.key, observed, &cached).await;
+        if let Some(trusted) = cached.get(&desired.key.trust_secret()).and_then(|it| it.get(CA_CERTIFICATE)) {
+            trust_store::ensure(operator, owner, trusted).await?;
+        }
         return Ok(certificate_plan);
     }
     let api: Api<Secret> = Api::namespaced(operator.client.clone(), &desired.key.namespace);
@@ -62,7 +66,9 @@ async fn ensure_secrets(
     order.sort_by_key(|(secret, _)| **secret != name);
     for (name, desired_files) in order.into_iter().filter(|(name, files)| contents.get(*name) != Some(files))
     {
-        write(&api, owner, name, desired_files, present.get(name)).await?;
+        let data =
+            desired_files.iter().map(|(name, text)| (name.clone(), ByteString(text.clone().into_bytes())));
+        write(&api, owner, name, data.collect(), present.get(name)).await?;
     }
     Ok(certificate_plan)
 }
@@ -107,19 +113,13 @@ async fn write(
     api: &Api<Secret>,
     owner: &Owner<'_>,
     name: &str,
-    files: &Files,
+    files: BTreeMap<String, ByteString>,
     present: Option<&Secret>,
 ) -> Result<(), ApplyError> {
-    let data = |files: &Files| -> BTreeMap<String, ByteString> {
-        files
-            .iter()
-            .map(|(name, contents)| (name.clone(), ByteString(contents.clone().into_bytes())))
-            .collect()
-    };
     let written = match present {
         Some(present) => {
             let gone = present.data.iter().flatten().filter(|(name, _)| !files.contains_key(*name));
-            let mut contents = json!(data(files));
+            let mut contents = json!(files);
             gone.for_each(|(name, _)| contents[name] = Value::Null);
             let version = json!({"resourceVersion": present.resource_version()});
             let patch = json!({"metadata": version, "data": contents});
@@ -127,8 +127,7 @@ async fn write(
         }
         None => {
             let kind = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
-            let secret =
-                Secret { type_: Some(kind.to_owned()), data: Some(data(files)), ..owner.new_secret(name) };
+            let secret = Secret { type_: Some(kind.to_owned()), data: Some(files), ..owner.new_secret(name) };
             let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
             let mut with_templates = secret.clone();
             owner.set_templates(&mut with_templates);

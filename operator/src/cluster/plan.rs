@@ -7,6 +7,7 @@ pub(crate) mod features;
 pub(crate) mod nodes;
 pub(crate) mod prune;
 pub(crate) mod quorum;
+pub(crate) mod racks;
 pub(crate) mod restart;
 pub(crate) mod routing;
 pub(crate) mod scale_down;
@@ -61,6 +62,8 @@ pub(crate) struct PlanInputs<'a> {
 pub(crate) struct ClusterPlan {
     pub(crate) running: RunningSpec,
     pub(crate) addresses: Addresses,
+    /// The file with the racks.
+    pub(crate) racks: String,
     pub(crate) routing: Routing,
     pub(crate) first_voters: Vec<i32>,
     /// The records to store, by annotation.
@@ -80,7 +83,6 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
     let (cluster, is_approved) = (&target.cluster, target.pending_approval.is_none());
     let pods = Pods::new(observed, &ServedRecord::observe(&cluster.key, observed))
         .with_remounts(observed, inputs.now)
-        .with_missing_racks(observed, view)
         .defer(inputs);
     let scaling = view.map(|view| scale_up::plan(cluster, view, &pods.all, current));
     let mut unusable = Addresses::new(cluster, observed).unreachable;
@@ -118,6 +120,7 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
         is_step_approved: is_approved
             || step.is_some_and(|(step, view)| scale_up::is_repair(step, cluster, view)),
         addresses: Addresses::new(&running, observed),
+        racks: racks::file(&running, observed),
         records: records.into_iter().filter_map(|(name, record)| Some((name, record?))).collect(),
         features: if pods.deferred > 0 { FeaturePlan::Done } else { features::plan(cluster, observed) },
         running,

@@ -40,6 +40,8 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) templates: &'a BTreeMap<Role, PvcTemplate>,
     /// The external addresses of the brokers.
     pub(crate) addresses: &'a Addresses,
+    /// The file with the racks.
+    pub(crate) racks: &'a str,
     /// The listeners that the existing pods serve.
     pub(crate) routing: &'a Routing,
     /// The operator's records, which are stored as annotations of the brokers' ConfigMap and StatefulSet. Either
@@ -72,6 +74,7 @@ impl<'a> BuildContext<'a> {
             first_voters: &plan.first_voters,
             templates: &plan.volumes.templates,
             addresses: &plan.addresses,
+            racks: &plan.racks,
             routing: &plan.routing,
             records: &plan.records,
             budget: plan.restart.budget,
@@ -109,6 +112,9 @@ pub(crate) fn build(cluster: &RunningSpec, context: &BuildContext<'_>) -> Vec<Ma
         let properties = config::server_properties(cluster, role);
         let file = properties + &config::startup_properties(cluster, context.first_voters);
         let mut data = json!({config::FILE: file});
+        if role == Role::Broker {
+            data[config::RACKS] = json!(context.racks);
+        }
         if role == Role::Broker && !context.addresses.is_empty() {
             data[config::ADDRESSES] = json!(context.addresses.file());
         }

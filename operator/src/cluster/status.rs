@@ -9,6 +9,7 @@ pub(crate) mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use milena_client::ClientError;
@@ -20,14 +21,14 @@ use self::spread::SPREAD;
 use super::apply::Applied;
 use super::approve::ApprovedSpec;
 use super::objects::Kind;
-use super::objects::pod::{is_ready, pod_failure};
+use super::objects::pod::{age_seconds, is_ready, pod_failure};
 use super::observe::kafka::ClusterView;
 use super::observe::{ObservedCluster, kafka_uuid};
 use super::plan::balance::{BalancePlan, EVEN};
-use super::plan::bucket;
-use super::plan::restart::pods::{Pods, describe, without_rack};
+use super::plan::restart::pods::{Pods, describe};
 use super::plan::restart::{ROLL_STOPPED, Roll};
 use super::plan::scale_up::ScalingPlan;
+use super::plan::{bucket, racks};
 use super::volumes::migration::{self, VolumeMigration};
 use super::volumes::{PvcPlan, size};
 use crate::conditions::{self, Health};
@@ -36,6 +37,8 @@ use crate::names::Role;
 
 /// Maximum number of failures that a message lists.
 const FAILURES_MAX: usize = 3;
+/// The time in which a new pod starts and gets its rack.
+const RACK_SECONDS: i64 = 60;
 const RESTORE_IGNORED: &str = "objectStorage.restore has no effect, because the cluster already has data: remove its from, \
     timeline and time";
 
@@ -249,18 +252,18 @@ fn assess_brokers(cluster: &ApprovedSpec, observed: &ObservedCluster, inputs: &S
     }
 }
 
-/// Returns the ready state. Adds a warning if a broker has no rack although its pod has a zone label.
+/// Returns the ready state, unless a new broker is about to read its rack. Adds a warning if an older one has not.
 fn ready(message: String, observed: &ObservedCluster, view: &ClusterView) -> Health {
-    let ids = Vec::from_iter(without_rack(observed, view).iter().map(i32::to_string));
-    if ids.is_empty() {
-        return Health::Ready { message };
+    let pods = Vec::from_iter(racks::outdated(observed, view).map(|(_, pod)| pod));
+    let warning =
+        format!("the rack of {} is not the zone of its node", list(pods.iter().map(|pod| pod.name_any())));
+    let is_new =
+        |pod: &&Pod| pod.creation_timestamp().is_some() && age_seconds(pod, Timestamp::now()) < RACK_SECONDS;
+    match pods.first() {
+        None => Health::Ready { message },
+        Some(_) if pods.iter().all(is_new) => Health::progressing("BrokersJoining", warning + " yet"),
+        Some(_) => Health::ReadyWithWarning { message, reason: "RacksMissing", warning },
     }
-    let concern = format!(
-        "brokers {} started before their pods were labelled with a zone, so replicas are not spread over zones \
-         until they restart",
-        ids.join(", ")
-    );
-    Health::ReadyWithWarning { message, reason: "RacksMissing", warning: concern }
 }
 
 /// Returns the work that is still pending inside Kafka once all pods are ready, if any.
@@ -363,7 +366,11 @@ mod tests {
         else {
             panic!("expected ReadyBut")
         };
-        assert_eq!((reason, concern.starts_with("brokers 0 started")), ("RacksMissing", true), "{concern}");
+        assert_eq!(
+            (reason, concern.starts_with("the rack of c-broker-0 ")),
+            ("RacksMissing", true),
+            "{concern}"
+        );
         for health in [
             ready(String::new(), &in_zone, &view(Some("a"))),
             ready(String::new(), &pod(json!({})), &view(None)),

@@ -186,6 +186,9 @@ pub(crate) struct ClusterCa {
     /// Secret with your own CA: tls.crt and tls.key, or ca.crt and ca.key. By default, the operator generates a CA.
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub(crate) secret_name: Option<String>,
+    /// A further Secret for clients, which the operator writes with ca.crt, ca.p12 and ca.password.
+    #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
+    pub(crate) trust_store_secret_name: Option<String>,
     /// Metadata for the Secrets of the CA and the nodes, including those with private keys.
     pub(crate) secret_template: Option<CaSecretTemplate>,
     /// Metadata only for the Secret NAME-ca-cert, which has no private key.
@@ -219,6 +222,7 @@ impl Default for ClusterCa {
             overlap_days: None,
             generation: 0,
             secret_name: None,
+            trust_store_secret_name: None,
             secret_template: None,
             ca_cert_template: None,
         }

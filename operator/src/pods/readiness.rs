@@ -28,6 +28,7 @@ use crate::operator::Operator;
 const WATCHED_MAX: usize = 3;
 /// Longer than a broker waits for a change.
 const TIMEOUT: Duration = Duration::from_secs(18);
+const CONFLICT_PAUSE: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The tasks that wait for fenced brokers, by cluster and by the UID of the pod that they ask.
@@ -82,6 +83,10 @@ impl Watch {
             let ids = |text: &str| BTreeSet::from_iter(text.split(',').filter_map(|id| id.parse().ok()));
             match self.apply(&ids(known.as_ref().unwrap_or(&page)), &ids(&page)).await {
                 Ok(()) => known = Some(page),
+                // The watch of another source was first. A second write could delay the EndpointSlices by a second.
+                Err(kube::Error::Api(status)) if status.is_conflict() => {
+                    tokio::time::sleep(CONFLICT_PAUSE).await
+                }
                 Err(error) => {
                     tracing::warn!(cluster = %self.key, %error, "cannot set the readiness of a pod; will retry");
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -112,7 +117,7 @@ impl Watch {
     async fn set_ready(&self, pod: &Pod, is_ready: bool) -> Result<(), kube::Error> {
         let (status, reason) = if is_ready { ("True", None) } else { ("False", Some(FENCED_REASON)) };
         let ready = json!({"type": "Ready", "status": status, "reason": reason, "lastTransitionTime": Time(Timestamp::now())});
-        let patch = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [ready]}});
+        let patch = json!({"metadata": {"resourceVersion": pod.resource_version()}, "status": {"conditions": [ready]}});
         self.api.patch_status(&pod.name_any(), &PatchParams::default(), &Patch::Strategic(patch)).await?;
         tracing::info!(cluster = %self.key, pod = pod.name_any(), is_ready, "set the readiness of a pod after a change of its fencing");
         Ok(())

@@ -1,7 +1,4 @@
 //! Copies the zone label from a node to its pods. Kubernetes does this itself since version 1.35.
-//!
-//! A broker reads its rack from the label when its process starts. The operator usually sets the label in time, because the
-//! kubelet must first prepare the pod's volume, network and image. A broker that starts earlier is restarted.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Patch, PatchParams};

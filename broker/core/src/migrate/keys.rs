@@ -13,12 +13,13 @@ use crate::mirror;
 use crate::remote::is_state_key;
 
 /// Keys of Milena that clients depend on.
-pub(super) const ESSENTIAL_OWN_KEYS: [&str; 3] =
-    ["advertised.listeners.file", "tls.optional.listeners", "topic.names"];
+pub(super) const ESSENTIAL_OWN_KEYS: [&str; 4] =
+    ["advertised.listeners.file", "broker.rack.file", "tls.optional.listeners", "topic.names"];
 /// Keys of Milena that a running cluster does not need.
-const OPTIONAL_OWN_KEYS: [&str; 11] = [
+const OPTIONAL_OWN_KEYS: [&str; 12] = [
     "allow.other.cluster.id",
     "allow.unenforced.acls",
+    "bootstrap.services",
     "cluster.id",
     "create.topics",
     "create.users",

@@ -48,7 +48,7 @@ pub(super) struct Follower {
     pub(super) broker_epoch: Option<i64>,
     /// The broker's state in the metadata image, if it is alive.
     pub(super) live: Option<LiveBroker>,
-    /// True from a restart or a loss of records until the follower catches up. Its earlier fetches then do not show that it is
+    /// True from a fencing, a restart or a loss of records until the follower catches up. Its earlier fetches then do not show that it is
     /// about to join the ISR.
     pub(super) has_restarted: bool,
     leader_end_at_fetch: Offset,
@@ -77,6 +77,14 @@ impl Follower {
     pub(super) fn begin_epoch(&mut self, is_in_sync: bool, log_end: Offset, now: Timestamp) {
         let at = if is_in_sync { now } else { Timestamp(0) };
         (self.leader_end_at_fetch, self.fetched_at, self.caught_up_at) = (log_end, at, at);
+    }
+
+    /// After its fencing, a follower must catch up again before the high watermark waits for it. Its connection may still be stuck.
+    pub(super) fn set_live(&mut self, live: Option<LiveBroker>, leader_end: Offset) {
+        if std::mem::replace(&mut self.live, live).is_some() && live.is_none() {
+            // A fetch from before the fencing can still arrive, and must count as behind.
+            (self.has_restarted, self.leader_end_at_fetch) = (true, leader_end + 1);
+        }
     }
 
     pub(super) fn fetched(

@@ -85,7 +85,7 @@ impl Replica {
             if is_new_epoch && known.is_some() {
                 follower.begin_epoch(is_in_sync, self.epoch_start, now);
             }
-            follower.live = brokers(node);
+            follower.set_live(brokers(node), self.log_end);
             self.followers.push(follower);
         }
         self.followers.shrink_to_fit();
@@ -122,7 +122,9 @@ impl Replica {
 
     /// Updates which followers are alive.
     pub fn update_live_brokers(&mut self, brokers: &dyn Fn(NodeId) -> Option<LiveBroker>, now: Timestamp) {
-        self.followers.iter_mut().for_each(|follower| follower.live = brokers(follower.node));
+        self.followers
+            .iter_mut()
+            .for_each(|follower| follower.set_live(brokers(follower.node), self.log_end));
         self.move_high_watermark(now);
     }
 

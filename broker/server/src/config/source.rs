@@ -35,6 +35,10 @@ const CREATE_TOPICS: &str = "create.topics";
 pub(super) const CREATE_USERS: &str = "create.users";
 /// The key for the file that contains the advertised addresses.
 const ADDRESSES: &str = "advertised.listeners.file";
+/// The key for the file that contains the racks.
+const RACKS: &str = "broker.rack.file";
+/// The key for the addresses of the bootstrap Service.
+const BOOTSTRAP_SERVICES: &str = "bootstrap.services";
 /// The key for listeners that accept both TLS and plaintext.
 const TLS_OPTIONAL: &str = "tls.optional.listeners";
 /// The key for the regular expression that the names of new topics must match.
@@ -51,13 +55,15 @@ pub(super) const ALLOW_UNENFORCED_ACLS: &str = "allow.unenforced.acls";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 /// The keys that are not in the table of broker keys.
-pub(super) const OTHER_KEYS: [&str; 16] = [
+pub(super) const OTHER_KEYS: [&str; 18] = [
     releases::INITIAL_KEY,
     CLUSTER_ID,
     INITIAL_CONTROLLERS,
     CREATE_TOPICS,
     CREATE_USERS,
     ADDRESSES,
+    RACKS,
+    BOOTSTRAP_SERVICES,
     TLS_OPTIONAL,
     TOPIC_NAMES,
     TOPIC_NAMES_WORDS,
@@ -129,6 +135,8 @@ pub(super) struct MergedSettings {
     pub(super) allows_other_cluster_id: bool,
     pub(super) initial_controllers: Vec<InitialController>,
     pub(super) addresses: Option<PathBuf>,
+    pub(super) rack_file: Option<PathBuf>,
+    pub(super) bootstrap_services: Vec<(String, u16)>,
     pub(super) mirror_config_dir: Option<PathBuf>,
     /// Names of listeners, in upper case.
     pub(super) tls_optional: Vec<String>,
@@ -236,6 +244,17 @@ impl MergedSettings {
             CREATE_TOPICS => self.create_topics = initial_topics::parse(value)?,
             CREATE_USERS => self.create_users = initial_users::parse(value)?,
             ADDRESSES => self.addresses = text.map(PathBuf::from),
+            RACKS => self.rack_file = text.map(PathBuf::from),
+            BOOTSTRAP_SERVICES => {
+                let parse = |it: &str| {
+                    it.trim()
+                        .rsplit_once(':')
+                        .and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)))
+                };
+                let addresses = text.iter().flat_map(|it| it.split(',')).map(parse).collect::<Option<_>>();
+                self.bootstrap_services =
+                    addresses.with_context(|| format!("{name}: expected host:port, separated by commas"))?;
+            }
             mirror::CONFIG_DIR_KEY => self.mirror_config_dir = text.map(PathBuf::from),
             TLS_OPTIONAL => {
                 let names = value.split(',').map(|name| name.trim().to_uppercase());

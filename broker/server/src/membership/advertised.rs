@@ -1,21 +1,24 @@
-//! Advertised addresses that change while the broker runs, such as the addresses of load balancers and nodes.
+//! The parts of a registration that change while the broker runs: addresses, such as those of load balancers, and the rack.
 //!
 //! `advertised.listeners.file` names a properties file that all brokers of a cluster share. Each line has the form
 //! `<node id>.<LISTENER>=host:port` and overrides `advertised.listeners`. If a line has only a port, the host from
-//! `advertised.listeners` is kept. If a line has no address, the listener is not advertised. The broker reads the file every
-//! [`POLL_INTERVAL`] and registers again when the lines with its node id change.
+//! `advertised.listeners` is kept. If a line has no address, the listener is not advertised. `broker.rack.file` has lines of the form
+//! `<node id>=rack`, for brokers without `broker.rack`. The broker reads the files every [`POLL_INTERVAL`] and registers again when
+//! the lines with its node id change.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use bytestring::ByteString;
 use milena_core::config::file::entries;
 use milena_protocol::NodeId;
 use milena_protocol::messages::broker_registration::Listener;
 use tokio::sync::watch;
 
+use crate::config::Config;
 use crate::runtime::task;
 
 /// Interval between two reads of the file.
@@ -26,21 +29,41 @@ const BYTES_MAX: u64 = 1024 * 1024;
 /// Host and port by listener name. The value is `None` while the listener has no address.
 type AddressMap = BTreeMap<String, Option<(String, u16)>>;
 
-/// The current advertised addresses of this broker.
-#[derive(Debug, Clone)]
-pub(crate) struct Addresses(watch::Receiver<AddressMap>);
+/// This broker's lines of the files.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Lines {
+    addresses: AddressMap,
+    rack: Option<String>,
+}
 
-impl Addresses {
-    /// Reads the file, if one is configured, and starts a task that watches it for changes.
-    pub(crate) fn follow(file: Option<&PathBuf>, node_id: NodeId) -> anyhow::Result<Self> {
-        let Some(file) = file.cloned() else { return Ok(Self(watch::channel(AddressMap::new()).1)) };
-        let (sender, receiver) = watch::channel(read(&file, node_id)?);
+/// The current advertised addresses and rack of this broker.
+#[derive(Debug, Clone)]
+pub(crate) struct Advertised(watch::Receiver<Lines>);
+
+impl Advertised {
+    /// Reads the files that are configured, and starts a task that watches them for changes.
+    pub(crate) fn follow(config: &Config) -> anyhow::Result<Self> {
+        let racks = config.rack_file.clone().filter(|_| config.rack.is_none());
+        let (addresses, node_id) = (config.addresses.clone(), config.node_id);
+        if addresses.is_none() && racks.is_none() {
+            return Ok(Self(watch::channel(Lines::default()).1));
+        }
+        let read_both = move || {
+            let rack = racks
+                .as_deref()
+                .map(read_entries)
+                .transpose()?
+                .and_then(|mut it| it.remove(&node_id.to_string()));
+            let addresses =
+                addresses.as_deref().map(|file| read(file, node_id)).transpose()?.unwrap_or_default();
+            anyhow::Ok(Lines { addresses, rack: rack.filter(|it| !it.is_empty()) })
+        };
+        let (sender, receiver) = watch::channel(read_both()?);
         task::spawn_essential("addresses", async move {
             let mut failed = false;
             while !sender.is_closed() {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                let path = file.clone();
-                let Ok(read) = task::spawn_blocking(move || read(&path, node_id)).await else { return };
+                let Ok(read) = task::spawn_blocking(read_both.clone()).await else { return };
                 match read {
                     Ok(next) => {
                         failed = false;
@@ -48,7 +71,7 @@ impl Addresses {
                     }
                     Err(error) if !failed => {
                         failed = true;
-                        tracing::warn!("{error:#}; keeping the previous addresses");
+                        tracing::warn!("{error:#}; keeping the previous addresses and rack");
                     }
                     Err(_) => {}
                 }
@@ -57,17 +80,21 @@ impl Addresses {
         Ok(Self(receiver))
     }
 
-    /// Waits until the addresses change. Never completes if no file is configured.
+    /// Waits until the lines change. Never completes if no file is configured.
     pub(crate) async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
+    pub(crate) fn rack(&self) -> Option<ByteString> {
+        self.0.borrow().rack.as_deref().map(Into::into)
+    }
+
     /// Returns `listeners` with the addresses from the file. Omits listeners that have no address yet.
     pub(crate) fn apply(&self, listeners: &[Listener]) -> Vec<Listener> {
-        let addresses = self.0.borrow();
-        let apply = |listener: &Listener| match addresses.get(&*listener.name) {
+        let lines = self.0.borrow();
+        let apply = |listener: &Listener| match lines.addresses.get(&*listener.name) {
             None => Some(listener.clone()),
             Some(None) => None,
             Some(Some((host, port))) => {
@@ -79,14 +106,19 @@ impl Addresses {
     }
 }
 
-fn read(file: &Path, node_id: NodeId) -> anyhow::Result<AddressMap> {
+fn read_entries(file: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let path = file.display();
     let mut bytes = Vec::new();
     let opened = std::fs::File::open(file).with_context(|| format!("open {path}"))?;
     opened.take(BYTES_MAX + 1).read_to_end(&mut bytes).with_context(|| format!("read {path}"))?;
     ensure!(bytes.len() as u64 <= BYTES_MAX, "{path} has more than {BYTES_MAX} bytes");
+    Ok(entries(&bytes).with_context(|| format!("read {path}"))?.into_iter().collect())
+}
+
+fn read(file: &Path, node_id: NodeId) -> anyhow::Result<AddressMap> {
+    let path = file.display();
     let own = format!("{node_id}.");
-    let lines = entries(&bytes).with_context(|| format!("read {path}"))?.into_iter();
+    let lines = read_entries(file)?.into_iter();
     let lines = lines.filter_map(|(name, address)| Some((name.strip_prefix(&own)?.to_uppercase(), address)));
     let parse = |(name, address): (String, String)| {
         let address = address.trim();
@@ -130,7 +162,7 @@ mod tests {
     #[test]
     fn only_listeners_with_an_address_are_advertised() {
         let configured_addresses = read_text("1.OUTER=b:2\n1.LATER=\n1.NODE=:3").unwrap();
-        let addresses = Addresses(watch::channel(configured_addresses).1);
+        let addresses = Advertised(watch::channel(Lines { addresses: configured_addresses, rack: None }).1);
         let listener = |name: &'static str, host: &'static str, port| Listener {
             name: name.into(),
             host: host.into(),

@@ -28,16 +28,16 @@ use milena_sync::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
 
-use super::probe::{Reaction, is_gone, react};
 use crate::config::Config;
 use crate::quorum::QuorumHandle;
 use crate::request::{HeartbeatSource, RegistrationId};
+use crate::runtime::probe::{Reaction, is_gone, react};
 
 /// A broker registers with this feature if it sends a heartbeat every [`FAST_HEARTBEAT_MS`].
 pub(super) const FAST_HEARTBEAT_FEATURE: &str = "milena.fast.heartbeats";
-pub(super) const FAST_HEARTBEAT_MS: i64 = 250;
+pub(super) const FAST_HEARTBEAT_MS: i64 = 200;
 /// Three missed heartbeats.
-const SILENCE: Duration = Duration::from_millis(750);
+const SILENCE: Duration = Duration::from_millis(600);
 /// Most brokers have sent their first heartbeat to a new controller after this time.
 const FIRST_HEARTBEAT_TIME: Duration = Duration::from_millis(50);
 /// Maximum number of other brokers that are probed together with a silent one.
@@ -126,7 +126,8 @@ impl FailureDetector {
                         if let Some(due) = last.map(|at| at + SILENCE).filter(|due| *due > now) {
                             next = next.min(due);
                         } else if checks.len() < HINTS_MAX {
-                            probed.insert(broker.id, now);
+                            // The next check begins after this one has had its effect.
+                            probed.insert(broker.id, now + SILENCE / 3);
                             checks.push(check(registration(broker), Suspicion::Silent));
                         }
                     }

@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::membership::advertised::Addresses;
+use crate::membership::advertised::Advertised;
 use crate::membership::failure_detector::{FAST_HEARTBEAT_FEATURE, FAST_HEARTBEAT_MS};
 use crate::quorum::QuorumHandle;
 use crate::replica::registry::Partitions;
@@ -75,7 +75,7 @@ struct Member {
     registration: BrokerRegistrationRequest,
     /// See [`config_features`].
     config_features: Vec<Feature>,
-    addresses: Addresses,
+    addresses: Advertised,
     settings: Settings,
     /// How long each request keeps searching for a controller.
     request_timeout: Duration,
@@ -156,7 +156,7 @@ impl Lifecycle {
         self.run(Member {
             registration,
             config_features: config_features(config),
-            addresses: Addresses::follow(config.addresses.as_ref(), node_id)?,
+            addresses: Advertised::follow(config)?,
             settings: settings(config),
             request_timeout: session_timeout(config),
             quorum: quorum.clone(),
@@ -284,7 +284,7 @@ impl Member {
         }
     }
 
-    /// Returns false if `image` has a registration of this process with other addresses.
+    /// Returns false if `image` has a registration of this process with other addresses, or another rack.
     fn has_current_addresses(&self, image: &MetadataImage) -> bool {
         let own = image.broker(NodeId(self.registration.broker_id));
         own.filter(|own| own.incarnation_id == self.registration.incarnation_id).is_none_or(|own| {
@@ -292,12 +292,14 @@ impl Member {
                 own.endpoint(&it.name).is_some_and(|at| at.host == it.host && at.port == it.port)
             };
             self.addresses.apply(&self.registration.listeners).iter().all(is_listed)
+                && self.addresses.rack().is_none_or(|rack| own.rack == Some(rack))
         })
     }
 
     async fn register(&self, epoch_before: Option<i64>) -> Input {
         let mut request = self.registration.clone();
         request.features = features(&self.quorum.committed(), &self.config_features);
+        request.rack = request.rack.or(self.addresses.rack());
         request.listeners = self.addresses.apply(&request.listeners);
         // A broker that registers again without a restart has lost no data. It reports this by sending the epoch that it had so
         // far.

@@ -2,11 +2,11 @@
 //! that a vote never waits behind a long-polling Fetch.
 //!
 //! Host names are resolved on every connection attempt. Delivery failures are returned immediately, with their kind: a refused or
-//! broken connection indicates that the peer's process is down, while a timeout does not.
+//! broken connection and a silent node indicate that the peer's process is down, while a timeout does not.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
 use futures::FutureExt as _;
@@ -23,6 +23,7 @@ use super::history::{self, DescribeHistoryResponse, LocalHistory, REMEDIES};
 use super::peer_reader::Transport;
 use super::wire;
 use crate::config::{Config, dialer};
+use crate::runtime::probe::{Reaction, react};
 
 /// The leader asks a new voter which levels of this feature it supports.
 const KRAFT_VERSION: &str = "kraft.version";
@@ -30,6 +31,10 @@ const KRAFT_VERSION: &str = "kraft.version";
 const IN_FLIGHT_MAX: usize = 8;
 /// Maximum number of replicas whose last failure is stored. A stored failure is not logged again.
 const FAILURES_MAX: usize = 64;
+
+/// A leader holds a fetch for at most 500 ms.
+const OVERDUE_TIME: Duration = Duration::from_millis(600);
+const PROBE_TIME: Duration = Duration::from_millis(500);
 
 /// Selects the connection: `Fetch` for Fetch and FetchSnapshot, `Control` for all other requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -48,6 +53,8 @@ struct Inner {
     dialer: Dialer,
     fetch_bytes_max: i32,
     snapshot_bytes_max: i32,
+    /// False if the user has chosen a fetch timeout.
+    detects_silence: bool,
     history: LocalHistory,
     blocked: watch::Sender<Option<String>>,
     connections: Mutex<HashMap<(Address, Lane), Arc<Link>>>,
@@ -104,6 +111,10 @@ impl Peers {
             ),
             fetch_bytes_max,
             snapshot_bytes_max,
+            detects_silence: config
+                .properties
+                .explicit(&quorum::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS)
+                .is_none(),
             history,
             blocked,
             connections: Mutex::default(),
@@ -127,7 +138,11 @@ impl Peers {
         let is_fetch = matches!(request, PeerRequest::Fetch(_) | PeerRequest::FetchSnapshot { .. });
         let lane = if is_fetch { Lane::Fetch } else { Lane::Control };
         let started_at = Instant::now();
-        let response = self.check_and_send(to, lane, request).await;
+        let response = tokio::select! {
+            biased;
+            response = self.check_and_send(to, lane, request) => response,
+            error = self.fell_silent(to), if is_fetch && self.0.detects_silence => Err(error),
+        };
         self.log_failure(to, response.as_ref().err());
         response.map_err(|error| {
             match error {
@@ -140,6 +155,16 @@ impl Peers {
                 _ => RequestFailure::Closed,
             }
         })
+    }
+
+    /// Completes if a fetch is overdue, and the peer's process does not respond either. A leader with a slow disk does.
+    async fn fell_silent(&self, to: &Address) -> ClientError {
+        tokio::time::sleep(OVERDUE_TIME).await;
+        if react(&to.host, to.port, PROBE_TIME).await != Reaction::Silent {
+            std::future::pending::<()>().await;
+        }
+        self.0.connections.lock().remove(&(to.clone(), Lane::Fetch));
+        ClientError::Closed { address: address(&to.host, to.port), reason: "the node is silent".to_owned() }
     }
 
     /// Logs a replica's failure once. It is logged again only if the cause changes or the replica has responded since.

@@ -35,7 +35,7 @@ use self::rejected::{RETURN_TIME, Rejected};
 mod rejected;
 mod silence;
 
-pub(crate) use silence::Silence;
+pub(crate) use silence::{BootstrapConnections, Silence};
 
 /// Produce, and the requests that can precede it.
 const PRODUCER_APIS: [i16; 7] = [
@@ -76,6 +76,8 @@ struct State {
     is_registered: bool,
     has_new_batch: bool,
     is_idempotent: bool,
+    /// True if the client has closed its bootstrap connection, or will be made to; see [`BootstrapConnections`].
+    names_node: bool,
     /// The time of the last [`Silence`] that the client was told about.
     told: Option<Instant>,
     /// The last refresh for each topic, with the time of the growth that has caused it.
@@ -133,6 +135,7 @@ impl Default for Refreshes {
             is_registered: false,
             has_new_batch: false,
             is_idempotent: false,
+            names_node: false,
             told: None,
             topics,
         };

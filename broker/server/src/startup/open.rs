@@ -103,6 +103,7 @@ impl Broker {
                 fetch_sessions: Mutex::new(fetch_sessions(&config)),
                 grown_topics: Default::default(),
                 silence: Default::default(),
+                bootstrap_connections: Default::default(),
                 producer_connections: Default::default(),
                 memory,
                 config,

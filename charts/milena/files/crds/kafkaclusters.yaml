@@ -196,6 +196,14 @@ spec:
                         description: Additional labels.
                         type: object
                     type: object
+                  trustStoreSecretName:
+                    description: >-
+                      A further Secret for clients, which the operator writes with ca.crt, ca.p12 and
+                      ca.password.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
                   validityDays:
                     default: 3650
                     description: Validity of a new CA, in days.

@@ -41,6 +41,7 @@ fn built(spec: &str) -> Vec<Manifest> {
 fn build_alone(cluster: &RunningSpec) -> Vec<Manifest> {
     let observed = ObservedCluster::default();
     let context = BuildContext {
+        racks: "",
         cluster_id: "cluster-id",
         first_voters: &observed.first_voters(cluster, None),
         templates: &templates::choose(cluster, &observed),
@@ -233,6 +234,7 @@ fn the_first_three_of_many_brokers_form_the_quorum_and_more_change_no_pod() {
 fn initial_voters_are_cleared_without_restarting_pods() {
     let grown = cluster("brokers: 3");
     let context = BuildContext {
+        racks: "",
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("1Gi"),
@@ -389,6 +391,7 @@ fn pods_take_what_the_spec_adds() {
 fn pvc_template_keeps_its_size() {
     let cluster = cluster("");
     let context = BuildContext {
+        racks: "",
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("512Mi"),

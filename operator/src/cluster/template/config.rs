@@ -18,6 +18,8 @@ pub(crate) const MIN_IN_SYNC_KEY: &str = "min.insync.replicas";
 pub(crate) const FILE: &str = "server.properties";
 /// The ConfigMap key and file name of the external addresses.
 pub(crate) const ADDRESSES: &str = "addresses";
+/// The same for the racks.
+pub(crate) const RACKS: &str = "racks";
 /// Mount path of the first volume. Logs are in a subdirectory, because the root of a volume contains `lost+found`.
 const VOLUME: &str = "/var/lib/milena";
 /// The default replication factor that Kafka's documentation recommends. It is capped at the number of brokers.
@@ -68,6 +70,11 @@ pub(crate) fn startup_properties(cluster: &Spec, first_voters: &[i32]) -> String
     if !cluster.config.contains_key("allow.other.cluster.id") {
         text.push_str("allow.other.cluster.id=true\n");
     }
+    let _ = writeln!(text, "broker.rack.file={CONFIG_DIR}/{RACKS}");
+    let bootstrap = cluster.key.service_host(&cluster.key.bootstrap_service());
+    let internal =
+        cluster.listeners.iter().filter(|it| !it.is_external()).map(|it| format!("{bootstrap}:{}", it.port));
+    let _ = writeln!(text, "bootstrap.services={}", Vec::from_iter(internal).join(","));
     if let Some(release) = cluster.metadata_version.and_then(releases::name) {
         let _ = writeln!(text, "{}={release}", releases::INITIAL_KEY);
     }

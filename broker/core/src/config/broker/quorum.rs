@@ -5,7 +5,7 @@
 use super::super::{Valid, table::keys};
 
 keys! {
-    /// Time between two heartbeats from a broker to the controller. If it is not set, it is 250, and the broker is fenced after 1.5 seconds of silence.
+    /// Time between two heartbeats from a broker to the controller. If it is not set, it is 200, and the broker is fenced after 1.2 seconds of silence.
     BROKER_HEARTBEAT_INTERVAL_MS "broker.heartbeat.interval.ms" Int = Some("2000"), Valid::Any, ReadOnly, Medium;
     /// Older name of `node.id`.
     BROKER_ID "broker.id" Int = Some("-1"), Valid::Any, ReadOnly, High;

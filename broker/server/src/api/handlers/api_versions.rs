@@ -44,6 +44,9 @@ pub(crate) async fn handle(
         return ApiVersionsResponse { error_code: error.code(), ..Default::default() };
     }
     context.refreshes.set_software(&request.client_software_name, &request.client_software_version);
+    if context.version >= 5 && !broker.config.bootstrap_services.is_empty() {
+        broker.bootstrap_connections.introduce(context, request.cluster_id.is_some());
+    }
     let image = broker.image_at(&context.listener);
     let features = image.features();
     let is_migration_check = request.client_software_name == CHECK_SOFTWARE_NAME;

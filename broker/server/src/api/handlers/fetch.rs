@@ -289,8 +289,11 @@ fn respond(
         let PartitionKey { topic, topic_id, partition } = target.key;
         let mut data = partition_data(partition, result, read_committed);
         let name = target.name.filter(|_| is_moved(data.error_code));
+        // After such a hint, librdkafka would not repeat a Metadata request that went to a silent broker.
+        let is_refresh =
+            |leader| leader == broker.node_id && data.error_code == ErrorCode::NotLeaderOrFollower.code();
         let moved = name.and_then(|name| image.partition(&name, partition));
-        if let Some(moved) = moved.filter(|moved| moved.leader != NodeId::NONE) {
+        if let Some(moved) = moved.filter(|moved| moved.leader != NodeId::NONE && !is_refresh(moved.leader)) {
             leaders.push(moved.leader);
             let (leader_id, leader_epoch) = (moved.leader.0, moved.leader_epoch.0);
             data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };

@@ -401,10 +401,12 @@ fn respond(broker: &Broker, context: &RequestContext, attempt: Vec<TopicAttempt>
             matches!(&attempt.result, Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower);
         let moved =
             topic.filter(|_| is_moved).and_then(|topic| topic.partition(PartitionIndex(attempt.index)));
-        let leader = moved.filter(|moved| moved.leader != NodeId::NONE).map(|moved| {
-            leaders.push(moved.leader);
-            LeaderIdAndEpoch { leader_id: moved.leader.0, leader_epoch: moved.leader_epoch.0 }
-        });
+        // After a hint at this broker, librdkafka would not repeat a Metadata request that went to a silent one.
+        let leader =
+            moved.filter(|moved| ![NodeId::NONE, broker.node_id].contains(&moved.leader)).map(|moved| {
+                leaders.push(moved.leader);
+                LeaderIdAndEpoch { leader_id: moved.leader.0, leader_epoch: moved.leader_epoch.0 }
+            });
         PartitionProduceResponse { current_leader: leader.unwrap_or_default(), ..partition_response(attempt) }
     };
     let respond_topic = |topic: TopicAttempt| {

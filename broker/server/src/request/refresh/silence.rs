@@ -1,7 +1,8 @@
 //! Decides which connections are told that a leader is silent. The server's module `silence` explains the steps.
 
-use std::collections::HashSet;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_protocol::{PartitionIndex, TopicId};
@@ -11,6 +12,9 @@ use tokio::time::Instant;
 use super::{Software, State, TopicChange, bits};
 use crate::request::RequestContext;
 
+/// The Java client closes its unused bootstrap connection after nine minutes.
+const BOOTSTRAP_IDLE_TIME: Duration = Duration::from_secs(600);
+
 /// The recent loss of silent leaders.
 #[derive(Debug)]
 pub(crate) struct Silence {
@@ -18,22 +22,22 @@ pub(crate) struct Silence {
     pub(crate) topics: HashSet<TopicId>,
     topic_bits: u64,
     change: Arc<TopicChange>,
-    /// The listeners on which the address of the last one refuses connections.
-    refused: Mutex<HashSet<String>>,
+    /// The listeners on which the last one is no bootstrap server any more.
+    removed: Mutex<HashSet<String>>,
 }
 
 impl Silence {
     pub(crate) fn new(topics: HashSet<TopicId>) -> Self {
         let change = Arc::new(TopicChange::new(Instant::now(), PartitionIndex(i32::MAX)));
-        Self { topic_bits: bits(topics.iter().copied()), topics, change, refused: Mutex::default() }
+        Self { topic_bits: bits(topics.iter().copied()), topics, change, removed: Mutex::default() }
     }
 
     pub(crate) fn age(&self) -> Duration {
         self.change.at.elapsed()
     }
 
-    pub(crate) fn set_refused(&self, listener: &str) {
-        self.refused.lock().insert(listener.to_owned());
+    pub(crate) fn set_removed(&self, listener: &str) {
+        self.removed.lock().insert(listener.to_owned());
     }
 
     /// Returns the change for [`super::Refreshes::rejects`], if the connection's producer must refresh now.
@@ -59,11 +63,42 @@ impl Silence {
     fn may_rebootstrap(&self, state: &State, context: &RequestContext) -> bool {
         state.software == Some(Software::Java)
             && state.is_idempotent
+            && (state.names_node || state.opened.elapsed() > BOOTSTRAP_IDLE_TIME)
             && state.knows(self.topic_bits)
-            && self.refused.lock().contains(context.listener.name.as_str())
+            && self.removed.lock().contains(context.listener.name.as_str())
     }
 
     fn tell(&self, state: &mut State) -> bool {
         state.opened < self.change.at && state.told.replace(self.change.at) != Some(self.change.at)
+    }
+}
+
+/// The bootstrap connections of Java clients, by a hash of their address and client id.
+///
+/// A rebootstrap uses such a connection again, even if it leads to the silent broker. Since version 4.4, the client names the node on
+/// its other connections. The first of these to the same broker shows that the bootstrap connection can be closed.
+#[derive(Debug, Default)]
+pub(crate) struct BootstrapConnections(Mutex<HashMap<u64, Weak<Mutex<State>>>>, RandomState);
+
+impl BootstrapConnections {
+    /// Records the ApiVersions request of a connection, which has version 5 or later.
+    pub(crate) fn introduce(&self, context: &RequestContext, names_node: bool) {
+        let (key, own) = (self.1.hash_one((context.peer.ip(), &context.client_id)), &context.refreshes.0);
+        if own.lock().software != Some(Software::Java) {
+            return;
+        }
+        own.lock().names_node = names_node;
+        let mut all = self.0.lock();
+        if names_node {
+            let bootstrap = all.remove(&key).and_then(|it| it.upgrade());
+            bootstrap.iter().filter_map(|it| it.lock().stop.clone()).for_each(|stop| stop.cancel());
+            return;
+        }
+        if all.len() == all.capacity() {
+            all.retain(|_, it| it.strong_count() > 0);
+            let open = all.len();
+            all.reserve(open);
+        }
+        all.insert(key, Arc::downgrade(own));
     }
 }

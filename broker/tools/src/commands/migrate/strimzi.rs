@@ -17,6 +17,7 @@ use crate::failure::Failure;
 mod addresses;
 mod cluster;
 mod config;
+mod custom_oauth;
 mod document;
 mod entities;
 mod input;

@@ -13,14 +13,13 @@ use super::{is_ready, is_running};
 use crate::cluster::objects::pod::{crashes, image};
 use crate::cluster::objects::{CONFIG_ANNOTATION, Node};
 use crate::cluster::observe::ObservedCluster;
-use crate::cluster::observe::kafka::ClusterView;
 use crate::cluster::plan::PlanInputs;
 use crate::cluster::plan::served::ServedRecord;
 use crate::cluster::validate::encryption::ENCRYPTION_ANNOTATION;
 use crate::cluster::volumes::loss::LOSS_ANNOTATION;
 use crate::cluster::volumes::pvc::is_replaced;
 use crate::cluster::volumes::size::awaits_restart;
-use crate::names::{REVISION_LABEL, Role, ZONE_LABEL};
+use crate::names::{REVISION_LABEL, Role};
 
 /// Pod annotation with a hash of the bucket's credentials. A container reads its variables only when it starts.
 pub(crate) const CREDENTIALS_ANNOTATION: &str = "kafka.milena.dev/credentials";
@@ -50,8 +49,6 @@ pub(crate) enum Reason {
     OfflineExpansion,
     #[display("it keeps crashing, and a new pod mounts its volumes again")]
     Crashing,
-    #[display("it started before it was labelled with its zone")]
-    NoRack,
 }
 
 /// The pod annotations that name the cause of a new revision.
@@ -137,19 +134,6 @@ impl Pods {
         self
     }
 
-    /// Adds the restarts of brokers that lack the rack of their zone.
-    pub(crate) fn with_missing_racks(
-        mut self,
-        observed: &ObservedCluster,
-        view: Option<&ClusterView>,
-    ) -> Self {
-        let ids = view.map(|view| without_rack(observed, view)).unwrap_or_default();
-        for pod in self.all.iter_mut().filter(|pod| pod.ready && ids.contains(&pod.id.0)) {
-            pod.reason.get_or_insert(Reason::NoRack);
-        }
-        self
-    }
-
     /// Outside the maintenance windows, lets the running pods wait, unless their volumes are being replaced or enlarged.
     pub(crate) fn defer(mut self, inputs: &PlanInputs<'_>) -> Self {
         // A restore may need a restart, for new credentials or initial voters.
@@ -166,13 +150,6 @@ impl Pods {
         }
         self
     }
-}
-
-/// Returns the unfenced brokers that have no rack, although their pod has a zone.
-pub(crate) fn without_rack(observed: &ObservedCluster, view: &ClusterView) -> Vec<i32> {
-    let has_zone = |pod: &Pod| pod.labels().get(ZONE_LABEL).is_some_and(|it| !it.is_empty());
-    let ids = view.brokers.iter().filter(|(_, it)| !it.fenced && it.rack.is_none()).map(|(id, _)| id.0);
-    ids.filter(|id| observed.pods.get(&(Role::Broker, *id)).is_some_and(|pod| has_zone(pod))).collect()
 }
 
 /// Names the difference between a pod and its template.

@@ -123,6 +123,9 @@ impl<'a> Converter<'a> {
             let message = format!(
                 "the CA is new, because the input lacks the Secret {private} or {public}; clients must trust ca.crt in {new}-ca-cert"
             );
+            if !self.arguments.mirror {
+                spec["clusterCa"] = json!({"trustStoreSecretName": public});
+            }
             return self.report_missing_secret(&ca, &message);
         };
         let name = format!("{}-strimzi-ca", self.cluster_name(source.name()));

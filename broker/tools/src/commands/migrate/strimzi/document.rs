@@ -71,7 +71,8 @@ pub(super) struct Field<'a> {
 }
 
 impl Document {
-    pub(super) fn new(value: Value) -> Self {
+    pub(super) fn new(mut value: Value) -> Self {
+        super::custom_oauth::rewrite(&mut value);
         Self { value: Box::new(value), used: RefCell::default(), findings: RefCell::default() }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::runtime::net::{TcpStream, lookup_host};
+use super::net::{TcpStream, lookup_host};
 
 /// Maximum number of connection attempts in one probe.
 const CONNECT_ATTEMPTS_MAX: usize = 10;
@@ -63,7 +63,7 @@ enum ConnectOutcome {
 
 /// Returns true if the address refuses connections, which means that the process has exited. An exiting process closes its sockets
 /// one by one, so a connection that is closed soon is tried again.
-pub(super) async fn is_gone(host: &str, port: u16) -> bool {
+pub(crate) async fn is_gone(host: &str, port: u16) -> bool {
     let mut refused_count = 0;
     let mut inconclusive_count = 0;
     for _ in 0..CONNECT_ATTEMPTS_MAX {
