@@ -13,7 +13,7 @@ import time
 from cluster import BOOTSTRAP, INSIDE, apply_cluster, apply_topic, await_conditions, get, kubectl, namespace
 from volumes import CLASS, Volume, size_of, volumes
 
-FIRST_SIZE, FACTOR = "256Mi", 20
+FIRST_SIZE, FACTOR = "320Mi", 20
 RECORD_BYTES, RECORDS_PER_SECOND = 100_000, 40
 
 

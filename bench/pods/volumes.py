@@ -1,4 +1,4 @@
-"""A storage class whose volumes are ext4 file systems on loop devices, with a provisioner that expands them."""
+"""A storage class whose volumes are XFS file systems on loop devices, with a provisioner that expands them."""
 
 import json
 import os
@@ -29,8 +29,7 @@ class Volume:
         self.image.touch()
         os.truncate(self.image, size_of(size))
         self.path.mkdir()
-        # CSI drivers also format without a reserve for root. Small file systems would get other proportions.
-        run("mkfs.ext4", "-q", "-m", "0", "-T", "default", self.image)
+        run("mkfs.xfs", "-q", self.image)
         self.device = run("losetup", "--find", "--show", self.image).strip()
         stack.callback(run, "losetup", "--detach", self.device)
         run("mount", self.device, self.path)
@@ -46,7 +45,7 @@ class Volume:
         time.sleep(EXPANSION_SECONDS)
         os.truncate(self.image, size_of(size))
         run("losetup", "--set-capacity", self.device)
-        run("sh", "-c", 'resize2fs "$0" 2>&1', self.device)
+        run("xfs_growfs", self.path)
         capacity = {"capacity": {"storage": size}}
         kubectl("patch", "persistentvolume", self.name, "--patch", json.dumps({"spec": capacity}))
         kubectl("patch", "pvc", claim, "--subresource=status", "--patch", json.dumps({"status": capacity}))

@@ -26,10 +26,30 @@ bench-steps: ## the steps of produce and fetch: timed, and counted in instructio
 	cargo bench --locked -p milena-bench --bench hot_paths
 	@bench/instructions.sh
 
-.PHONY: bench-rolls
-bench-rolls: setup clients kubernetes images ## what clients notice when brokers get a new image: COUNT=20
+.PHONY: bench-pods
+bench-pods: setup clients kubernetes images
+	@hack/kubernetes/packages.sh xfsprogs
 	helm upgrade --install milena charts/milena --namespace milena-system --create-namespace --wait
-	python3 bench/rolls.py $(or $(COUNT),20)
+
+.PHONY: bench-rolls
+bench-rolls: bench-pods ## what clients notice when brokers get a new image: COUNT=20
+	python3 bench/pods/rolls.py $(or $(COUNT),20)
+
+.PHONY: bench-silence
+bench-silence: bench-pods ## what clients notice when a Kubernetes node freezes or is cut off: COUNT=20
+	python3 bench/pods/silence.py $(or $(COUNT),20) 60
+
+.PHONY: bench-node-loss
+bench-node-loss: bench-pods ## the time until a broker has its replicas again after the loss of its node and volume: COUNT=10
+	python3 bench/pods/node_loss.py $(or $(COUNT),10) 20
+
+.PHONY: bench-volumes
+bench-volumes: bench-pods ## a volume grows to 20 times its size under load
+	python3 bench/pods/growth.py
+
+.PHONY: bench-incidents
+bench-incidents: bench-pods ## the time until the status of a cluster names each incident
+	python3 bench/pods/incidents.py
 
 .PHONY: bench-operator
 bench-operator: setup build ## what 10,000 topics and 200 clusters cost the operator: TOPICS=1000 CLUSTERS=20

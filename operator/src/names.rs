@@ -47,7 +47,7 @@ pub(crate) fn set_domain(resolver_config: &str) {
         .lines()
         .filter_map(|line| line.strip_prefix("search"))
         .flat_map(str::split_whitespace);
-    if let Some(domain) = searched.filter_map(|name| name.strip_prefix("svc.")).last() {
+    if let Some(domain) = searched.filter_map(|name| name.strip_prefix("svc.")).next_back() {
         DOMAIN.get_or_init(|| domain.trim_end_matches('.').to_owned());
     }
 }

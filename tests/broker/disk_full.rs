@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -41,10 +42,16 @@ fn produce(broker: &TestBroker, number: i64) -> Result<i64, ErrorCode> {
 
 /// Returns the numbers of all records in offset order.
 fn read(broker: &TestBroker) -> Vec<i64> {
+    read_from(broker, 0)
+}
+
+fn read_from(broker: &TestBroker, start: i64) -> Vec<i64> {
     let (mut numbers, mut stream) = (Vec::new(), frame::connect(&broker.bootstrap()).unwrap());
     loop {
-        let request =
-            FetchRequest { min_bytes: 1, ..request::fetch((TOPIC, 0), numbers.len() as i64, 1 << 20) };
+        let request = FetchRequest {
+            min_bytes: 1,
+            ..request::fetch((TOPIC, 0), start + numbers.len() as i64, 1 << 20)
+        };
         let data = stream.fetch(12, &request);
         assert_eq!(data.error_code, 0);
         let bytes: Bytes = data.records.unwrap().into_bytes().unwrap();
@@ -52,7 +59,7 @@ fn read(broker: &TestBroker) -> Vec<i64> {
             return numbers;
         }
         for batch in batches(bytes).map(Result::unwrap) {
-            assert_eq!(batch.header().base_offset.0, numbers.len() as i64);
+            assert_eq!(batch.header().base_offset.0, start + numbers.len() as i64);
             let record = batch.records().unwrap().next().unwrap().unwrap();
             let number = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
             numbers.push(number.trim().parse().unwrap());
@@ -123,6 +130,47 @@ fn full_disk_rejects_writes_until_space_is_freed_and_loses_nothing() {
     broker.restart().unwrap();
     assert_eq!(read(&broker), acknowledged);
     broker.stop();
+}
+
+#[test]
+fn lower_retention_frees_a_full_disk_and_the_active_segment_before_the_next_check() {
+    let disk = TempDir::with_prefix("milena-disk-").unwrap();
+    let _mounted = SmallDisk::mount(disk.path(), DISK_BYTES);
+    let dir = disk.path().join("data");
+    let mut broker =
+        TestBroker::start_with(Flavor::Milena, &[("log.dirs", &dir.display().to_string())]).unwrap();
+    create_topic(&broker);
+    let keep = |broker: &TestBroker, records: usize| {
+        let lower = request::set_config(2, TOPIC, "retention.bytes", &(records * RECORD_BYTES).to_string());
+        assert_eq!(frame::connect(&broker.bootstrap()).unwrap().call(1, &lower).responses[0].error_code, 0);
+        eventually("the space to be free", TIMEOUT, || {
+            let files = fs::read_dir(dir.join("ledger-0")).unwrap().filter_map(|it| it.ok()?.metadata().ok());
+            (files.map(|it| it.blocks() * 512).sum::<u64>() < ((records + 1) * RECORD_BYTES) as u64)
+                .then_some(())
+        });
+    };
+    (0..10).for_each(|number| assert_eq!(produce(&broker, number), Ok(number)));
+    keep(&broker, 3);
+    broker.kill();
+    broker.restart().unwrap();
+    assert_eq!(read_from(&broker, 7), [7, 8, 9]);
+
+    // The broker measures its disk once a second.
+    let used = |broker: &TestBroker| {
+        broker.page("/node").unwrap().split("usedBytes").nth(1).unwrap()[..10].to_owned()
+    };
+    let mut next = 10;
+    loop {
+        let before = used(&broker);
+        next += (next..next + 5).take_while(|number| produce(&broker, *number).is_ok()).count() as i64;
+        if is_offline(&broker) {
+            break;
+        }
+        eventually("a measurement", TIMEOUT, || (used(&broker) != before).then_some(()));
+    }
+    keep(&broker, 2);
+    assert_eq!(eventually("a successful append", TIMEOUT, || produce(&broker, next).ok()), next);
+    assert_eq!(read_from(&broker, next - 2), [next - 2, next - 1, next]);
 }
 
 #[test]

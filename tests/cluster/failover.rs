@@ -152,6 +152,37 @@ fn a_node_that_is_killed_is_replaced_and_comes_back() {
 }
 
 #[test]
+fn frozen_node_is_replaced_without_a_timeout_and_comes_back() {
+    let mut cluster = TestCluster::start(3, &[]).unwrap();
+    assert_eq!(create(cluster.node(1), "led", 9, 3), ErrorCode::None);
+    for is_controller in [false, true] {
+        await_in_sync(&cluster, 1);
+        let active = cluster.controller(&[]);
+        let frozen = if is_controller { active } else { active % 3 + 1 };
+        let others = Vec::from_iter((1..=3).filter(|id| *id != frozen));
+        let count = |cluster: &TestCluster, part: &str| {
+            let lines = others.iter().flat_map(|id| cluster.node(*id).process().unwrap().lines());
+            lines.filter(|line| line.contains(part) && line.contains(&format!("broker={frozen}"))).count()
+        };
+        let parts = ["broker is silent; fencing it", "making clients refresh their metadata"];
+        let before = parts.map(|part| count(&cluster, part));
+        let leads = leaders(&cluster, others[0], "led").values().any(|(leader, _)| *leader == frozen);
+        cluster.node(frozen).process().unwrap().signal("STOP");
+        eventually("leaders among the others", TIMEOUT, || {
+            let led = leaders(&cluster, others[0], "led");
+            led.values().all(|(leader, isr)| others.contains(leader) && *isr != [frozen]).then_some(())
+        });
+        eventually("the reaction to silence", TIMEOUT, || {
+            let after = parts.map(|part| count(&cluster, part));
+            (after[0] > before[0] && (!leads || after[1] > before[1])).then_some(())
+        });
+        cluster.node(frozen).process().unwrap().signal("CONT");
+        cluster.await_all();
+    }
+    await_in_sync(&cluster, 1);
+}
+
+#[test]
 fn nodes_killed_in_quick_succession_are_both_detected() {
     let mut cluster = TestCluster::start(5, ENDLESS_SESSIONS).unwrap();
     let first = cluster.controller(&[]);

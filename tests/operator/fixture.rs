@@ -82,12 +82,13 @@ impl Fixture {
         Ok(())
     }
 
-    /// Lets this test's operators reserve PersistentVolumes.
+    /// Lets this test's operators reserve PersistentVolumes, and look for their nodes.
     pub(crate) async fn grant_volumes(&self) -> Result<()> {
         let mut rules = chart_rules()?;
         let volumes =
             json!({"apiGroups": [""], "resources": ["persistentvolumes"], "verbs": ["get", "patch"]});
-        rules.as_array_mut().context("rules are a list")?.push(volumes);
+        let nodes = json!({"apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list"]});
+        rules.as_array_mut().context("rules are a list")?.extend([volumes, nodes]);
         self.apply_global("ClusterRole", &self.user(), json!({"rules": rules})).await?;
         Ok(())
     }

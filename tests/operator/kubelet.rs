@@ -125,6 +125,13 @@ impl Kubelet {
         Ok(path)
     }
 
+    /// Freezes a broker and this kubelet, until the result is called.
+    pub(crate) async fn freeze<'a>(&'a self, pod: &'a str) -> impl FnOnce() + 'a {
+        let node = self.node.lock().await;
+        node.running[pod].process.signal("STOP");
+        move || node.running[pod].process.signal("CONT")
+    }
+
     /// Kills all brokers, and starts no new ones.
     pub(crate) async fn kill(self) {
         let mut node = self.node.lock().await;

@@ -39,6 +39,30 @@ async fn converted_resources_are_accepted_beside_strimzi_and_after_it() -> Resul
     Ok(())
 }
 
+#[tokio::test]
+async fn new_ca_is_written_to_the_trust_store_that_applications_mount() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("trust-store", None).await?;
+    for resource in convert(manifest("secured")?, &[])?.resources {
+        apply(&fixture, &resource).await?;
+    }
+    let secret = fixture.await_object("Secret", "shop-cluster-ca-cert").await;
+    let trusted = text(&fixture.await_object("Secret", "shop-milena-ca-cert").await, "ca.crt")?;
+    let store = tempfile::NamedTempFile::new()?;
+    std::fs::write(
+        &store,
+        serde_json::from_value::<k8s_openapi::ByteString>(secret.data["data"]["ca.p12"].clone())?.0,
+    )?;
+    let mut keytool = Command::new("keytool");
+    keytool
+        .args(["-list", "-rfc", "-storepass", &text(&secret, "ca.password")?, "-keystore"])
+        .arg(store.path());
+    let listed = milena_tests::java::run(keytool, "")?;
+    let joined = |pem: &str| String::from_iter(pem.split_whitespace());
+    assert!(listed.contains("trustedCertEntry") && joined(&listed).contains(&joined(&trusted)), "{listed}");
+    assert_eq!(text(&secret, "ca.crt")?, trusted);
+    Ok(())
+}
+
 #[test]
 fn validate_names_each_converted_value_that_the_operator_would_reject() -> Result<()> {
     let same_host = "advertisedHostTemplate: one.example.org, class: nginx";

@@ -4,12 +4,13 @@
 use anyhow::Result;
 use kube::ResourceExt;
 use milena_client::{Admin, Options};
-use milena_tests::client;
+use milena_tests::{SmallDisk, client};
 use serde_json::{Value, json};
 
 use crate::api::until;
 use crate::cluster::{small, with};
 use crate::fixture::Fixture;
+use crate::kubelet::{Kubelet, Network};
 use crate::replicated::{pretend_all_ready, three};
 
 const PVC: &str = "PersistentVolumeClaim";
@@ -31,7 +32,7 @@ async fn start_three(fixture: &Fixture) -> Result<()> {
     Ok(())
 }
 
-async fn await_message(fixture: &Fixture, reason: &str, part: &str) {
+pub(crate) async fn await_message(fixture: &Fixture, reason: &str, part: &str) {
     until(part, || async {
         fixture
             .await_condition("KafkaCluster", "demo", ("Ready", "False", reason))
@@ -160,6 +161,30 @@ async fn failed_expansion_is_reported_and_can_be_lowered() -> Result<()> {
         fixture.await_object(PVC, "data-demo-broker-1").await.data.pointer(REQUEST),
         Some(&json!("30Gi"))
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn volumes_grow_with_their_use_up_to_the_limit_and_new_ones_get_that_size() -> Result<()> {
+    let (fixture, _operator) = Fixture::with_operator("growth", None).await?;
+    let class = json!({"provisioner": "example.com/none", "allowVolumeExpansion": true});
+    fixture.apply_global("StorageClass", "growing", class).await?;
+    let kubelet = Kubelet::start(&fixture, Network::new())?;
+    let disk = SmallDisk::mount(&kubelet.volume("demo-broker-0").await?, 256 << 20);
+    let storage = json!({"size": "256Mi", "maxSize": "300Mi", "storageClassName": "growing"});
+    fixture.apply("KafkaCluster", "demo", with("storage", storage)).await?;
+    fixture.await_object(PVC, FIRST).await;
+    fixture.merge_status(PVC, FIRST, json!({"phase": "Bound", "capacity": {"storage": "256Mi"}})).await?;
+    assert_eq!(fixture.await_ready("KafkaCluster", "demo").await.data["status"]["grownSize"], Value::Null);
+    disk.fill();
+    fixture.await_field(PVC, FIRST, REQUEST, json!("300Mi")).await;
+    fixture.await_field("KafkaCluster", "demo", "/status/grownSize", json!("300Mi")).await;
+    fixture.await_event("demo", "VolumesGrowing").await;
+    disk.free();
+    fixture.change(json!({"brokers": 2})).await?;
+    let added = fixture.await_object(PVC, "data-demo-broker-1").await;
+    assert_eq!(added.data.pointer(REQUEST), Some(&json!("300Mi")));
+    kubelet.kill().await;
     Ok(())
 }
 

@@ -176,9 +176,14 @@ impl TestBroker {
 
     /// Returns the response of `/metrics`.
     pub fn metrics(&self) -> anyhow::Result<String> {
+        self.page("/metrics")
+    }
+
+    /// Returns the whole HTTP response for a path.
+    pub fn page(&self, path: &str) -> anyhow::Result<String> {
         let http = self.http.as_ref().context("only our broker serves metrics")?;
         let mut stream = frame::connect(http)?;
-        write!(stream, "GET /metrics HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n")?;
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n")?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
         Ok(response)

@@ -315,6 +315,30 @@ fn access_that_cannot_be_converted_is_closed() {
 }
 
 #[test]
+fn custom_authentication_with_the_validator_of_strimzi_is_oauth() {
+    let custom = |options: &str| {
+        let entry = format!(
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=\"a\" \
+             oauth.valid.issuer.uri=\"https://a\" oauth.jwks.endpoint.uri=\"https://a/keys\" {options};"
+        );
+        let config = json!({
+            "sasl.enabled.mechanisms": "OAUTHBEARER",
+            "oauthbearer.sasl.server.callback.handler.class": "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler",
+            "oauthbearer.sasl.jaas.config": entry,
+        });
+        let new = json!({"type": "custom", "sasl": true, "listenerConfig": config});
+        edited("secured", "{type: scram-sha-512}", &new.to_string())
+    };
+    let converted = custom("oauth.username.claim=\"email\"");
+    assert_findings(&converted, 0, &[]);
+    assert_eq!(
+        converted.spec("KafkaCluster")["listeners"][0]["authentication"],
+        json!({"type": "oauth", "validIssuerUri": "https://a", "jwksEndpointUri": "https://a/keys", "userNameClaim": "email"})
+    );
+    assert_findings(&custom("oauth.custom.claim.check=\"@.a\""), 1, &["customClaimCheck"]);
+}
+
+#[test]
 fn setting_that_would_be_lost_is_a_blocker() {
     for (old, new, field) in [
         ("topology.kubernetes.io/zone", "example.org/rack", "spec.kafka.rack"),

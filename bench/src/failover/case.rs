@@ -49,8 +49,8 @@ pub(super) struct Case {
 const CLEAN_SHUTDOWN: [Goal; 2] = [Goal::AtMost(50.0), Goal::AtMost(130.0)];
 const KILLED: [Goal; 2] = [Goal::AtMost(1000.0); 2];
 const BOTH_KILLED: [Goal; 2] = [Goal::AtMost(2000.0); 2];
-/// The broker session timeout determines the gap, as in Kafka. Clients also wait for their own timeouts.
-const SILENT: [Goal; 2] = [Goal::AtMostTimesKafka(1.1); 2];
+/// Without a bootstrap Service, the Java client waits for its own timeout, as with Kafka.
+const SILENT: [Goal; 2] = [Goal::AtMostTimesKafka(1.1), Goal::AtMost(3000.0)];
 
 /// All cases, in the order in which they run.
 pub(super) const CASES: [Case; 7] = [

@@ -52,6 +52,10 @@
     listeners: [*login, {name: other, port: 9095}]
     networkPolicy: {enabled: false}
     podDisruptionBudget: false
+    ipFamilyPolicy: PreferDualStack
+    restartPauseSeconds: 0
+    recovery: {delaySeconds: 3600, replaceVolumes: true}
+    storage: {maxSize: 2Gi, expansionPauseSeconds: 60}
 
 - KafkaCluster/demo: {stopped: true, networkPolicy: {create: false}}
 - KafkaCluster/demo: {stopped: false, metadataVersion: "4.4", storage: {size: 2Gi, annotations: {backup: daily}}}
@@ -132,7 +136,7 @@
 - KafkaCluster/demo:
     deleteClaims: false
     clusterCa: {generation: 1, validityDays: 1000, renewalDays: 20, secretTemplate: *metadata, caCertTemplate: *metadata}
-- KafkaCluster/demo: {clusterCa: {secretName: company, overlapDays: 0}}
+- KafkaCluster/demo: {clusterCa: {secretName: company, overlapDays: 0, trustStoreSecretName: trusted}}
 - {KafkaUser/alice: {quotas: null}, KafkaUser/carol: null}
 
 # This bucket never responds.

@@ -30,6 +30,7 @@ const COUNTED_LOG_LINES: [(&str, &str); 14] = [
     ("this node leads the metadata quorum", "terms of controllers"),
     ("changing the voters of the metadata quorum", "sets of voters appended"),
     ("updating the endpoints of a metadata quorum voter", "voters updated"),
+    ("broker is silent; fencing it", "silent brokers"),
     ("timed out waiting for metadata", "responses before the metadata"),
 ];
 

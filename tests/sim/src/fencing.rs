@@ -1,5 +1,5 @@
 //! Checks why brokers are fenced. The failure detector may declare a broker dead only if the registered process has exited or is
-//! exiting. A paused, slow or disconnected broker must be fenced only by its session timeout.
+//! exiting. A paused, slow or disconnected broker must be fenced only as silent, or by its session timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -90,6 +90,8 @@ pub(crate) struct Shape {
     pub(crate) is_balanced: bool,
     /// The disks have different sizes, and some are too small for their share.
     pub(crate) has_unequal_disks: bool,
+    /// Brokers send heartbeats at the default rate, so a silent one is fenced before its session ends.
+    has_fast_heartbeats: bool,
     /// The value of `log.dir.stall.timeout.ms`.
     pub(crate) stall_timeout_ms: u64,
     /// The level of `metadata.version`. It never changes during a run.
@@ -138,6 +140,7 @@ impl Shape {
                 && !features.has(Feature::SyncedWrites)
                 && random.clone().one_in(2),
             has_synced_writes: features.has(Feature::SyncedWrites),
+            has_fast_heartbeats: Random::new(random.clone().draw() ^ 1).one_in(2),
             stall_timeout_ms: STALL_TIMEOUTS_MS[Random::new(random.clone().draw()).below(timeouts) as usize],
             metadata_version: metadata_version(features, &mut Random::new(!random.clone().draw())),
             tier: None,
@@ -274,7 +277,6 @@ impl Shape {
             ("replica.lag.time.max.ms", "4000".to_owned()),
             ("replica.socket.timeout.ms", "5000".to_owned()),
             ("broker.session.timeout.ms", "3000".to_owned()),
-            ("broker.heartbeat.interval.ms", "700".to_owned()),
             ("controller.quorum.request.timeout.ms", "1000".to_owned()),
             ("initial.broker.registration.timeout.ms", "600000".to_owned()),
             ("leader.imbalance.check.interval.seconds", "5".to_owned()),
@@ -283,6 +285,7 @@ impl Shape {
             ("replica.high.watermark.checkpoint.interval.ms", "1000".to_owned()),
             ("log.dir.stall.timeout.ms", self.stall_timeout_ms.to_string()),
         ];
+        keys.extend((!self.has_fast_heartbeats).then(|| ("broker.heartbeat.interval.ms", "700".to_owned())));
         keys.extend(self.has_synced_writes.then(|| ("log.flush.interval.messages", "1".to_owned())));
         keys.extend(self.is_balanced.then(|| ("broker.rack", (id % 3).to_string())));
         keys.push(("memory.limit.bytes", (128 << 20).to_string()));

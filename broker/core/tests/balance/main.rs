@@ -94,6 +94,26 @@ fn broker_that_is_down_keeps_its_rack() {
 }
 
 #[test]
+fn replicas_of_a_broker_that_stays_down_are_restored_after_the_delay() {
+    for (is_enabled, seconds, is_restored) in
+        [(true, -1, true), (false, 900, true), (false, -1, false), (true, 0, false)]
+    {
+        let mut cluster = started(4, is_enabled);
+        cluster.wish(|it| it.restore_seconds = seconds);
+        cluster.create("orders", 12, 3, |_| SMALL);
+        cluster.create("single", 4, 1, |_| SMALL);
+        cluster.settle();
+        let before = (cluster.counts("orders").0, cluster.counts("single").0);
+        cluster.kill(2);
+        (0..44).for_each(|_| drop(cluster.tick(20)));
+        assert_eq!(cluster.counts("orders").0, before.0);
+        (0..20).for_each(|_| drop(cluster.tick(20)));
+        assert_eq!(cluster.counts("orders").0, if is_restored { vec![12, 12, 0, 12] } else { before.0 });
+        assert_eq!(cluster.counts("single").0, before.1, "only the broker that is down has these records");
+    }
+}
+
+#[test]
 fn nothing_moves_for_balance_while_a_broker_is_down_or_spare() {
     let mut cluster = started(3, true);
     cluster.create("orders", 12, 3, |_| SMALL);

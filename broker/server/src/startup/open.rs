@@ -62,14 +62,13 @@ impl Broker {
             let context = coordinator_context(&config, &quorum, &partitions, &memory);
             let (prober, markers) =
                 (growth::prober(broker.clone()), transactions::effect_executor(broker.clone()));
-            let transactions = Coordinators::for_transactions(context.clone(), &config.properties, markers);
             Self {
                 forwarding: controller.with_separate_connection(),
                 controller,
                 node_id: config.node_id,
                 cluster_id,
                 coordinators: Coordinators::for_groups(context.clone(), &config.properties, prober),
-                share_states: Coordinators::for_shares(context, &config.properties),
+                share_states: Coordinators::for_shares(context.clone(), &config.properties),
                 shares: Shares::new(
                     local_broker(),
                     local_controller(),
@@ -78,7 +77,7 @@ impl Broker {
                     config.clone(),
                     remote.clone(),
                 ),
-                transactions: Arc::new(transactions),
+                transactions: Arc::new(Coordinators::for_transactions(context, &config.properties, markers)),
                 channel: Arc::new(channel()),
                 marker_channel: channel(),
                 probe_channel: channel(),

@@ -1,10 +1,11 @@
-//! Changes storage topics during the faults: DeleteRecords, moves between log directories, reassignments, and deletion followed
-//! by creation. The start of a slow log recovery triggers one of the last two at once.
+//! Changes storage topics during the faults: DeleteRecords, a lower retention, moves between log directories, reassignments, and
+//! deletion followed by creation. The start of a slow log recovery triggers one of the last two at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_client::Admin;
+use milena_client::admin::{ConfigChange, ConfigResource};
 use milena_protocol::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use milena_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use milena_protocol::messages::{AlterReplicaLogDirsRequest, DeleteRecordsRequest};
@@ -59,8 +60,20 @@ impl Administrator {
                 self.delete_records(topic, location).await
             }
             6..=15 if features.has(Feature::Moves) => self.move_replica(topic, location).await,
+            16 | 17 => self.lower_retention(topic).await,
             _ => None,
         }
+    }
+
+    /// Raises `retention.bytes` and lowers it again, which makes the brokers delete records inside a segment.
+    async fn lower_retention(&self, topic: &Topic) -> Option<()> {
+        let limit = topic.retention_bytes?;
+        for bytes in [limit + 1, limit] {
+            let change = [("retention.bytes".to_owned(), ConfigChange::Set(bytes.to_string()))];
+            let changes = [(ConfigResource::topic(&topic.name), change.into())];
+            self.admin.incremental_alter_configs(&changes, false).await.ok()?;
+        }
+        Some(())
     }
 
     async fn recreate(&mut self, topic: &Topic) -> Option<()> {

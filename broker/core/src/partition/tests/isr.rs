@@ -129,6 +129,22 @@ fn follower_is_not_idle_while_the_high_watermark_waits_for_a_joining_follower() 
 }
 
 #[test]
+fn high_watermark_waits_for_a_follower_after_its_fencing_only_once_it_has_caught_up() {
+    let mut replica = mk_leader_of_three(&[1, 2, 3]);
+    let without =
+        Leadership { isr: vec![NODE, NodeId(2)], partition_epoch: 1, ..mk_leadership(0, &[1, 2, 3]) };
+    replica.lead(without, &|node| alive(node).filter(|_| node != NodeId(3)), NOW);
+    replica.update_live_brokers(&alive, NOW);
+    append(&mut replica, &mk_batch(0, 10, 5)).unwrap();
+    fetch(&mut replica, 2, 15);
+    assert_eq!(replica.high_watermark(), Offset(15));
+    assert!(fetch(&mut replica, 3, 15).is_some());
+    append(&mut replica, &mk_batch(0, 15, 5)).unwrap();
+    fetch(&mut replica, 2, 20);
+    assert_eq!(replica.high_watermark(), Offset(15));
+}
+
+#[test]
 fn lag_of_an_idle_follower_starts_at_its_last_fetch() {
     let mut replica = mk_leader_of_three(&[1, 2, 3]);
     let later = NOW.plus_ms(10 * LAG_MS_MAX);

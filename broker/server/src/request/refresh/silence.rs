@@ -102,3 +102,58 @@ impl BootstrapConnections {
         all.insert(key, Arc::downgrade(own));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::records::{BatchBuilder, NewRecord};
+    use milena_protocol::{ProducerEpoch, ProducerId, Uuid};
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::request::{Origin, ProducerConnections};
+
+    const JAVA: &str = "apache-kafka-java";
+    const TOPIC: TopicId = TopicId(Uuid::max());
+
+    fn connection(software: &str, client_id: &str) -> (RequestContext, CancellationToken) {
+        let listener = Arc::new(Config::load(None, &[], std::iter::empty()).unwrap().listeners[0].clone());
+        let (origin, stop) = (Origin::new(([127, 0, 0, 1], 1).into(), listener), CancellationToken::new());
+        origin.refreshes.set_software(software, "1");
+        origin.refreshes.set_stop(stop.clone());
+        (RequestContext::new(&origin, 0, client_id.into(), Default::default()), stop)
+    }
+
+    #[tokio::test]
+    async fn only_an_idempotent_java_producer_rebootstraps_once_after_the_removal() {
+        let all = [(JAVA, true), (JAVA, false), ("librdkafka", true)].map(|(software, is_idempotent)| {
+            let context = connection(software, "a").0;
+            BootstrapConnections::default().introduce(&context, true);
+            let mut batch = BatchBuilder::default();
+            if is_idempotent {
+                batch = batch.producer(ProducerId(7), ProducerEpoch(0), 0);
+            }
+            batch.push(NewRecord::default());
+            context.refreshes.wrote(TOPIC, &batch.build().into_bytes(), &ProducerConnections::default());
+            context
+        });
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let silence = Silence::new([TOPIC].into());
+        let rebootstraps = || all.each_ref().map(|it| silence.takes_rebootstrap(it));
+        assert_eq!(rebootstraps(), [false; 3]);
+        silence.set_removed(&all[0].listener.name);
+        assert_eq!([rebootstraps(), rebootstraps()], [[true, false, false], [false; 3]]);
+        assert_eq!(all.each_ref().map(|it| silence.change_for(it).is_some()), [true, false, true]);
+    }
+
+    #[tokio::test]
+    async fn bootstrap_connection_is_closed_once_its_client_has_another_one() {
+        let (known, [own, other]) =
+            (BootstrapConnections::default(), ["a", "b"].map(|id| connection(JAVA, id)));
+        known.introduce(&own.0, false);
+        known.introduce(&other.0, false);
+        let named = connection(JAVA, "a");
+        known.introduce(&named.0, true);
+        assert_eq!([own, other, named].map(|it| it.1.is_cancelled()), [true, false, false]);
+    }
+}

@@ -233,15 +233,16 @@ impl Run {
     /// An append can run inside both.
     fn run_concurrently(&self, operation: &Operation, first_call: u32, other: Operation) {
         let is_background = |operation: &Operation| {
-            use Operation::{Commit, Compact, DeleteRecords, Flush, Maintain, Move, Retention};
+            use Operation::{Commit, Compact, DeleteRecords, Flush, Maintain, Move, Retention, Trim};
             matches!(operation, Commit | Compact | DeleteRecords(_) | Flush | Maintain | Move | Retention)
-                || matches!(operation, Operation::Upload | Operation::Offload)
+                || matches!(operation, Trim | Operation::Upload | Operation::Offload)
         };
         if !(matches!(operation, Operation::Read) || is_background(operation) && !is_background(&other)) {
             return self.operate(operation);
         }
         let (run, mut count, mut other) = (self.clone(), 0, Some(other));
         let is_retention = matches!(operation, Operation::Retention);
+        let is_trim = matches!(operation, Operation::Trim);
         let hook = move |call: Call| {
             count += u32::from(call.layer == Layer::Upper);
             let is_due = call.layer == Layer::Upper && count > first_call;
@@ -254,6 +255,8 @@ impl Run {
                 run.is_nested.set(false);
                 if is_retention {
                     run.allow_retention();
+                } else if is_trim {
+                    run.allow_trim();
                 }
             }
             Ok(())

@@ -74,6 +74,8 @@ pub(super) enum Operation {
     /// DeleteRecords up to this many offsets before the high watermark.
     DeleteRecords(i64),
     Retention,
+    /// Applies `retention.bytes` as after it was lowered, also inside a segment.
+    Trim,
     Compact,
     /// The replica leads and uploads the chunks that are due.
     Upload,
@@ -322,6 +324,7 @@ fn operation() -> impl Strategy<Value = Operation> {
 fn background() -> impl Strategy<Value = Operation> {
     prop_oneof![
         3 => Just(Operation::Retention),
+        2 => Just(Operation::Trim),
         5 => Just(Operation::Compact),
         3 => Just(Operation::Maintain),
         4 => Just(Operation::Move),

@@ -36,6 +36,7 @@ impl Run {
             Operation::Truncate(count) => self.truncate(*count),
             Operation::DeleteRecords(retained) => self.delete_records(*retained),
             Operation::Retention => self.with_limit_check(|| self.apply_retention()),
+            Operation::Trim => self.trim(),
             Operation::Compact => {
                 self.allow_cleaning();
                 self.with_limit_check(|| {
@@ -259,6 +260,27 @@ impl Run {
         let mut expected = self.expected.borrow_mut();
         expected.start_max = expected.start_max.max(start);
         start
+    }
+
+    fn trim(&self) {
+        self.allow_trim();
+        self.with_limit_check(|| self.partition().trim());
+        self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
+    }
+
+    /// Allows a log start at each committed batch from which the segments have at least `retention.bytes`.
+    pub(super) fn allow_trim(&self) {
+        self.allow_retention();
+        let Some(bytes) = self.topic.retention_bytes.filter(|_| !self.topic.compact) else { return };
+        let partition = self.partition();
+        let segments = self.node.borrow().segments(&partition.dir().path);
+        let mut kept = 0;
+        let start = segments.iter().flat_map(|it| &it.batches).rev().find(|batch| {
+            kept += batch.size_bytes() as u64;
+            kept >= bytes && batch.header().base_offset <= partition.high_watermark()
+        });
+        let mut expected = self.expected.borrow_mut();
+        expected.start_max = expected.start_max.max(start.map_or(0, |it| it.header().base_offset.0));
     }
 
     pub(super) fn allow_cleaning(&self) {
