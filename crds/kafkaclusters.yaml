@@ -139,7 +139,9 @@ spec:
                 description: The CA that signs the certificates of nodes and users.
                 properties:
                   caCertTemplate:
-                    description: Metadata only for the Secret NAME-ca-cert, which has no private key.
+                    description: >-
+                      Metadata only for the Secret NAME-ca-cert and the trust store, which have no
+                      private key.
                     properties:
                       annotations:
                         additionalProperties:

@@ -137,7 +137,7 @@ class Broker:
             yield
 
     @contextmanager
-    def cut_off(self) -> Iterator[None]:
+    def disconnected(self) -> Iterator[None]:
         """Drops all packets in the pod's network namespace, and freezes its kubelet."""
         nft = ("nsenter", f"--target={self.process}", "--net", "nft")
         chains = "".join(f"chain {it} {{ type filter hook {it} priority 0; policy drop; }};" for it in ("input", "output"))

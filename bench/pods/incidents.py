@@ -16,6 +16,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 
 from cluster import (
     BOOTSTRAP,
+    CACHE,
     INSIDE,
     Broker,
     Json,
@@ -56,7 +57,7 @@ STARTS: dict[str, tuple[str, Json]] = {
             }
         },
     ),
-    "crash at the start": ("CrashLoopBackOff", {"podTemplate": {"env": [{"name": "KAFKA_NUM_PARTITIONS", "value": "x"}]}}),
+    "image of another program": ("CrashLoopBackOff", {"image": "localhost/milena-operator:dev"}),
 }
 
 type Fault = AbstractContextManager[object]
@@ -111,8 +112,10 @@ def produce(topic: str, megabytes: int = 1) -> None:
 
 def reassign(plan: str, *options: str) -> None:
     """Runs kafka-reassign-partitions."""
-    arguments = ["--bootstrap-server", BOOTSTRAP, "--reassignment-json-file", "/dev/stdin", *options]
-    kubectl("exec", "--stdin", "demo-broker-0", "--", "kafka-reassign-partitions", *arguments, text=plan)
+    tool = ["java", "-Dlog4j2.level=ERROR", "-cp", f"{CACHE}/kafka/libs/*", "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"]
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(plan, file=file, flush=True)
+        run(INSIDE, *tool, "--bootstrap-server", BOOTSTRAP, "--reassignment-json-file", file.name, *options)
 
 
 @contextmanager
@@ -200,7 +203,7 @@ def main(provided: dict[str, Volume]) -> None:
         results.append(measure(incident, reason, victim.name, fault()))
 
     observe("frozen node", "BrokerDown", victim.frozen)
-    observe("node without a network", "BrokerDown", victim.cut_off)
+    observe("node without a network", "BrokerDown", victim.disconnected)
     observe("two of three voters frozen", "NoActiveController", lambda: together(victim.frozen(), brokers[2].frozen()))
     with topic("strict", config={"min.insync.replicas": "3"}):
         observe("too few in-sync replicas", "NotEnoughReplicas", victim.frozen)

@@ -43,7 +43,7 @@ def disturb(count: int) -> None:
     before = claims()
     for number in range(count):
         if number % 2:
-            with Broker(number % 3).cut_off():
+            with Broker(number % 3).disconnected():
                 time.sleep(10)
         else:
             apply_cluster(recovery=RECOVERY, podTemplate={"annotations": {"roll": str(number)}})

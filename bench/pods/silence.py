@@ -1,4 +1,4 @@
-"""Measures what clients with default settings notice when the node of a broker freezes or is cut off.
+"""Measures what clients with default settings notice when the node of a broker freezes or is disconnected.
 
 The three brokers take turns, so the active controller is among them. A gap is the longest time without a record in one partition.
 
@@ -33,7 +33,7 @@ def main(rounds: int, seconds: float) -> None:
     producers, consumers = ([Client(family, verb) for family in FAMILIES] for verb in ("produce", "consume"))
     clients = producers + consumers
     print(f"| fault | broker | {' | '.join(it.name + ', ms' for it in clients)} |\n|{'---|' * 6}")
-    for name, fault in (("frozen", Broker.frozen), ("cut off", Broker.cut_off)):
+    for name, fault in (("frozen", Broker.frozen), ("disconnected", Broker.disconnected)):
         gaps = []
         for number in range(rounds):
             await_calm(clients, number % 3)

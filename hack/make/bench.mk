@@ -36,7 +36,7 @@ bench-rolls: bench-pods ## what clients notice when brokers get a new image: COU
 	python3 bench/pods/rolls.py $(or $(COUNT),20)
 
 .PHONY: bench-silence
-bench-silence: bench-pods ## what clients notice when a Kubernetes node freezes or is cut off: COUNT=20
+bench-silence: bench-pods ## what clients notice when a Kubernetes node freezes or is disconnected: COUNT=20
 	python3 bench/pods/silence.py $(or $(COUNT),20) 60
 
 .PHONY: bench-node-loss

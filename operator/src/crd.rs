@@ -4,6 +4,7 @@
 //! other checks are in the `validate` module of each kind, and their errors are reported as conditions.
 
 mod cluster;
+mod cluster_status;
 mod console;
 mod listener;
 mod mirror;
@@ -17,9 +18,10 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::{CustomResourceExt, ResourceExt};
 
 pub(crate) use cluster::{
-    Approval, AuditLog, ClusterStatus, Controllers, IpFamilyPolicy, KafkaCluster, KafkaClusterSpec, Leaving,
-    ListenerStatus, Moves, NetworkAccess, Plan, PodTemplate, Recovery, Storage, TopicDeletion, TopicNames,
+    Approval, AuditLog, Controllers, IpFamilyPolicy, KafkaCluster, KafkaClusterSpec, NetworkAccess,
+    PodTemplate, Recovery, Storage, TopicNames,
 };
+pub(crate) use cluster_status::{ClusterStatus, Leaving, ListenerStatus, Moves, Plan, TopicDeletion};
 pub(crate) use console::Console;
 pub(crate) use listener::{Gateway, Listener, ListenerType, NodeAddressType};
 pub(crate) use mirror::{KafkaMirror, MirrorState, MirrorStatus, MirrorTarget};
@@ -44,7 +46,7 @@ pub(crate) const PAUSED: &str = "kafka.milena.dev/paused";
 pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
 /// Maximum size of one CRD as YAML. `kubectl apply` copies it into an annotation, and Kubernetes limits annotations to 256 KiB.
 #[cfg(test)]
-const CRD_BYTES_MAX: usize = 100_000;
+const CRD_BYTES_MAX: usize = 128 << 10;
 
 impl KafkaCluster {
     pub(crate) fn key(&self) -> ClusterKey {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::MetadataRequest;
-use milena_tests::{Flavor, Node, Role, TestCluster, eventually, frame};
+use milena_protocol::{ErrorCode, Timestamp};
+use milena_tests::{Exchange as _, Flavor, Node, Role, TestCluster, eventually, frame, request};
 
 use crate::TIMEOUT;
 use crate::requests::create;
@@ -180,6 +180,29 @@ fn frozen_node_is_replaced_without_a_timeout_and_comes_back() {
         cluster.await_all();
     }
     await_in_sync(&cluster, 1);
+}
+
+#[test]
+fn leader_that_was_frozen_and_replaced_acknowledges_no_record_by_itself() {
+    let cluster = TestCluster::start(3, &[]).unwrap();
+    assert_eq!(create(cluster.node(1), "led", 9, 3), ErrorCode::None);
+    await_in_sync(&cluster, 1);
+    let other = cluster.controller(&[]);
+    let (index, (frozen, _)) =
+        leaders(&cluster, other, "led").into_iter().find(|(_, it)| it.0 != other).unwrap();
+    let produce = request::produce(("led", index), 1, request::batch(Timestamp(0), b"a"));
+    let mut stream = frame::connect(&cluster.node(frozen).bootstrap()).unwrap();
+    eventually("a first record", TIMEOUT, || (stream.produce(9, &produce).error_code == 0).then_some(()));
+    cluster.node(frozen).process().unwrap().signal("STOP");
+    eventually("another leader", TIMEOUT, || {
+        (leaders(&cluster, other, "led")[&index].0 != frozen).then_some(())
+    });
+    let code = std::thread::scope(|scope| {
+        let sent = scope.spawn(|| stream.produce(9, &produce).error_code);
+        cluster.node(frozen).process().unwrap().signal("CONT");
+        sent.join().unwrap()
+    });
+    assert_eq!(ErrorCode::from(code), ErrorCode::NotLeaderOrFollower);
 }
 
 #[test]

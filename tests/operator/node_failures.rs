@@ -66,6 +66,8 @@ async fn volume_is_replaced_only_after_its_node_is_deleted_and_others_have_its_d
     let current = fixture.await_object(PVC, &pvc.name_any()).await;
     assert_eq!((current.uid(), current.annotations()), (pvc.uid(), pvc.annotations()), "the node exists");
 
+    // The restart that this change needs waits for the stranded pod, which must not wait for the restart.
+    fixture.change(json!({"config": {"num.partitions": 2}})).await?;
     fixture.global_api("Node").delete(host, &Default::default()).await?;
     await_message(&fixture, "LostVolumeKept", "the only replica of single").await;
     assert!(fixture.is_kept(PVC, &pvc).await);

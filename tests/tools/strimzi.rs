@@ -336,6 +336,7 @@ fn custom_authentication_with_the_validator_of_strimzi_is_oauth() {
         json!({"type": "oauth", "validIssuerUri": "https://a", "jwksEndpointUri": "https://a/keys", "userNameClaim": "email"})
     );
     assert_findings(&custom("oauth.custom.claim.check=\"@.a\""), 1, &["customClaimCheck"]);
+    assert_findings(&custom("oauth.username.claim=\"${strimzienv:CLAIM}\""), 1, &["authentication"]);
 }
 
 #[test]

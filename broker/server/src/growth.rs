@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
-use crate::request::{Software, TopicChange};
+use crate::request::TopicChange;
 use crate::runtime::task;
 
 /// The time for the other brokers to apply the same metadata. A client can refresh from any of them.
@@ -44,11 +44,7 @@ pub(crate) fn apply(broker: &Arc<Broker>, delta: &MetadataDelta, image: &Metadat
         });
         broker.fetch_sessions.lock().refresh_metadata(|topic| ids.contains(&topic));
         // A coordinator that does not respond is loading or has stopped. The end of a load checks all groups too.
-        join(
-            broker.coordinators.call_all(&TopicsGrown),
-            broker.producer_connections.close_idle(&ids, Software::Java),
-        )
-        .await;
+        join(broker.coordinators.call_all(&TopicsGrown), broker.producer_connections.close_idle(&ids)).await;
         drop(broker);
         sleep(METADATA_AGE_MAX).await;
         weak.upgrade()?.grown_topics.rcu(|known| {

@@ -1,5 +1,5 @@
 //! The other brokers' part after a silent leader was fenced. Its clients would wait for their own timeouts, because a dead machine
-//! closes no connection. Each client that also has a connection to this broker is made to leave the silent one:
+//! closes no connection. Each client that also uses this broker is made to leave the silent one:
 //!
 //! | client | it gets | it then |
 //! |---|---|---|
@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::broker::Broker;
 use crate::config::Listener;
-use crate::request::{Silence, Software};
+use crate::request::Silence;
 use crate::runtime::net::lookup_host;
 use crate::runtime::probe::{Reaction, react};
 use crate::runtime::task;
@@ -71,13 +71,7 @@ async fn redirect_clients(broker: &Broker, silent: &BrokerImage, mut topics: Has
     let silence = Arc::new(Silence::new(topics));
     broker.silence.store(Some(silence.clone()));
     broker.fetch_sessions.lock().refresh_metadata(|_| true);
-    // A client without another connection would send its Metadata request to the silent broker, so only one broker closes any.
     let active = Vec::from_iter(broker.image().brokers().filter(|it| it.is_active()).map(|it| it.id));
-    let close_idle = async |software| {
-        if active.len() > 1 && active[0] == broker.node_id {
-            broker.producer_connections.close_idle(&silence.topics, software).await;
-        }
-    };
     let await_removal = async |listener: &Listener| {
         let (host, port) =
             broker.config.bootstrap_services.iter().find(|(_, port)| *port == listener.port)?;
@@ -92,12 +86,14 @@ async fn redirect_clients(broker: &Broker, silent: &BrokerImage, mut topics: Has
             "the silent broker is no bootstrap server any more"
         );
         silence.set_removed(&listener.name);
-        close_idle(Software::Java).await;
+        // A client without another connection would send its Metadata request to the silent broker, so only one broker closes any.
+        if active.len() > 1 && active[0] == broker.node_id {
+            broker.producer_connections.close_idle(&silence.topics).await;
+        }
         Some(())
     };
     let listeners = broker.config.listeners.iter().filter(|it| !it.is_controller);
-    let removals = timeout(REMOVAL_WAIT_MAX, join_all(listeners.map(await_removal)));
-    join(close_idle(Software::Librdkafka), removals).await.1.ok();
+    timeout(REMOVAL_WAIT_MAX, join_all(listeners.map(await_removal))).await.ok();
     sleep(SILENCE_TIME.saturating_sub(silence.age())).await;
     broker.silence.compare_and_swap(&Some(silence.clone()), None);
 }

@@ -56,8 +56,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) replacement_pods: Vec<Arc<Pod>>,
     /// The addresses of each broker's Kubernetes node.
     pub(crate) node_addresses: BTreeMap<i32, Result<Vec<NodeAddress>, kube::Error>>,
-    /// By PVC name: the Kubernetes node of its volume if that no longer exists, or the reason why this is unknown.
-    pub(crate) missing_hosts: BTreeMap<String, Result<String, String>>,
+    /// By PVC name: its PersistentVolume or Kubernetes node if that no longer exists, or the reason why this is unknown.
+    pub(crate) missing_hosts: BTreeMap<String, Result<String, kube::Error>>,
     /// The state of the backup on each node that has responded.
     pub(crate) backups: BTreeMap<Node, object_storage::BackupReport>,
     /// The bucket in the spec that was applied last.

@@ -96,8 +96,10 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
         && balance.as_ref().is_none_or(|it| it.reason != MOVING)
         && pods.all.iter().all(|pod| pod.ready && !pod.stopping);
     let mut volumes = volumes::plan(cluster, observed, view, is_settled);
+    // An outdated pod does not count, because the roll may be waiting for the stranded one.
+    let is_next = |name| matches!(&restart.roll, Roll::Stop { pods } if pods.contains(name));
     let restarting =
-        pods.all.iter().filter(|it| it.is_outdated() || it.stopping).map(|it| (it.role, it.id.0));
+        pods.all.iter().filter(|it| it.stopping || is_next(&it.name)).map(|it| (it.role, it.id.0));
     stranded::plan(&mut volumes, cluster, observed, view, &Vec::from_iter(restarting), inputs.now);
     let mut first_voters = observed.first_voters(cluster, view);
     let used_volumes = loss::plan(cluster, observed, &mut first_voters);

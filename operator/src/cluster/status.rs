@@ -75,6 +75,8 @@ pub(super) struct StatusInputs<'a> {
     /// Describes the external Services that clients cannot reach yet.
     pub(crate) pending_addresses: &'a [String],
     pub(crate) pvcs: &'a PvcPlan,
+    /// True if the size of the brokers' volumes has risen by itself.
+    pub(crate) is_grown: bool,
     pub(crate) applied: &'a Applied,
 }
 
@@ -149,7 +151,11 @@ pub(super) fn assess(
     if inputs.pods.deferred > 0 {
         message += &format!("; {} pods restart in the next maintenance window", inputs.pods.deferred);
     }
-    let too_small = inputs.applied.expansion_error.clone().or_else(|| size::too_small(cluster, observed));
+    let too_small = inputs
+        .applied
+        .expansion_error
+        .clone()
+        .or_else(|| size::too_small(cluster, observed, inputs.is_grown));
     let warnings = [
         object_storage::first_error(&observed.backups).map(|(_, it)| ("BucketFailed", it)),
         bucket::ignored_restore(cluster, observed).map(|_| ("RestoreIgnored", RESTORE_IGNORED.to_owned())),
@@ -331,6 +337,7 @@ mod tests {
             roll: &Roll::Settled,
             is_stopped: false,
             view: None,
+            is_grown: false,
             scaling: None,
             pod_event: None,
             pending_addresses: &[],

@@ -259,6 +259,8 @@ pub(crate) enum ValidationError {
     InvalidStorage(String),
     #[error("storage: maxSize applies only to the persistent volumes of brokers")]
     CannotGrow,
+    #[error("storage: maxSize is below size")]
+    LowMaxSize,
 }
 
 impl ValidationError {
@@ -282,7 +284,7 @@ impl ValidationError {
             Self::InvalidMetadataVersion(_) => "InvalidMetadataVersion",
             Self::ImageTooOld { .. } => "ImageTooOld",
             Self::InvalidVolumes(_) | Self::StopsEphemeralStorage => "InvalidStorage",
-            Self::InvalidStorage(_) | Self::CannotGrow => "InvalidStorage",
+            Self::InvalidStorage(_) | Self::CannotGrow | Self::LowMaxSize => "InvalidStorage",
         }
     }
 }
@@ -424,7 +426,12 @@ fn check_storage(storage: &Storage) -> Result<(), ValidationError> {
     let is_valid =
         |size: &&String| quantity::bytes(size).is_some_and(|bytes| (1.0..=BYTES_MAX).contains(&bytes));
     let invalid = [&storage.size].into_iter().chain(&storage.max_size).find(|size| !is_valid(size));
-    invalid.map_or(Ok(()), |size| Err(ValidationError::InvalidStorage(size.clone())))
+    invalid.map_or(Ok(()), |size| Err(ValidationError::InvalidStorage(size.clone())))?;
+    let is_low = storage
+        .max_size
+        .as_ref()
+        .is_some_and(|limit| quantity::bytes(limit) < quantity::bytes(&storage.size));
+    if is_low { Err(ValidationError::LowMaxSize) } else { Ok(()) }
 }
 
 /// Validates the topic name pattern. Brokers must be able to parse it, and it must fit on one line of their config file.

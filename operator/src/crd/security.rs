@@ -191,7 +191,7 @@ pub(crate) struct ClusterCa {
     pub(crate) trust_store_secret_name: Option<String>,
     /// Metadata for the Secrets of the CA and the nodes, including those with private keys.
     pub(crate) secret_template: Option<CaSecretTemplate>,
-    /// Metadata only for the Secret NAME-ca-cert, which has no private key.
+    /// Metadata only for the Secret NAME-ca-cert and the trust store, which have no private key.
     pub(crate) ca_cert_template: Option<CaSecretTemplate>,
 }
 

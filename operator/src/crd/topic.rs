@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use super::cluster::Plan;
+use super::cluster_status::Plan;
 use super::schema::{ConfigValue, bare};
 use crate::names::ClusterKey;
 

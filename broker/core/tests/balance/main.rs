@@ -114,6 +114,16 @@ fn replicas_of_a_broker_that_stays_down_are_restored_after_the_delay() {
 }
 
 #[test]
+fn replica_that_has_no_room_elsewhere_is_reported() {
+    let mut cluster = started(3, true);
+    cluster.create("orders", 1, 3, |_| Load { size: 10.0 * GIB, ..SMALL });
+    cluster.add_broker(3, Some("c"), Some(GIB));
+    cluster.kill(2);
+    let report = (0..60).map(|_| cluster.tick(20)).last().unwrap();
+    assert!(report.message.contains("orders-0 cannot be restored"), "{}", report.message);
+}
+
+#[test]
 fn nothing_moves_for_balance_while_a_broker_is_down_or_spare() {
     let mut cluster = started(3, true);
     cluster.create("orders", 12, 3, |_| SMALL);

@@ -37,7 +37,7 @@ use crate::runtime::probe::{Reaction, is_gone, react};
 pub(super) const FAST_HEARTBEAT_FEATURE: &str = "milena.fast.heartbeats";
 pub(super) const FAST_HEARTBEAT_MS: i64 = 200;
 /// Three missed heartbeats.
-const SILENCE: Duration = Duration::from_millis(600);
+pub(super) const SILENCE: Duration = Duration::from_millis(600);
 /// Most brokers have sent their first heartbeat to a new controller after this time.
 const FIRST_HEARTBEAT_TIME: Duration = Duration::from_millis(50);
 /// Maximum number of other brokers that are probed together with a silent one.

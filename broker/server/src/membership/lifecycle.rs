@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::membership::advertised::Advertised;
+use crate::membership::confirmations::Confirmations;
 use crate::membership::failure_detector::{FAST_HEARTBEAT_FEATURE, FAST_HEARTBEAT_MS};
 use crate::quorum::QuorumHandle;
 use crate::replica::registry::Partitions;
@@ -62,6 +63,7 @@ pub(crate) struct Lifecycle {
     inputs: mpsc::Sender<Input>,
     status: watch::Receiver<Status>,
     thread_channels: Mutex<Option<ThreadChannels>>,
+    confirmations: Arc<Mutex<Confirmations>>,
 }
 
 /// The channel ends that the thread takes over when it starts.
@@ -77,6 +79,8 @@ struct Member {
     config_features: Vec<Feature>,
     addresses: Advertised,
     settings: Settings,
+    /// `None` unless the broker can be fenced as silent.
+    confirmations: Option<Arc<Mutex<Confirmations>>>,
     /// How long each request keeps searching for a controller.
     request_timeout: Duration,
     quorum: QuorumHandle,
@@ -115,12 +119,18 @@ impl Lifecycle {
             inputs,
             status,
             thread_channels: Mutex::new(Some(ThreadChannels { inbox, status: sender })),
+            confirmations: Arc::default(),
         }
     }
 
     /// Returns the broker's lifecycle state.
     pub(crate) fn state(&self) -> State {
         self.status.borrow().state
+    }
+
+    /// See [`Confirmations::doubt_until`].
+    pub(crate) fn doubt_until(&self) -> Option<Instant> {
+        self.confirmations.lock().doubt_until(Instant::now())
     }
 
     /// Returns the broker epoch, or -1 before the broker is registered.
@@ -158,6 +168,7 @@ impl Lifecycle {
             config_features: config_features(config),
             addresses: Advertised::follow(config)?,
             settings: settings(config),
+            confirmations: has_fast_heartbeats(config).then(|| self.confirmations.clone()),
             request_timeout: session_timeout(config),
             quorum: quorum.clone(),
             controller: controller.with_separate_connection(),
@@ -334,11 +345,15 @@ impl Member {
             offline_log_dirs: heartbeat.offline_log_dirs.into_iter().collect(),
             cordoned_log_dirs: Some(self.partitions.cordoned()),
         };
+        let sent = Instant::now();
         match self.controller.send_within(&request, timeout).await {
-            Ok(response) if response.error_code == 0 => Input::Heartbeat(Ok(HeartbeatResponse {
-                is_fenced: response.is_fenced,
-                should_shut_down: response.should_shut_down,
-            })),
+            Ok(response) if response.error_code == 0 => {
+                self.confirmations
+                    .iter()
+                    .for_each(|it| it.lock().add(sent, Instant::now(), self.request_timeout));
+                let (is_fenced, should_shut_down) = (response.is_fenced, response.should_shut_down);
+                Input::Heartbeat(Ok(HeartbeatResponse { is_fenced, should_shut_down }))
+            }
             Ok(response) => {
                 let code = ErrorCode::from(response.error_code);
                 tracing::warn!(%code, "the controller rejected a heartbeat");

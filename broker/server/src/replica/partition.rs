@@ -75,6 +75,7 @@ pub(crate) use read::{Isolation, ListedOffset, Read, ReadRequest};
 pub(crate) use replicas::{FollowerId, FollowerPosition, InSync};
 pub(crate) use staged::StagedLog;
 pub(crate) use tier::{RemotePart, TierState};
+pub(crate) use trim::Trim;
 pub(crate) use watchers::{ChangedPartitions, FetchScope, Permissions, Watcher};
 
 /// The published offsets and leadership state of a partition.
@@ -274,7 +275,7 @@ impl Partition {
         self.log().set_config(log_config(&config));
         let mut state = self.lock();
         state.set_settings(replica_rules(&config, self.index, self.lag_ms_max), now());
-        self.note_retention(&config);
+        Trim(self).note_retention(&config);
         self.config.store(config);
         drop(state);
         Promotion(self).complete_log();

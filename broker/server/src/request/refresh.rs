@@ -86,7 +86,7 @@ struct State {
 
 /// The library of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Software {
+enum Software {
     Java,
     Librdkafka,
     Other,
@@ -161,6 +161,11 @@ impl Refreshes {
         self.0.lock().stop = Some(stop);
     }
 
+    /// Prevents that, because a producer with `acks=0` would lose the batches that it is sending.
+    pub(crate) fn keep_open(&self) {
+        self.0.lock().stop = None;
+    }
+
     /// Records the API of a request.
     pub(crate) fn received(&self, key: i16) {
         if !PRODUCER_APIS.contains(&key) {
@@ -187,8 +192,7 @@ impl Refreshes {
     fn change(&self, producers: &ProducerConnections, change: impl FnOnce(&mut State)) {
         let mut state = self.0.lock();
         change(&mut state);
-        let is_known = matches!(state.software, Some(Software::Java | Software::Librdkafka));
-        if is_known && !std::mem::replace(&mut state.is_registered, true) {
+        if state.software == Some(Software::Java) && !std::mem::replace(&mut state.is_registered, true) {
             drop(state);
             let mut all = producers.0.lock();
             if all.len() == all.capacity() {
@@ -284,16 +288,16 @@ impl Refresh {
     }
 }
 
-/// The connections of Java and librdkafka producers.
+/// The connections of Java producers.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerConnections(Mutex<Vec<Weak<Mutex<State>>>>);
 
 impl ProducerConnections {
     /// Closes the idle connections of producers that know one of `topics`. Others stay, because a client that is sending can lose
     /// the last responses.
-    pub(crate) async fn close_idle(&self, topics: &HashSet<TopicId>, software: Software) {
+    pub(crate) async fn close_idle(&self, topics: &HashSet<TopicId>) {
         let changed = bits(topics.iter().copied());
-        let knows = |it: &State| it.software == Some(software) && it.knows(changed);
+        let knows = |it: &State| it.knows(changed);
         let mut writers = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade));
         writers.retain(|it| knows(&it.lock()));
         writers.iter().for_each(|it| it.lock().has_new_batch = false);

@@ -62,8 +62,8 @@ impl Owner<'_> {
     pub(super) async fn update_secrets(&self, operator: &Operator) -> Result<(), ApplyError> {
         let key = self.key;
         let mut result = Ok(());
-        for name in [key.ca_secret(), key.trust_secret(), key.pods(Role::Broker), key.pods(Role::Controller)]
-        {
+        let names = [key.ca_secret(), key.trust_secret(), key.pods(Role::Broker), key.pods(Role::Controller)];
+        for name in names.into_iter().chain(self.ca.trust_store_secret_name.clone()) {
             let secret = operator.caches.certificates.get(&key.namespace, &name);
             let Some(secret) = secret.filter(|secret| self.check(secret).is_ok()) else { continue };
             match self.update(&operator.client, &secret).await {
@@ -114,7 +114,8 @@ impl Owner<'_> {
     }
 
     pub(super) fn set_templates(&self, secret: &mut Secret) {
-        let is_public = secret.name_any() == self.key.trust_secret();
+        let is_public = secret.name_any() == self.key.trust_secret()
+            || secret.metadata.name == self.ca.trust_store_secret_name;
         let (mut labels, mut annotations) = (Entries::new(), Entries::new());
         for template in
             self.ca.secret_template.iter().chain(self.ca.ca_cert_template.iter().filter(|_| is_public))

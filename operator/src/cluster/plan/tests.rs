@@ -1,7 +1,7 @@
 //! The clusters, pods and partitions that the tests of several plans use.
 
 use milena_core::balance::messages::BalanceResponse;
-use milena_core::balance::wish::RATE_BYTES_DEFAULT;
+use milena_core::balance::wish::{RATE_BYTES_DEFAULT, RESTORE_SECONDS_DEFAULT};
 use milena_protocol::NodeId;
 
 use super::nodes::RunningSpec;
@@ -39,6 +39,7 @@ pub(super) fn view(voters: &[i32], observers: &[i32], brokers: i32) -> ClusterVi
         balance: Some(BalanceResponse {
             is_enabled: true,
             rate_bytes: RATE_BYTES_DEFAULT,
+            restore_seconds: RESTORE_SECONDS_DEFAULT,
             state: "even".into(),
             ..BalanceResponse::default()
         }),

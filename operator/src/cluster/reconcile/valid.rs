@@ -129,6 +129,7 @@ async fn assess(
         pending_approval: target.pending_approval.as_deref().filter(|_| steps.is_some()),
         pending_addresses: &plan.addresses.pending,
         pvcs: &plan.volumes,
+        is_grown: target.grown_size.is_some(),
         applied,
     };
     let mut health = status::assess(cluster, observed, &results);

@@ -146,7 +146,9 @@ fn the_configuration_names_the_cluster_and_the_spec_cannot_touch_that() {
          transaction.state.log.replication.factor=1\n\
          controller.quorum.bootstrap.servers=demo-broker-0-quorum.ns.svc:9090\n\
          initial.controllers=0@demo-broker-0-quorum.ns.svc:9090\n\
-         allow.other.cluster.id=true\n"
+         allow.other.cluster.id=true\n\
+         broker.rack.file=/etc/milena/racks\n\
+         bootstrap.services=demo-bootstrap.ns.svc:9092\n"
     );
 }
 

@@ -9,7 +9,7 @@ use milena_core::health::Reason;
 use milena_core::quantity::list;
 
 use super::spread::COMBINED_VOTERS;
-use crate::cluster::objects::pod::{FENCED_REASON, age_seconds, condition};
+use crate::cluster::objects::pod::{FENCED_REASON, age_seconds, condition, is_ready};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::health::Problem;
 use crate::conditions::Health;
@@ -71,23 +71,31 @@ impl Restarts<'_> {
             // A busy broker can miss one request. One that stays silent is fenced.
             Reason::BrokerUnchecked => true,
             Reason::DiskFull | Reason::DiskNearlyFull | Reason::DiskFailed | Reason::DiskStalled => false,
-            Reason::NoActiveController => {
-                ids(Role::Broker, COMBINED_VOTERS).chain(ids(Role::Controller, i32::MAX)).any(is_restarting)
-            }
+            // A voter that is ready has finished its restart, as far as the quorum is concerned.
+            Reason::NoActiveController => ids(Role::Broker, COMBINED_VOTERS)
+                .chain(ids(Role::Controller, i32::MAX))
+                .filter(|id| self.pod(*id).is_none_or(|pod| !is_ready(pod)))
+                .any(is_restarting),
             _ if problem.nodes.is_empty() => ids(Role::Broker, i32::MAX).any(is_restarting),
             _ => problem.nodes.iter().copied().all(is_restarting),
         }
     }
 
+    fn pod(&self, id: i32) -> Option<&Pod> {
+        Role::ALL.iter().find_map(|role| self.observed.pods.get(&(*role, id))).map(|pod| &**pod)
+    }
+
     fn is_restarting(&self, id: i32, stops_clients: bool) -> bool {
-        let Some(pod) = Role::ALL.iter().find_map(|role| self.observed.pods.get(&(*role, id))) else {
-            return self.creates_pods;
-        };
+        let Some(pod) = self.pod(id) else { return self.creates_pods };
         let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
         // On a dead node, only the condition Ready becomes false.
         let is_starting = containers.all(|it| it.restart_count == 0)
             && condition(pod, "ContainersReady").is_some_and(|it| it.status == "False");
         match &pod.metadata.deletion_timestamp {
+            // The kubelet's last step moves the timestamp back to the first deletion.
+            Some(began) if pod.metadata.deletion_grace_period_seconds == Some(0) => {
+                self.now.as_second() - began.0.as_second() < RESTART_SECONDS
+            }
             // This is the end of the grace period. A pod on a dead node stays after it.
             Some(deadline) => self.now < deadline.0,
             None if is_starting && !stops_clients => age_seconds(pod, self.now) < SLOW_START_SECONDS,
@@ -103,7 +111,11 @@ impl Restarts<'_> {
 }
 
 fn pods_of<'a>(problem: &'a Problem, observed: &'a ObservedCluster) -> impl Iterator<Item = &'a Pod> {
-    observed.pods.iter().filter(|((_, id), _)| problem.nodes.contains(id)).map(|(_, pod)| &**pod)
+    let is_cause = |node: &(Role, i32)| match problem.reason() {
+        Some(Reason::NoActiveController) => !observed.reports.contains_key(node),
+        _ => problem.nodes.contains(&node.1),
+    };
+    observed.pods.iter().filter(move |(node, _)| is_cause(node)).map(|(_, pod)| &**pod)
 }
 
 #[cfg(test)]
@@ -144,11 +156,14 @@ mod tests {
         let failing = |reason| Health::failing(reason, "p-0: Bad. Act. (Rolling: waits)");
         let (mut deleted, mut starting) = (pod(), pod());
         deleted["metadata"]["deletionTimestamp"] = json!(at(510).to_string());
+        let mut ended = deleted.clone();
+        ended["metadata"]["deletionGracePeriodSeconds"] = json!(0);
         starting["status"] = json!({"conditions": [{"type": "ContainersReady", "status": "False"}]});
         for (problem, pod, counts_from) in [
             (OFFLINE, pod(), 60),
             (DOWN, pod(), 60),
             (OFFLINE, deleted, 510),
+            (DOWN, ended, 570),
             (OFFLINE, starting.clone(), 60),
             (DOWN, starting, 600),
         ] {

@@ -12,6 +12,7 @@ use milena_core::quantity::bytes;
 
 use super::pvc::{Pvc, capacity, in_use, requested_size};
 use crate::cluster::approve::ApprovedSpec;
+use crate::cluster::objects::Node;
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::nodes::DiskUsage;
 use crate::names::Role;
@@ -26,6 +27,7 @@ const ROOM_SHARE_MIN: f64 = 0.75;
 const USABLE_SHARE: f64 = 0.92;
 /// A file system that exceeds its volume by this factor is shared, as with a directory on the node.
 const SHARED_FACTOR: f64 = 1.2;
+const QUIET_SHARE_MAX: f64 = 0.85;
 const MEBIBYTE: f64 = 1_048_576.0;
 
 /// Returns the size of the brokers' volumes if it is above the spec's.
@@ -35,7 +37,9 @@ pub(crate) fn size(cluster: &ApprovedSpec, observed: &ObservedCluster, now: Time
     let mut size = recorded.as_deref().and_then(bytes).unwrap_or(least).max(least);
     if let Some(limit) = storage.max_size.as_deref().and_then(bytes) {
         let requests = in_use(cluster, observed).filter(|((role, _), _)| *role == Role::Broker);
-        let current = requests.filter_map(|(_, pvc)| bytes(requested_size(pvc)?)).fold(size, f64::max);
+        // A request that was never met may be a mistake, and a capacity may be that of a larger volume than requested.
+        let reached = |pvc: &Pvc| Some(bytes(requested_size(pvc)?)?.min(bytes(capacity(pvc)?)?));
+        let current = requests.filter_map(|(_, pvc)| reached(pvc)).fold(size, f64::max);
         let pause = f64::from(storage.expansion_pause_seconds.unwrap_or(0));
         let needs = observed.pvcs.iter().filter_map(|((node, volume), pvc)| {
             let disk = observed
@@ -62,6 +66,12 @@ fn needed(disk: DiskUsage, current: f64, pause_seconds: f64) -> Option<f64> {
     let is_short = disk.used_bytes + room * ROOM_SHARE_MIN > current * USABLE_SHARE;
     (is_short && disk.total_bytes <= current * SHARED_FACTOR)
         .then(|| ((disk.used_bytes + room) / USABLE_SHARE / MEBIBYTE).ceil() * MEBIBYTE)
+}
+
+/// Returns true if a node's disk can wait for its expansion without a warning.
+pub(super) fn has_room(observed: &ObservedCluster, node: Node) -> bool {
+    let mut disks = observed.reports.get(&node).into_iter().flat_map(|it| &it.disks);
+    disks.all(|it| it.used_bytes <= it.total_bytes * QUIET_SHARE_MAX)
 }
 
 fn waiting_seconds(pvc: &Pvc, now: Timestamp) -> f64 {

@@ -84,13 +84,19 @@ pub(crate) fn undersized(spec: &KafkaClusterSpec, observed: &ObservedCluster) ->
 }
 
 /// Describes the first volume that is smaller than the size in the spec.
-pub(crate) fn too_small(cluster: &ApprovedSpec, observed: &ObservedCluster) -> Option<String> {
-    in_use(cluster, observed).find_map(|((role, _), pvc)| {
+pub(crate) fn too_small(
+    cluster: &ApprovedSpec,
+    observed: &ObservedCluster,
+    is_grown: bool,
+) -> Option<String> {
+    in_use(cluster, observed).find_map(|(node @ (role, _), pvc)| {
         let desired = desired(cluster, role);
         let size = capacity(pvc).filter(|size| is_less(size, desired))?;
         let conditions = pvc.status.as_ref()?.conditions.iter().flatten();
         // Growing by itself is the normal work of such a volume.
-        if cluster.storage_of(role).max_size.is_some()
+        if is_grown
+            && role == Role::Broker
+            && super::growth::has_room(observed, node)
             && !conditions.clone().any(|it| it.type_.ends_with("Error"))
         {
             return None;

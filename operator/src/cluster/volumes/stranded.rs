@@ -2,6 +2,7 @@
 //!
 //! An annotation on the PVC stores when the operator first noticed that. The guards of a PVC that is marked as lost apply too.
 
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use milena_protocol::NodeId;
@@ -11,13 +12,14 @@ use super::pvc::in_use;
 use super::{PvcPlan, lost_blocker};
 use crate::cluster::approve::ApprovedSpec;
 use crate::cluster::objects::Node;
-use crate::cluster::objects::pod::is_ready;
+use crate::cluster::objects::pod::{condition, is_ready};
 use crate::cluster::observe::ObservedCluster;
 use crate::cluster::observe::kafka::ClusterView;
+use crate::report::error_message;
 
 const GONE_ANNOTATION: &str = "kafka.milena.dev/node-gone-since";
 
-/// Adds the next replacement to `plan`. `restarting` has the nodes whose pods are outdated or are stopping.
+/// Adds the next replacement to `plan`. `restarting` has the nodes whose pods are stopping, or are about to.
 pub(crate) fn plan(
     plan: &mut PvcPlan,
     cluster: &ApprovedSpec,
@@ -42,14 +44,18 @@ pub(crate) fn plan(
                 let is_due = now.as_second() - since.as_second() >= cluster.recovery.delay_seconds.into();
                 due.extend(is_due.then_some((node, pvc, host)));
             }
+            (Some(Err(_)), _) if !observed.pods.get(&node).is_some_and(|pod| is_unschedulable(pod)) => {}
             (Some(Err(error)), _) => {
-                plan.lost_blocker =
-                    Some(format!("cannot check the Kubernetes node of {}: {error}", pvc.name_any()));
+                plan.lost_blocker = Some(format!(
+                    "cannot check the Kubernetes node of {}: {}",
+                    pvc.name_any(),
+                    error_message(error)
+                ));
             }
         }
     }
     let Some(&(node, pvc, host)) = due.first().filter(|_| plan.discard.is_empty()) else { return };
-    let message = format!("the Kubernetes node {host} of the PVC {} no longer exists", pvc.name_any());
+    let message = format!("{host} of the PVC {} no longer exists", pvc.name_any());
     let mut others = cluster
         .roles()
         .flat_map(|role| cluster.ids(role).map(move |id| (role, id)))
@@ -68,4 +74,8 @@ pub(crate) fn plan(
             plan.announcement = Some(format!("{message}; node {} gets empty volumes", node.1));
         }
     }
+}
+
+fn is_unschedulable(pod: &Pod) -> bool {
+    condition(pod, "PodScheduled").is_some_and(|it| it.status == "False")
 }

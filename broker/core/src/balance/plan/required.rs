@@ -109,11 +109,17 @@ impl Layout<'_> {
     /// Replaces the replicas on brokers that are gone. A partition without a leader keeps them, because one has its records.
     fn restore(&mut self, at: usize) {
         for from in self.partitions[at].replicas.clone() {
-            if self.brokers[from].is_gone
-                && self.partitions[at].image.leader != NodeId::NONE
-                && let Some(to) = self.best_target(at, Some(from), DISK_MAX, |to| self.brokers[to].is_up)
-            {
-                self.shift(at, Reason::Restore, from, to);
+            if !self.brokers[from].is_gone || self.partitions[at].image.leader == NodeId::NONE {
+                continue;
+            }
+            let is_other = |to: usize| self.brokers[to].is_up && !self.partitions[at].replicas.contains(&to);
+            match self.best_target(at, Some(from), DISK_MAX, is_other) {
+                Some(to) => self.shift(at, Reason::Restore, from, to),
+                None if (0..self.brokers.len()).any(is_other) => {
+                    let message = format!("{} cannot be restored: {}", self.name(at), self.no_room(at));
+                    self.blocker.get_or_insert(message);
+                }
+                None => {}
             }
         }
     }

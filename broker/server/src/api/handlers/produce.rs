@@ -88,6 +88,11 @@ pub(crate) async fn handle(
         };
     }
     commit_all(&mut attempts, acks, deadline).await;
+    if acks == ACKS_LEADER
+        && let Some(until) = broker.lifecycle.doubt_until()
+    {
+        Box::pin(confirm_leadership(&mut attempts, until.min(deadline))).await;
+    }
     HandlerResult::Send(respond(broker, context, attempts))
 }
 
@@ -304,6 +309,7 @@ impl<'a> Target<'a> {
         budget: &mut CodecBudget,
     ) -> bool {
         if !self.has_response {
+            self.context.refreshes.keep_open();
             return false;
         }
         let Some(Records::Bytes(records)) = &data.records else { return false };
@@ -388,6 +394,18 @@ async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) 
             }
         };
         if let Err(code) = timeout_at(deadline, settled).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
+            attempt.result = Err(Rejection::new(code, ""));
+        }
+    }
+}
+
+/// Waits for the followers, at most until `deadline`, and rejects the appends to partitions that have another leader by then.
+async fn confirm_leadership(attempts: &mut [TopicAttempt], deadline: Instant) {
+    for attempt in attempts.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let (Some(partition), Some(appended)) = (&attempt.partition, &attempt.appended) else { continue };
+        if let Ok(Err(code @ ErrorCode::NotLeaderOrFollower)) =
+            timeout_at(deadline, partition.committed(appended)).await
+        {
             attempt.result = Err(Rejection::new(code, ""));
         }
     }

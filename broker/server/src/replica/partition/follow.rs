@@ -211,6 +211,9 @@ impl Partition {
         {
             return Err(Failure::Undone);
         }
+        if !batches.is_empty() && fetched.high_watermark > fetched.offset {
+            dir.usage.lock().has_copied = true;
+        }
         // The log can extend beyond the fetch offset. The leader has not compared those records with its own.
         let validated_end = batches.last().map_or(fetched.offset, |last| last.header().next_offset());
         let mut groups = groups(batches, self.segment_bytes());

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use anyhow::Context as _;
 use milena_core::config::effective::TopicConfig;
 use milena_core::retention::Limits;
-use milena_protocol::Offset;
+use milena_protocol::{ErrorCode, Offset};
 use milena_storage::log::copied_end;
 
 use super::tier::remote_part;
@@ -23,67 +23,80 @@ const COPIED_PER_FREED_BYTE: u64 = 4;
 /// An active segment below this size does not roll for a filling disk.
 const ROLLED_BYTES_MIN: u64 = 1 << 20;
 
-impl Partition {
+/// The work of this module for one partition.
+pub(crate) struct Trim<'a>(pub(crate) &'a Arc<Partition>);
+
+impl Trim<'_> {
     /// Must precede the change to `config`.
     pub(super) fn note_retention(&self, config: &TopicConfig) {
-        let (old, new) = (Limits::total(&self.config.load()), Limits::total(config));
+        let (old, new) = (Limits::total(&self.0.config.load()), Limits::total(config));
         let is_lower = new.bytes_max.is_some_and(|new| old.bytes_max.is_none_or(|old| new < old))
             || new.age_ms_max.is_some_and(|new| old.age_ms_max.is_none_or(|old| new < old));
-        self.is_trim_due.fetch_or(is_lower, Ordering::AcqRel);
+        self.0.is_trim_due.fetch_or(is_lower, Ordering::AcqRel);
     }
 
-    /// Applies the lower limit. After a failure, it stays due. Blocks.
-    pub(crate) fn trim(self: &Arc<Self>) {
-        self.is_trim_due.store(false, Ordering::Release);
-        if let Err(error) = self.try_trim() {
-            tracing::debug!(topic = %self.topic, partition = self.index.0, %error, "cannot apply the lower retention yet");
-            self.is_trim_due.store(true, Ordering::Release);
-            self.mark_changed();
+    /// Makes the trim due if there is a size limit. That limit may have been lowered while this broker was down.
+    pub(crate) fn request(&self) {
+        if Limits::total(&self.0.config.load()).bytes_max.is_some() {
+            self.retry();
         }
     }
 
-    fn try_trim(self: &Arc<Self>) -> anyhow::Result<()> {
-        self.clean()?;
-        if let Some(start) = self.plan_trim()? {
-            if start >= self.log().active_base_offset() {
-                self.roll()?;
-            }
-            self.flush()?;
-            self.move_start(start).ok().context("the log start cannot move")?;
-            self.drop_deleted_records()?;
+    fn retry(&self) {
+        self.0.is_trim_due.store(true, Ordering::Release);
+        self.0.mark_changed();
+    }
+
+    /// Applies the limits. `move_start` must store the new log start. After a failure, the trim stays due. Blocks.
+    pub(crate) fn run(&self, move_start: impl FnOnce(Offset) -> Result<Offset, ErrorCode>) {
+        self.0.is_trim_due.store(false, Ordering::Release);
+        if let Err(error) = self.try_run(move_start) {
+            tracing::debug!(topic = %self.0.topic, partition = self.0.index.0, %error, "cannot apply the lower retention yet");
+            self.retry();
         }
-        self.with_dir_lock(|| self.change_log(|log| log.sweep_now()))?;
+    }
+
+    fn try_run(&self, move_start: impl FnOnce(Offset) -> Result<Offset, ErrorCode>) -> anyhow::Result<()> {
+        let sweep = || self.0.with_dir_lock(|| self.0.change_log(|log| log.sweep_now()));
+        self.0.clean()?;
+        sweep()?;
+        let Some(start) = self.plan()? else { return Ok(()) };
+        if start >= self.0.log().active_base_offset() {
+            self.roll()?;
+        }
+        self.0.flush()?;
+        move_start(start).ok().context("the log start cannot move")?;
+        self.drop_deleted_records()?;
+        sweep()?;
         Ok(())
     }
 
     /// Returns the new log start, if it is worth a copy of the first segment.
-    fn plan_trim(&self) -> anyhow::Result<Option<Offset>> {
-        let (config, log) = (self.config.load_full(), self.log.load_full());
+    fn plan(&self) -> anyhow::Result<Option<Offset>> {
+        let (config, log) = (self.0.config.load_full(), self.0.log.load_full());
         let is_local = !config.cleanup_compact && !config.keeps_remote() && remote_part(&log).is_empty();
         let Some(bytes) = Limits::total(&config).bytes_max.filter(|_| is_local) else { return Ok(None) };
-        let cut = self.read_log(|log| log.cut_keeping(bytes)).ok().context("the log cannot be read")?;
+        let cut = self.0.read_log(|log| log.cut_keeping(bytes)).ok().context("the log cannot be read")?;
         let Some(cut) = cut.filter(|it| it.freed_bytes * COPIED_PER_FREED_BYTE >= it.copied_bytes) else {
             return Ok(None);
         };
-        let is_permitted = cut.offset <= self.high_watermark()
-            && self.retention_limit().permitted_end(cut.offset) == cut.offset;
+        let is_permitted = cut.offset <= self.0.high_watermark()
+            && self.0.retention_limit().permitted_end(cut.offset) == cut.offset;
         anyhow::ensure!(is_permitted, "the records are not committed or not uploaded");
         log.check_space(cut.copied_bytes, cut.copied_bytes / COPIED_PER_FREED_BYTE)?;
         Ok(Some(cut.offset))
     }
 
     /// Replaces the first segment by a copy without the records below the log start.
-    fn drop_deleted_records(self: &Arc<Self>) -> anyhow::Result<()> {
-        let start = self.log_start_offset();
-        let end = self.log().segments().iter().map(|it| it.base_offset).find(|base| *base > start);
+    fn drop_deleted_records(&self) -> anyhow::Result<()> {
+        let start = self.0.log_start_offset();
+        let end = self.0.log().segments().iter().map(|it| it.base_offset).find(|base| *base > start);
         let Some(mut rest) = end.map(|end| start..end) else { return Ok(()) };
-        let mut output = LogRewrite::begin(self.clone(), rest.clone())?;
+        let mut output = LogRewrite::begin(self.0.clone(), rest.clone())?;
         let mut copy = || {
             while !rest.is_empty() {
-                let batches = self
-                    .read_log(|log| log.copy(rest.clone(), COPY_BYTES))
-                    .ok()
-                    .context("the log cannot be read")?;
+                let batches = self.0.read_log(|log| log.copy(rest.clone(), COPY_BYTES));
+                let batches = batches.ok().context("the log cannot be read")?;
                 rest.start = copied_end(batches.clone(), &rest).context("the log is damaged")?;
                 output.write(|rewrite, log| rewrite.append(log, batches))?;
             }
@@ -97,16 +110,16 @@ impl Partition {
 
     /// Begins a new segment if the active one is large, so that retention can delete its records without a copy. Blocks.
     pub(crate) fn roll_if_large(&self) -> Result<(), Failure> {
-        let is_large = self.config.load().cleanup_delete && self.log().active_bytes() >= ROLLED_BYTES_MIN;
+        let is_large = self.0.config.load().cleanup_delete && self.0.log().active_bytes() >= ROLLED_BYTES_MIN;
         if is_large { self.roll() } else { Ok(()) }
     }
 
     fn roll(&self) -> Result<(), Failure> {
-        let rolled = self.with_dir_lock(|| {
-            let _writes = self.lock_writes();
-            self.change_log(|log| log.begin_segment_with(now(), &DeferredProducers::new(self)))
+        let rolled = self.0.with_dir_lock(|| {
+            let _writes = self.0.lock_writes();
+            self.0.change_log(|log| log.begin_segment_with(now(), &DeferredProducers::new(self.0)))
         });
-        self.mark_changed();
+        self.0.mark_changed();
         rolled.map(drop)
     }
 }

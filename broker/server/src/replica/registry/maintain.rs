@@ -11,9 +11,9 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Inner, LogDir, Partitions};
+use super::{Inner, LogDir, NewStart, Partitions};
 use crate::replica::log_dir::{File, Work};
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, Trim};
 use crate::runtime::clock::now;
 use crate::runtime::task;
 use crate::runtime::turn::with_yields;
@@ -107,11 +107,24 @@ impl Partitions {
     /// Measures the disk, and applies the retention limits that were lowered.
     pub(super) fn free_space_in(&self, dir: &LogDir) {
         let space = self.0.disk.space(&dir.path).ok().filter(|it| it.total_bytes > 0);
-        if space.is_some_and(|space| dir.usage.lock().measure(now(), space)) {
-            // The partition has handled a failure.
-            self.scan(|partition| _ = partition.is_in(dir).then(|| partition.roll_if_large()));
+        let change = space.map(|space| dir.usage.lock().measure(now(), space)).unwrap_or_default();
+        if change.has_filled || change.has_become_short {
+            self.scan(|partition| {
+                if change.has_filled && partition.is_in(dir) {
+                    // The partition has handled a failure.
+                    _ = Trim(partition).roll_if_large();
+                }
+                if change.has_become_short && partition.is_in(dir) {
+                    Trim(partition).request();
+                }
+            });
         }
-        self.0.due(dir, Work::Trim).iter().for_each(Partition::trim);
+        self.0.due(dir, Work::Trim).iter().for_each(|partition| self.trim(partition));
+    }
+
+    pub(super) fn trim(&self, partition: &Arc<Partition>) {
+        let start = |offset| Ok(NewStart { partition: partition.clone(), offset });
+        Trim(partition).run(|offset| self.move_starts(vec![start(offset)]).remove(0));
     }
 
     pub(super) fn clean_in(&self, dir: &LogDir) {

@@ -70,7 +70,14 @@ impl Producer {
 async fn only_silent_java_producers_of_the_topic_are_closed() {
     let [grown, other] = [1, 2].map(|byte| TopicId(milena_protocol::Uuid::from_bytes([byte; 16])));
     let producers = ProducerConnections::default();
-    let all = [(JAVA, grown), ("librdkafka", grown), (JAVA, grown), (JAVA, other), ("sarama", grown)];
+    let all = [
+        (JAVA, grown),
+        ("librdkafka", grown),
+        (JAVA, grown),
+        (JAVA, other),
+        ("sarama", grown),
+        (JAVA, grown),
+    ];
     let all = all.map(|(name, topic)| {
         let (refreshes, stop) = (Refreshes::default(), CancellationToken::new());
         refreshes.set_software(name, "1");
@@ -78,9 +85,10 @@ async fn only_silent_java_producers_of_the_topic_are_closed() {
         refreshes.wrote(topic, &[], &producers);
         (refreshes, stop)
     });
+    all[5].0.keep_open();
     let active = async { all[2].0.wrote(other, &[], &producers) };
-    futures::future::join(producers.close_idle(&[grown].into(), Software::Java), active).await;
-    assert_eq!(all.map(|it| it.1.is_cancelled()), [true, false, false, false, false]);
+    futures::future::join(producers.close_idle(&[grown].into()), active).await;
+    assert_eq!(all.map(|it| it.1.is_cancelled()), [true, false, false, false, false, false]);
 }
 
 /// A producer whose connections were closed for an earlier growth has only such a connection.
@@ -95,7 +103,7 @@ async fn connection_that_has_only_asked_for_metadata_is_closed_unless_it_fetches
         refreshes.described([topic].into_iter(), &producers);
         (refreshes, stop)
     });
-    producers.close_idle(&[topic].into(), Software::Java).await;
+    producers.close_idle(&[topic].into()).await;
     assert_eq!(all.map(|it| it.1.is_cancelled()), [true, false]);
 }
 

@@ -42,7 +42,12 @@ fn lines(cluster: &Value, now: Timestamp) -> Vec<String> {
     let cause = |it: &Value| format!("{}: {}", text(&it["reason"]), text(&it["message"]));
     let mut lines = match ready["status"] == "True" {
         true => vec![format!("{name} has been ready{}: {}", age(ready), text(&ready["message"]))],
-        false => vec![format!("{name} has not been ready{}", age(ready)), cause(ready)],
+        false => {
+            let failure =
+                conditions().find(|it| it["type"] == "Degraded" && it["message"] == ready["message"]);
+            let since = failure.map(|it| format!("Failing{}. ", age(it))).unwrap_or_default();
+            vec![format!("{name} has not been ready{}", age(ready)), since + &cause(ready)]
+        }
     };
     if ready["observedGeneration"] != cluster["metadata"]["generation"] {
         lines.push("The operator has not seen the newest spec.".to_owned());
@@ -90,7 +95,7 @@ mod tests {
         let list = json!({"items": [{"metadata": {"name": "demo", "generation": 2}, "status": status}, {"metadata": {"name": "new"}}]});
         let (now, mut out) = ("2027-01-01T00:02:10Z".parse().unwrap(), Vec::new());
         print(&list.to_string(), None, now, &mut out).unwrap();
-        let expected = "\ndemo has not been ready for 2m 10s\n  DiskFull: full\n  Balanced=False for 2m 10s. Moving: 3 left\n  Planned: restart a\n\
+        let expected = "\ndemo has not been ready for 2m 10s\n  Failing for 2m 10s. DiskFull: full\n  Balanced=False for 2m 10s. Moving: 3 left\n  Planned: restart a\n\
             \nnew has no status. Check that the operator runs, and watches this namespace.\n";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
         assert!(print(&list.to_string(), Some("typo"), now, &mut Vec::new()).is_err());

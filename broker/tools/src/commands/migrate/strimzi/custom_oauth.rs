@@ -32,7 +32,9 @@ fn oauth(custom: &Value, template: &Value) -> Option<Map<String, Value>> {
         && config.remove("sasl.enabled.mechanisms")?.as_str()?.eq_ignore_ascii_case("OAUTHBEARER")
         && config.remove("oauthbearer.sasl.server.callback.handler.class")? == VALIDATOR;
     let entry = config.remove("oauthbearer.sasl.jaas.config").filter(|_| is_oauth)?;
-    let mut options = jaas::module(&entry.as_str()?.replace("\\\n", "\n")).ok()?.options;
+    // The value of a config provider is unknown here.
+    let entry = entry.as_str().filter(|it| !it.contains("${"))?;
+    let mut options = jaas::module(&entry.replace("\\\n", "\n")).ok()?.options;
     // Kafka needs this option only to start.
     options.remove("unsecuredLoginStringClaim_sub");
     if options.get("oauth.ssl.truststore.type").is_some_and(|it| it == "PEM")

@@ -264,7 +264,9 @@ impl Run {
 
     fn trim(&self) {
         self.allow_trim();
-        self.with_limit_check(|| self.partition().trim());
+        let (partitions, partition) = (self.node.borrow().partitions(), self.partition());
+        self.with_limit_check(|| partitions.trim(&partition));
+        self.rewritten_start.update(|it| it.max(partition.log_start_offset().0));
         self.expected.borrow_mut().has_rebuilt_producers |= self.was_full.get();
     }
 
