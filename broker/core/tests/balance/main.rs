@@ -104,11 +104,11 @@ fn replicas_of_a_broker_that_stays_down_are_restored_after_the_delay() {
         cluster.create("single", 4, 1, |_| SMALL);
         cluster.settle();
         let before = (cluster.counts("orders").0, cluster.counts("single").0);
-        cluster.kill(2);
+        cluster.kill(3);
         (0..44).for_each(|_| drop(cluster.tick(20)));
         assert_eq!(cluster.counts("orders").0, before.0);
         (0..20).for_each(|_| drop(cluster.tick(20)));
-        assert_eq!(cluster.counts("orders").0, if is_restored { vec![12, 12, 0, 12] } else { before.0 });
+        assert_eq!(cluster.counts("orders").0, if is_restored { vec![12, 12, 12, 0] } else { before.0 });
         assert_eq!(cluster.counts("single").0, before.1, "only the broker that is down has these records");
     }
 }

@@ -19,7 +19,8 @@ use crate::names::Role;
 
 /// The annotation with the grown size.
 pub(crate) const GROWN_ANNOTATION: &str = "kafka.milena.dev/grown-size";
-const ROOM_PER_USED_BYTE: f64 = 0.3;
+/// XFS preallocates for growing files, so the used bytes can exceed the data by a tenth.
+const ROOM_PER_USED_BYTE: f64 = 0.25;
 /// Enough for the provider, the kubelet's next sync of the pod, and a restart for an offline expansion.
 const EXPANSION_SECONDS: f64 = 300.0;
 const ROOM_SHARE_MIN: f64 = 0.75;
@@ -90,7 +91,7 @@ mod tests {
         // Sizes are in MiB, and the volume has 1,000.
         for (total, used, recent, hourly, pause, expected) in [
             (970.0, 700.0, 0.0, 0.0, 0.0, None),
-            (970.0, 760.0, 0.0, 0.0, 0.0, Some(1_074.0)),
+            (970.0, 780.0, 0.0, 0.0, 0.0, Some(1_060.0)),
             (970.0, 100.0, 3.0, 0.0, 0.0, None),
             (970.0, 100.0, 4.0, 0.0, 0.0, Some(1_414.0)),
             (970.0, 100.0, -50.0, 0.1, 0.0, None),

@@ -35,15 +35,17 @@ use milena_protocol::records::{
     BatchError, BatchHeader, CodecBudget, DECOMPRESSED_BYTES_MAX, Rejection, check_produced_form,
 };
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, Records, TopicId};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::broker::Broker;
 use crate::replica::partition::{Appended, Partition, PendingAppend, ProduceOptions};
 use crate::request::{Arrival, HandlerResult, RequestContext};
 use crate::runtime::clock::now;
 use verification::Verifications;
+use waits::{await_appends, commit_all, confirm_leadership};
 
 mod verification;
+mod waits;
 
 const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
@@ -367,48 +369,6 @@ fn allows_pipelining(attempts: &[TopicAttempt]) -> bool {
 fn first_error(attempt: &[TopicAttempt]) -> Option<ErrorCode> {
     let mut partitions = attempt.iter().flat_map(|topic| &topic.partitions);
     partitions.find_map(|attempt| attempt.result.as_ref().err().map(|rejection| rejection.code))
-}
-
-/// Waits until the queued batches are in their logs. The last one is awaited first, so that the task is usually woken only once.
-async fn await_appends(attempts: &mut [TopicAttempt]) {
-    for attempt in attempts.iter_mut().flat_map(|topic| &mut topic.partitions).rev() {
-        let Some(pending) = attempt.pending.take() else { continue };
-        match pending.wait().await.map_err(ErrorCode::from).flatten() {
-            Ok(appended) => attempt.appended = Some(appended),
-            Err(code) => attempt.result = Err(Rejection::new(code, "")),
-        }
-    }
-}
-
-/// Waits for every append, at most until `deadline`. With `acks=all`, an append must be replicated to the ISR. With other `acks`
-/// values, it only waits for a sync, if the leader's commit requires one. Waiting in sequence is as fast as waiting
-/// concurrently, because the response needs all results.
-async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline: Instant) {
-    for attempt in attempt.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let (Some(partition), Some(appended)) = (&attempt.partition, &attempt.appended) else { continue };
-        let settled = async {
-            if acks == ACKS_ALL {
-                partition.committed(appended).await
-            } else {
-                partition.durable(appended).await
-            }
-        };
-        if let Err(code) = timeout_at(deadline, settled).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
-            attempt.result = Err(Rejection::new(code, ""));
-        }
-    }
-}
-
-/// Waits for the followers, at most until `deadline`, and rejects the appends to partitions that have another leader by then.
-async fn confirm_leadership(attempts: &mut [TopicAttempt], deadline: Instant) {
-    for attempt in attempts.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let (Some(partition), Some(appended)) = (&attempt.partition, &attempt.appended) else { continue };
-        if let Ok(Err(code @ ErrorCode::NotLeaderOrFollower)) =
-            timeout_at(deadline, partition.committed(appended)).await
-        {
-            attempt.result = Err(Rejection::new(code, ""));
-        }
-    }
 }
 
 fn respond(broker: &Broker, context: &RequestContext, attempt: Vec<TopicAttempt>) -> ProduceResponse {
