@@ -139,11 +139,16 @@ class Broker:
     @contextmanager
     def disconnected(self) -> Iterator[None]:
         """Drops all packets in the pod's network namespace, and freezes its kubelet."""
-        nft = ("nsenter", f"--target={self.process}", "--net", "nft")
         chains = "".join(f"chain {it} {{ type filter hook {it} priority 0; policy drop; }};" for it in ("input", "output"))
-        with stopped(self.kubelet):
-            run(*nft, f"table inet cut {{ {chains} }}")
-            try:
-                yield
-            finally:
-                run(*nft, "delete table inet cut")
+        with stopped(self.kubelet), self.filtered(chains):
+            yield
+
+    @contextmanager
+    def filtered(self, chains: str) -> Iterator[None]:
+        """Adds nftables chains to the pod's network namespace."""
+        nft = ("nsenter", f"--target={self.process}", "--net", "nft")
+        run(*nft, f"table inet fault {{ {chains} }}")
+        try:
+            yield
+        finally:
+            run(*nft, "delete table inet fault")

@@ -105,9 +105,10 @@ def exceeded_quota(name: str) -> Iterator[None]:
 
 
 def produce(topic: str, megabytes: int = 1) -> None:
-    """Writes records, and ignores errors."""
-    command = [INSIDE, "kcat", "-b", BOOTSTRAP, "-P", "-t", topic, "-X", "message.timeout.ms=3000"]
-    subprocess.run(command, input=(b"x" * 9999 + b"\n") * 100 * megabytes, stderr=subprocess.DEVNULL, check=False)
+    """Writes records to each partition, and ignores errors."""
+    for partition in "012":
+        command = [INSIDE, "kcat", "-b", BOOTSTRAP, "-P", "-t", topic, "-p", partition, "-X", "message.timeout.ms=2000"]
+        subprocess.run(command, input=(b"x" * 9999 + b"\n") * 100 * megabytes, stderr=subprocess.DEVNULL, check=False)
 
 
 def reassign(plan: str, *options: str) -> None:
@@ -122,11 +123,11 @@ def reassign(plan: str, *options: str) -> None:
 def filled(volume: Volume, free_percent: int) -> Iterator[None]:
     """Fills a volume with another file."""
     assert volume.path.is_mount()
-    space = os.statvfs(volume.path)
-    with tempfile.TemporaryFile(dir=volume.path) as file:
+    with tempfile.TemporaryFile(dir=volume.path, buffering=0) as file:
         with suppress(OSError):
-            os.posix_fallocate(file.fileno(), 0, (space.f_bavail - space.f_blocks * free_percent // 100) * space.f_frsize)
-        produce("data", 2)
+            while (space := os.statvfs(volume.path)).f_bavail * 100 >= space.f_blocks * free_percent:
+                file.write(bytes(1 << 20))
+        produce("data", 3)
         yield
 
 
@@ -158,14 +159,14 @@ def topic(name: str, **spec: object) -> Iterator[None]:
 
 
 @contextmanager
-def stalled_move(target: int) -> Iterator[None]:
-    """Adds a replica to the partition of the topic `moved` that another broker leads, with a throttle of one byte per second."""
-    led = next(it for it in partitions("moved") if it["leader"] != target)
-    move = {"topic": "moved", "partition": led["partition"], "replicas": [led["leader"], target]}
+def stalled_move(broker: Broker, number: int) -> Iterator[None]:
+    """Moves a replica of the topic `moved` to a broker that cannot reach the replication port of the others."""
+    led = next(it for it in partitions("moved") if it["leader"] != number)
+    move = {"topic": "moved", "partition": led["partition"], "replicas": [led["leader"], number]}
     plan = json.dumps({"version": 1, "partitions": [move]})
-    reassign(plan, "--execute", "--throttle", "1")
-    yield
-    reassign(plan, "--cancel")
+    with broker.filtered("chain output { type filter hook output priority 0; tcp dport 9091 drop; };"):
+        reassign(plan, "--execute")
+        yield
 
 
 def await_healthy() -> None:
@@ -209,8 +210,8 @@ def main(provided: dict[str, Volume]) -> None:
         observe("too few in-sync replicas", "NotEnoughReplicas", victim.frozen)
     with topic("moved", replicationFactor=1):
         observe("offline partition", "PartitionsOffline", victim.frozen)
-        produce("moved", 100)
-        observe("stalled move", "MoveStalled", lambda: stalled_move(1))
+        produce("moved")
+        observe("stalled move", "MoveStalled", lambda: stalled_move(victim, 1))
     observe("nearly full disk", "DiskNearlyFull", lambda: filled(volume, 3))
     observe("full disk", "DiskFull", lambda: filled(volume, 0))
     observe("frozen disk", "DiskStalled", lambda: frozen_disk(volume))

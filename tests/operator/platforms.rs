@@ -39,8 +39,7 @@ async fn services_have_distinct_selectors_and_the_chosen_address_families() -> R
     let (fixture, _operator) = Fixture::with_operator("selectors", None).await?;
     let mut manifest = with("ipFamilyPolicy", json!("PreferDualStack"));
     manifest["spec"]["bootstrapAliases"] = json!(["earlier"]);
-    manifest["spec"]["listeners"] =
-        json!([{"name": "plain", "port": 9092}, {"name": "outer", "port": 9094, "type": "NodePort"}]);
+    manifest["spec"]["listeners"] = json!([{"name": "plain", "port": 9092}, {"name": "outer", "port": 9094, "type": "NodePort", "service": {"bootstrap": {}}}]);
     fixture.apply("KafkaCluster", "demo", manifest).await?;
     fixture.await_object("Pod", FIRST).await;
     let services = until("the external Services", || async {

@@ -243,7 +243,8 @@ impl ObservedCluster {
                 || metadata.owner_references.iter().flatten().any(has_lost_owner)
         };
         let sets = self.stateful_sets.values().map(|it| &it.metadata);
-        let pods = self.pods.values().map(|it| &it.metadata);
+        // A pod that is stopping reports no id, and needs the new NetworkPolicy.
+        let pods = self.pods.values().map(|it| &it.metadata).filter(|it| it.deletion_timestamp.is_none());
         sets.chain(pods).chain(self.pvcs.values().map(|it| &it.metadata)).find(is_doomed)?.name.clone()
     }
 

@@ -36,6 +36,9 @@ pub(crate) fn add(health: Health, observed: &ObservedCluster, now: Timestamp) ->
     let (name, message): (&'static str, _) = (reason.into(), format!("{} {}", texts.join(" "), first.advice));
     match health {
         Health::Stopped | Health::Progressing { reason: "Stopping", .. } => health,
+        Health::Failing { reason, .. } if first.stops_clients && reason == "ClusterUnreachable" => {
+            Health::failing(name, message)
+        }
         Health::Failing { reason, message: cause } if first.stops_clients => {
             Health::failing(reason, format!("{cause}; {message}"))
         }
@@ -185,6 +188,7 @@ mod tests {
             with(Health::rejected("Invalid", "no"), OFFLINE),
             Health::rejected("Invalid", "no; p-0: Bad. Act.")
         );
+        assert_eq!(with(Health::failing("ClusterUnreachable", "no"), OFFLINE), with(ready(), OFFLINE));
         let refused = |message| Health::failing("PodsNotCreated", message);
         assert_eq!(assessed(&refused("quota"), OFFLINE, 1, None), refused("quota; Bad. Act."));
     }
