@@ -123,10 +123,10 @@ def reassign(plan: str, *options: str) -> None:
 def filled(volume: Volume, free_percent: int) -> Iterator[None]:
     """Fills a volume with another file."""
     assert volume.path.is_mount()
-    with tempfile.TemporaryFile(dir=volume.path, buffering=0) as file:
+    with tempfile.TemporaryFile(dir=volume.path) as file:
         with suppress(OSError):
             while (space := os.statvfs(volume.path)).f_bavail * 100 >= space.f_blocks * free_percent:
-                file.write(bytes(1 << 20))
+                os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, 1 << 20)
         produce("data", 3)
         yield
 

@@ -131,6 +131,8 @@ fn listed_majority_elects_the_remaining_log() {
         with_records(TestCluster::prepare(&[(Role::Combined, Flavor::Milena); 3], SETTINGS).unwrap());
     cluster.kill_all();
     [1, 2].into_iter().for_each(|id| wipe(cluster.node(id)));
+    cluster.launch(3).unwrap();
+    eventually("voter 3 to respond", TIMEOUT, || cluster.node(3).page("/livez").ok());
     cluster.start_all().unwrap();
     assert_recovered(&cluster, 3);
 }
