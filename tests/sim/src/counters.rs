@@ -16,7 +16,7 @@ use crate::disk_waits;
 use crate::fencing::Registration;
 
 /// The counted log lines: the prefix of the message, and the name of its counter.
-const COUNTED_LOG_LINES: [(&str, &str); 14] = [
+const COUNTED_LOG_LINES: [(&str, &str); 15] = [
     (BROKER_DEAD_MESSAGE, "brokers detected as down"),
     ("truncated log to follow the leader", "truncations"),
     ("truncated the metadata log", "truncations of the metadata log"),
