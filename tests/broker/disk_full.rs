@@ -137,8 +137,8 @@ fn lower_retention_frees_a_full_disk_and_the_active_segment_before_the_next_chec
     let disk = TempDir::with_prefix("milena-disk-").unwrap();
     let _mounted = SmallDisk::mount(disk.path(), DISK_BYTES);
     let dir = disk.path().join("data");
-    let mut broker =
-        TestBroker::start_with(Flavor::Milena, &[("log.dirs", &dir.display().to_string())]).unwrap();
+    let settings = [("log.dirs", &*dir.display().to_string()), ("log.retention.ms", "-1")];
+    let mut broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
     create_topic(&broker);
     let keep = |broker: &TestBroker, records: usize| {
         let lower = request::set_config(2, TOPIC, "retention.bytes", &(records * RECORD_BYTES).to_string());
@@ -162,8 +162,9 @@ fn lower_retention_frees_a_full_disk_and_the_active_segment_before_the_next_chec
     let mut next = 10;
     loop {
         let before = used(&broker);
-        next += (next..next + 5).take_while(|number| produce(&broker, *number).is_ok()).count() as i64;
-        if is_offline(&broker) {
+        let written = (next..next + 5).take_while(|number| produce(&broker, *number).is_ok()).count();
+        next += written as i64;
+        if written < 5 {
             break;
         }
         eventually("a measurement", TIMEOUT, || (used(&broker) != before).then_some(()));
