@@ -48,7 +48,7 @@ const FILES: [(&str, &str); 15] = [
     ("elect.json", r#"{"partitions": [{"topic": "plain", "partition": 1}]}"#),
     ("no.json", "nothing"),
     ("client.properties", "client.id=example\nrequest.timeout.ms=20000\n"),
-    ("topic.properties", "retention.ms=5000\nmax.message.bytes=2000\n"),
+    ("topic.properties", "retention.ms=50000000\nmax.message.bytes=2000\n"),
     ("offsets.csv", "plain,0,1\n"),
     ("jobs.csv", "jobs,0,2\n"),
     ("other-group.csv", "other,jobs,0,2\n"),

@@ -319,7 +319,8 @@ fn custom_authentication_with_the_validator_of_strimzi_is_oauth() {
     let custom = |options: &str| {
         let entry = format!(
             "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=\"a\" \
-             oauth.valid.issuer.uri=\"https://a\" oauth.jwks.endpoint.uri=\"https://a/keys\" {options};"
+             oauth.valid.issuer.uri=\"https://a\" oauth.jwks.endpoint.uri=\"https://a/keys\" \
+             oauth.check.access.token.type=\"false\" {options};"
         );
         let config = json!({
             "sasl.enabled.mechanisms": "OAUTHBEARER",
