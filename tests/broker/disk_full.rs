@@ -155,6 +155,7 @@ fn lower_retention_frees_a_full_disk_and_the_active_segment_before_the_next_chec
     broker.restart().unwrap();
     assert_eq!(read_from(&broker, 7), [7, 8, 9]);
 
+    keep(&broker, 1_000);
     // The broker measures its disk once a second.
     let used = |broker: &TestBroker| {
         broker.page("/node").unwrap().split("usedBytes").nth(1).unwrap()[..10].to_owned()
