@@ -47,10 +47,7 @@ spec:
             description: A Kafka cluster of Milena brokers.
             properties:
               allowedAdoptionNamespaces:
-                description: >-
-                  Other namespaces whose KafkaTopics may adopt a topic that already exists in
-                  Kafka. "*" means all. Such a KafkaTopic can change and delete any topic that no
-                  other KafkaTopic manages.
+                description: Other namespaces whose KafkaTopics may adopt a topic that already exists in Kafka. "*" means all. Such a KafkaTopic can change and delete any topic that no other KafkaTopic manages.
                 items:
                   type: string
                 maxItems: 1000
@@ -62,19 +59,14 @@ spec:
                 maxItems: 1000
                 type: array
               allowedUserNamespaces:
-                description: >-
-                  Other namespaces whose KafkaUsers may refer to this cluster. "*" means all.
-                  Such a KafkaUser can grant itself any permission.
+                description: Other namespaces whose KafkaUsers may refer to this cluster. "*" means all. Such a KafkaUser can grant itself any permission.
                 items:
                   type: string
                 maxItems: 1000
                 type: array
               approval:
                 default: Automatic
-                description: >-
-                  With Manual, the operator waits for approval before it changes pods or
-                  listeners, or moves replicas. To approve status.plan, set the annotation
-                  kafka.milena.dev/approved-plan to its id.
+                description: With Manual, the operator waits for approval before it changes pods or listeners, or moves replicas. To approve status.plan, set the annotation kafka.milena.dev/approved-plan to its id.
                 enum:
                 - Automatic
                 - Manual
@@ -83,9 +75,7 @@ spec:
                 description: Enables the audit log, which each node writes to its standard output.
                 properties:
                   excludedUsers:
-                    description: >-
-                      Users whose requests are not logged. Write CN=alice for a certificate user, or
-                      alice for other users.
+                    description: Users whose requests are not logged. Write CN=alice for a certificate user, or alice for other users.
                     items:
                       maxLength: 500
                       minLength: 1
@@ -95,14 +85,10 @@ spec:
                     type: array
                 type: object
               authorization:
-                description: >-
-                  Enables ACLs. If unset, all operations are allowed. Requires TLS between the
-                  nodes.
+                description: Enables ACLs. If unset, all operations are allowed. Requires TLS between the nodes.
                 properties:
                   superUsers:
-                    description: >-
-                      Users with all permissions. Write CN=alice for a certificate user, or alice for
-                      a password user.
+                    description: Users with all permissions. Write CN=alice for a certificate user, or alice for a password user.
                     items:
                       maxLength: 500
                       minLength: 1
@@ -117,9 +103,7 @@ spec:
                 - type
                 type: object
               bootstrapAliases:
-                description: >-
-                  Names of additional bootstrap Services, such as the one of a previous cluster.
-                  The brokers' certificate includes them.
+                description: Names of additional bootstrap Services, such as the one of a previous cluster. The brokers' certificate includes them.
                 items:
                   maxLength: 63
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
@@ -127,10 +111,7 @@ spec:
                 maxItems: 8
                 type: array
               brokers:
-                description: >-
-                  Number of brokers. It can be raised or lowered. Replicas are moved off a broker
-                  before it is removed. If unset, as for an autoscaler, the operator fills in the
-                  current number, or 3 for a new cluster.
+                description: Number of brokers. It can be raised or lowered. Replicas are moved off a broker before it is removed. If unset, as for an autoscaler, the operator fills in the current number, or 3 for a new cluster.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
@@ -139,9 +120,7 @@ spec:
                 description: The CA that signs the certificates of nodes and users.
                 properties:
                   caCertTemplate:
-                    description: >-
-                      Metadata only for the Secret NAME-ca-cert and the trust store, which have no
-                      private key.
+                    description: Metadata only for the Secret NAME-ca-cert and the trust store, which have no private key.
                     properties:
                       annotations:
                         additionalProperties:
@@ -162,9 +141,7 @@ spec:
                     minimum: 0.0
                     type: integer
                   overlapDays:
-                    description: >-
-                      Number of days for which brokers still trust a replaced CA. Defaults to
-                      renewalDays.
+                    description: Number of days for which brokers still trust a replaced CA. Defaults to renewalDays.
                     format: uint32
                     maximum: 3650.0
                     minimum: 0.0
@@ -183,9 +160,7 @@ spec:
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                     type: string
                   secretTemplate:
-                    description: >-
-                      Metadata for the Secrets of the CA and the nodes, including those with private
-                      keys.
+                    description: Metadata for the Secrets of the CA and the nodes, including those with private keys.
                     properties:
                       annotations:
                         additionalProperties:
@@ -199,9 +174,7 @@ spec:
                         type: object
                     type: object
                   trustStoreSecretName:
-                    description: >-
-                      A further Secret for clients, which the operator writes with ca.crt, ca.p12 and
-                      ca.password.
+                    description: A further Secret for clients, which the operator writes with ca.crt, ca.p12 and ca.password.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -217,30 +190,21 @@ spec:
               config:
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
-                description: >-
-                  Kafka broker configuration. Keys such as node.id, listeners and log.dirs are
-                  reserved for the operator.
+                description: Kafka broker configuration. Keys such as node.id, listeners and log.dirs are reserved for the operator.
                 maxProperties: 256
                 type: object
               console:
-                description: >-
-                  The web console, at the Service NAME-console. Enabled by default, unless
-                  version 0.1.0 created the cluster or every listener requires client certificates or
-                  OAuth.
+                description: The web console, at the Service NAME-console. Enabled by default, unless version 0.1.0 created the cluster or every listener requires client certificates or OAuth.
                 properties:
                   anonymousWrites:
                     default: false
-                    description: >-
-                      Whether users may write records and change the cluster when authentication is
-                      off.
+                    description: Whether users may write records and change the cluster when authentication is off.
                     type: boolean
                   enabled:
                     description: Whether the brokers serve the console. Defaults to true.
                     type: boolean
                   hosts:
-                    description: >-
-                      Additional host names, such as an Ingress host, that are accepted when
-                      authentication is off.
+                    description: Additional host names, such as an Ingress host, that are accepted when authentication is off.
                     items:
                       maxLength: 253
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -248,15 +212,10 @@ spec:
                     maxItems: 20
                     type: array
                   listener:
-                    description: >-
-                      The listener that authenticates console users. Defaults to the first with
-                      scram-sha-512, else the first without authentication.
+                    description: The listener that authenticates console users. Defaults to the first with scram-sha-512, else the first without authentication.
                     type: string
                   networkPolicyPeers:
-                    description: >-
-                      The sources that may connect, in the format of a NetworkPolicy. Defaults to
-                      those that the console's listener names. Without any, only port forwarding works,
-                      unless there is a route.
+                    description: The sources that may connect, in the format of a NetworkPolicy. Defaults to those that the console's listener names. Without any, only port forwarding works, unless there is a route.
                     items:
                       properties:
                         ipBlock:
@@ -352,9 +311,7 @@ spec:
                     pattern: ^https?://[^\s$]+$
                     type: string
                   schemaRegistryFrom:
-                    description: >-
-                      A Secret key that holds the registry URL, for URLs with a password. Overrides
-                      schemaRegistry.
+                    description: A Secret key that holds the registry URL, for URLs with a password. Overrides schemaRegistry.
                     properties:
                       key:
                         description: The key within the Secret.
@@ -372,16 +329,11 @@ spec:
                     type: object
                 type: object
               controllers:
-                description: >-
-                  Dedicated controller pods. If unset, the first broker forms the metadata
-                  quorum, or the first three if there are at least three. Can be changed while the
-                  cluster runs.
+                description: Dedicated controller pods. If unset, the first broker forms the metadata quorum, or the first three if there are at least three. Can be changed while the cluster runs.
                 properties:
                   replicas:
                     default: 3
-                    description: >-
-                      Number of controllers. Must be odd. The quorum survives the failure of a
-                      minority.
+                    description: Number of controllers. Must be odd. The quorum survives the failure of a minority.
                     format: int32
                     maximum: 9.0
                     minimum: 1.0
@@ -418,36 +370,25 @@ spec:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: >-
-                          Annotations for the PVCs, such as for backup tools. Removing one here does not
-                          remove it from the PVCs.
+                        description: Annotations for the PVCs, such as for backup tools. Removing one here does not remove it from the PVCs.
                         type: object
                       ephemeral:
                         default: false
-                        description: >-
-                          Whether the volumes and their records are deleted with the pod. Meant for
-                          tests. Immutable.
+                        description: Whether the volumes and their records are deleted with the pod. Meant for tests. Immutable.
                         type: boolean
                       expansionPauseSeconds:
-                        description: >-
-                          The provider's pause between two expansions of a volume. Each automatic
-                          expansion is sized to last that long.
+                        description: The provider's pause between two expansions of a volume. Each automatic expansion is sized to last that long.
                         format: int32
                         maximum: 604800.0
                         minimum: 0.0
                         type: integer
                       maxSize:
-                        description: >-
-                          Lets the brokers' volumes grow by themselves up to this size, before they fill
-                          up. The storage class must allow expansion.
+                        description: Lets the brokers' volumes grow by themselves up to this size, before they fill up. The storage class must allow expansion.
                         maxLength: 32
                         minLength: 1
                         type: string
                       size:
-                        description: >-
-                          Size of each volume, such as 100Gi. It can be raised while the brokers run if
-                          the storage class allows expansion. It can be lowered only while
-                          status.undersizedVolumes is set.
+                        description: Size of each volume, such as 100Gi. It can be raised while the brokers run if the storage class allows expansion. It can be lowered only while status.undersizedVolumes is set.
                         maxLength: 32
                         minLength: 1
                         type: string
@@ -455,9 +396,7 @@ spec:
                         - message: storage.size must be a positive quantity such as 100Gi
                           rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
                       storageClassName:
-                        description: >-
-                          Storage class. Defaults to the Kubernetes default. After a change, the nodes
-                          get new volumes one at a time and replicate their data from each other.
+                        description: Storage class. Defaults to the Kubernetes default. After a change, the nodes get new volumes one at a time and replicate their data from each other.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -511,9 +450,7 @@ spec:
                   description: An address that clients connect to.
                   properties:
                     advertised:
-                      description: >-
-                        Replaces the addresses that the brokers advertise, for clients that connect
-                        through your own proxy.
+                      description: Replaces the addresses that the brokers advertise, for clients that connect through your own proxy.
                       properties:
                         brokers:
                           description: Addresses of single brokers. They take precedence.
@@ -574,9 +511,7 @@ spec:
                           pattern: ^https?://[!-#%-~]+$
                           type: string
                         tlsTrustedCertificates:
-                          description: >-
-                            The CA certificates that verify jwksEndpointUri, in one PEM file. Defaults to
-                            the public CAs.
+                          description: The CA certificates that verify jwksEndpointUri, in one PEM file. Defaults to the public CAs.
                           items:
                             description: A PEM file in a Secret.
                             properties:
@@ -609,9 +544,7 @@ spec:
                           pattern: ^[!-#%-~]+$
                           type: string
                         validAudiences:
-                          description: >-
-                            Access tokens must name one of these audiences. If the list is empty, they must
-                            name no audience.
+                          description: Access tokens must name one of these audiences. If the list is empty, they must name no audience.
                           items:
                             maxLength: 500
                             pattern: ^[^\s,$]+$
@@ -630,10 +563,7 @@ spec:
                       - message: oauth needs validIssuerUri and jwksEndpointUri
                         rule: self.type != 'oauth' || has(self.validIssuerUri) && has(self.jwksEndpointUri)
                       - message: only the type oauth has further fields
-                        rule: >-
-                          self.type == 'oauth' || !(has(self.validIssuerUri) || has(self.jwksEndpointUri)
-                          || has(self.validAudiences) || has(self.userNameClaim) ||
-                          has(self.tlsTrustedCertificates))
+                        rule: self.type == 'oauth' || !(has(self.validIssuerUri) || has(self.jwksEndpointUri) || has(self.validAudiences) || has(self.userNameClaim) || has(self.tlsTrustedCertificates))
                     certificate:
                       description: "An externally provided certificate: a cert-manager issuerRef, or a secretName with tls.crt, tls.key and ca.crt. If unset, the cluster CA signs one."
                       properties:
@@ -703,9 +633,7 @@ spec:
                       - message: set either secretName or issuerRef
                         rule: has(self.secretName) != has(self.issuerRef)
                       - message: commonName, subject and privateKey need an issuerRef
-                        rule: >-
-                          has(self.issuerRef) || !(has(self.commonName) || has(self.subject) ||
-                          has(self.privateKey))
+                        rule: has(self.issuerRef) || !(has(self.commonName) || has(self.subject) || has(self.privateKey))
                     gateway:
                       description: The Gateway of a TLSRoute.
                       properties:
@@ -740,10 +668,7 @@ spec:
                       - message: controller, replication and http are reserved names
                         rule: "!(self in ['controller', 'replication', 'http'])"
                     networkPolicyPeers:
-                      description: >-
-                        The sources that may connect, in the format of a NetworkPolicy. Defaults to
-                        all, but for a ClusterIP listener without authentication to the cluster's namespace,
-                        allowedNamespaces and allowedUserNamespaces.
+                      description: The sources that may connect, in the format of a NetworkPolicy. Defaults to all, but for a ClusterIP listener without authentication to the cluster's namespace, allowedNamespaces and allowedUserNamespaces.
                       items:
                         properties:
                           ipBlock:
@@ -820,9 +745,7 @@ spec:
                         annotations:
                           additionalProperties:
                             type: string
-                          description: >-
-                            Annotations of the Services. In their values, {host} is replaced by the
-                            broker's host.
+                          description: Annotations of the Services. In their values, {host} is replaced by the broker's host.
                           type: object
                         bootstrap:
                           description: Adds one Service for all brokers, which clients use as their bootstrap server.
@@ -833,9 +756,7 @@ spec:
                               description: Annotations in addition to those of the brokers' Services.
                               type: object
                             host:
-                              description: >-
-                                The host name that clients use. Required for a TLSRoute. Defaults to the
-                                address of the load balancer or nodes.
+                              description: The host name that clients use. Required for a TLSRoute. Defaults to the address of the load balancer or nodes.
                               maxLength: 253
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
@@ -883,33 +804,25 @@ spec:
                           - broker
                           x-kubernetes-list-type: map
                         externalTrafficPolicy:
-                          description: >-
-                            Whether connections may pass through other nodes (Cluster), or keep the
-                            client's address (Local).
+                          description: Whether connections may pass through other nodes (Cluster), or keep the client's address (Local).
                           enum:
                           - Cluster
                           - Local
                           - null
                           type: string
                         host:
-                          description: >-
-                            Advertised host of each broker. {id} is replaced by the broker id, as in
-                            broker-{id}.kafka.example.org. Defaults to the address of the load balancer or node.
+                          description: Advertised host of each broker. {id} is replaced by the broker id, as in broker-{id}.kafka.example.org. Defaults to the address of the load balancer or node.
                           maxLength: 200
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: >-
-                              service.host is a host name of lower-case letters, digits, '-' and '.', which
-                              may contain {id} once
+                          - message: service.host is a host name of lower-case letters, digits, '-' and '.', which may contain {id} once
                             rule: self.matches('^[-.a-z0-9]*([{]id[}][-.a-z0-9]*)?$')
                         loadBalancerClass:
                           description: The load balancer implementation. Defaults to the Kubernetes default.
                           type: string
                         preferredNodePortAddressType:
-                          description: >-
-                            The address of its Kubernetes node that a broker advertises on a NodePort
-                            listener. Defaults to the node's primary IP address, which is private in most clouds.
+                          description: The address of its Kubernetes node that a broker advertises on a NodePort listener. Defaults to the node's primary IP address, which is private in most clouds.
                           enum:
                           - ExternalDNS
                           - ExternalIP
@@ -919,9 +832,7 @@ spec:
                           - null
                           type: string
                         sourceRanges:
-                          description: >-
-                            Networks that may connect to the load balancers, such as 203.0.113.0/24. Empty
-                            means all.
+                          description: Networks that may connect to the load balancers, such as 203.0.113.0/24. Empty means all.
                           items:
                             type: string
                           maxItems: 100
@@ -948,19 +859,13 @@ spec:
                   - message: "service is only for external listeners: NodePort, LoadBalancer and TLSRoute"
                     rule: "!has(self.service) || self.type != 'ClusterIP'"
                   - message: "service.host must contain {id}, the broker id: each broker has a separate load balancer"
-                    rule: >-
-                      self.type != 'LoadBalancer' || !has(self.service) || !has(self.service.host) ||
-                      self.service.host.contains('{id}')
+                    rule: self.type != 'LoadBalancer' || !has(self.service) || !has(self.service.host) || self.service.host.contains('{id}')
                   - message: gateway must be set if and only if type is TLSRoute
                     rule: (self.type == 'TLSRoute') == has(self.gateway)
                   - message: "a TLSRoute needs tls: true, and a service.host that contains {id}, the broker id"
-                    rule: >-
-                      self.type != 'TLSRoute' || self.tls && has(self.service) &&
-                      has(self.service.host) && self.service.host.contains('{id}')
+                    rule: self.type != 'TLSRoute' || self.tls && has(self.service) && has(self.service.host) && self.service.host.contains('{id}')
                   - message: "a certificate needs tls: true"
-                    rule: >-
-                      self.tls || !has(self.certificate) && (!has(self.authentication) ||
-                      self.authentication.type != 'tls')
+                    rule: self.tls || !has(self.certificate) && (!has(self.authentication) || self.authentication.type != 'tls')
                 maxItems: 8
                 type: array
                 x-kubernetes-list-map-keys:
@@ -970,27 +875,19 @@ spec:
                 - message: two listeners cannot share a port
                   rule: self.all(a, self.exists_one(b, a.port == b.port))
               maintenanceTimeWindows:
-                description: >-
-                  Times at which the operator may restart brokers although the spec has not
-                  changed, such as after its own upgrade. Each is a cron expression with seconds, in
-                  UTC, such as "* * 0-1 ? * SUN". Empty means any time.
+                description: Times at which the operator may restart brokers although the spec has not changed, such as after its own upgrade. Each is a cron expression with seconds, in UTC, such as "* * 0-1 ? * SUN". Empty means any time.
                 items:
                   maxLength: 200
                   type: string
                 maxItems: 20
                 type: array
               metadataVersion:
-                description: >-
-                  The Kafka release whose feature levels the cluster has, such as "4.3" or
-                  "4.4-IV2". Levels can be raised, but not lowered. If unset, a new cluster gets the
-                  newest levels, and an existing one keeps its own.
+                description: The Kafka release whose feature levels the cluster has, such as "4.3" or "4.4-IV2". Levels can be raised, but not lowered. If unset, a new cluster gets the newest levels, and an existing one keeps its own.
                 maxLength: 16
                 minLength: 1
                 type: string
               moveRate:
-                description: >-
-                  Bytes per second that each broker copies for moves, in addition to new records.
-                  Defaults to 50Mi.
+                description: Bytes per second that each broker copies for moves, in addition to new records. Defaults to 50Mi.
                 maxLength: 32
                 minLength: 1
                 type: string
@@ -1001,20 +898,14 @@ spec:
                 description: Settings of the pods' NetworkPolicy.
                 properties:
                   create:
-                    description: >-
-                      Defaults to true. If false, the operator writes no NetworkPolicy, so that only
-                      your own policies apply.
+                    description: Defaults to true. If false, the operator writes no NetworkPolicy, so that only your own policies apply.
                     type: boolean
                   enabled:
                     default: true
-                    description: >-
-                      Whether only the cluster's pods and the operator may reach the internal
-                      listeners. If false, all traffic is allowed.
+                    description: Whether only the cluster's pods and the operator may reach the internal listeners. If false, all traffic is allowed.
                     type: boolean
                   metricsPeers:
-                    description: >-
-                      The sources that may read the metrics, in the format of a NetworkPolicy. Empty
-                      means all.
+                    description: The sources that may read the metrics, in the format of a NetworkPolicy. Empty means all.
                     items:
                       properties:
                         ipBlock:
@@ -1087,49 +978,34 @@ spec:
                     type: array
                 type: object
               nodeTls:
-                description: >-
-                  Whether the nodes use TLS with each other. Defaults to true, except in clusters
-                  created by version 0.1.0 that have no authorization. Changing it restarts the
-                  brokers three times.
+                description: Whether the nodes use TLS with each other. Defaults to true, except in clusters created by version 0.1.0 that have no authorization. Changing it restarts the brokers three times.
                 type: boolean
               objectStorage:
-                description: >-
-                  A bucket for tiered storage and a continuous backup. A cluster whose volumes
-                  are all empty restores that backup.
+                description: A bucket for tiered storage and a continuous backup. A cluster whose volumes are all empty restores that backup.
                 properties:
                   abandonTimeline:
-                    description: >-
-                      A timeline that the cluster must not continue, for example because its bucket
-                      is lost. The cluster begins a new one.
+                    description: A timeline that the cluster must not continue, for example because its bucket is lost. The cluster begins a new one.
                     pattern: ^[0-9]{13}-[0-9a-f]{16}$
                     type: string
                   backup:
                     description: Settings of the continuous backup.
                     properties:
                       enabled:
-                        description: >-
-                          Defaults to true. If false, the bucket serves only tiered storage, and the
-                          cluster deletes its existing backup.
+                        description: Defaults to true. If false, the bucket serves only tiered storage, and the cluster deletes its existing backup.
                         type: boolean
                       interval:
-                        description: >-
-                          Time between two uploads of a broker. Defaults to 500ms. The units are ms, s, m
-                          and h.
+                        description: Time between two uploads of a broker. Defaults to 500ms. The units are ms, s, m and h.
                         maxLength: 32
                         minLength: 1
                         type: string
                       retention:
-                        description: >-
-                          Age of the oldest state that can be restored. Defaults to 24h. The units are
-                          ms, s, m and h.
+                        description: Age of the oldest state that can be restored. Defaults to 24h. The units are ms, s, m and h.
                         maxLength: 32
                         minLength: 1
                         type: string
                     type: object
                   copiedFrom:
-                    description: >-
-                      The previous url. It confirms that all objects have been copied from there,
-                      which allows a stopped cluster a new url.
+                    description: The previous url. It confirms that all objects have been copied from there, which allows a stopped cluster a new url.
                     maxLength: 1000
                     minLength: 1
                     type: string
@@ -1138,9 +1014,7 @@ spec:
                     pattern: ^(environment|instance)$
                     type: string
                   credentialsSecret:
-                    description: >-
-                      Name of a Secret with environment variables for all nodes, such as
-                      AWS_ACCESS_KEY_ID. New data restarts the nodes.
+                    description: Name of a Secret with environment variables for all nodes, such as AWS_ACCESS_KEY_ID. New data restarts the nodes.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9][-.a-z0-9]*$
@@ -1156,43 +1030,29 @@ spec:
                     minLength: 1
                     type: string
                   restore:
-                    description: >-
-                      The backup that a cluster with empty volumes starts from. Defaults to the
-                      newest one at url, if there is one.
+                    description: The backup that a cluster with empty volumes starts from. Defaults to the newest one at url, if there is one.
                     properties:
                       enabled:
-                        description: >-
-                          Defaults to true. If false, a new cluster starts empty even if there is a
-                          backup.
+                        description: Defaults to true. If false, a new cluster starts empty even if there is a backup.
                         type: boolean
                       from:
-                        description: >-
-                          The url of a cluster to clone. It is read with the same endpoint and
-                          credentials. Remove it after the restore.
+                        description: The url of a cluster to clone. It is read with the same endpoint and credentials. Remove it after the restore.
                         maxLength: 1000
                         minLength: 1
                         type: string
                       partial:
-                        description: >-
-                          Whether to restore all records of an incomplete backup. Transactions may then
-                          be incomplete.
+                        description: Whether to restore all records of an incomplete backup. Transactions may then be incomplete.
                         type: boolean
                       requireAllVoters:
-                        description: >-
-                          Defaults to true. If false, an automatic restore begins without the stopped
-                          voters, and their data cannot join it later.
+                        description: Defaults to true. If false, an automatic restore begins without the stopped voters, and their data cannot join it later.
                         type: boolean
                       time:
-                        description: >-
-                          The point in time in RFC 3339 format, such as 2026-03-14T08:00:00Z. Defaults to
-                          the latest. Remove it after the restore.
+                        description: The point in time in RFC 3339 format, such as 2026-03-14T08:00:00Z. Defaults to the latest. Remove it after the restore.
                         maxLength: 64
                         minLength: 1
                         type: string
                       timeline:
-                        description: >-
-                          A timeline that `milena backup list` shows. Defaults to the newest one that can
-                          be restored.
+                        description: A timeline that `milena backup list` shows. Defaults to the newest one that can be restored.
                         maxLength: 100
                         minLength: 1
                         type: string
@@ -1200,9 +1060,7 @@ spec:
                   serviceAccountAnnotations:
                     additionalProperties:
                       type: string
-                    description: >-
-                      Annotations of the ServiceAccount NAME-broker, for workload identity. A change
-                      restarts the nodes.
+                    description: Annotations of the ServiceAccount NAME-broker, for workload identity. A change restarts the nodes.
                     type: object
                   url:
                     description: "Location of the objects, such as s3://bucket/prefix. Other schemes: gs, az and file. Each cluster needs its own URL."
@@ -1213,9 +1071,7 @@ spec:
                 - url
                 type: object
               podDisruptionBudget:
-                description: >-
-                  Whether the operator writes PodDisruptionBudgets. Defaults to true. Without
-                  them, node drains do not wait for replicas.
+                description: Whether the operator writes PodDisruptionBudgets. Defaults to true. Without them, node drains do not wait for replicas.
                 type: boolean
               podTemplate:
                 description: Additions to the broker pods.
@@ -1693,9 +1549,7 @@ spec:
                     minLength: 1
                     type: string
                   securityContext:
-                    description: >-
-                      Security context of the pods. Replaces the default (user and group 10001,
-                      RuntimeDefault).
+                    description: Security context of the pods. Replaces the default (user and group 10001, RuntimeDefault).
                     properties:
                       appArmorProfile:
                         properties:
@@ -1883,12 +1737,10 @@ spec:
                 type: object
               rebalance:
                 default: true
-                description: >-
-                  Whether replicas and leaders move, so that racks, disks, counts and traffic
-                  stay even. This copies records over the network.
+                description: Whether replicas and leaders move, so that racks, disks, counts and traffic stay even. This copies records over the network.
                 type: boolean
               recovery:
-                description: What happens when a broker stays down.
+                description: The recovery from a broker that stays down.
                 properties:
                   delaySeconds:
                     default: 900
@@ -1899,9 +1751,7 @@ spec:
                     type: integer
                   replaceVolumes:
                     default: false
-                    description: >-
-                      Whether a node gets empty volumes once the Kubernetes node of its local volumes
-                      has not existed for delaySeconds.
+                    description: Whether a node gets empty volumes once the Kubernetes node of its local volumes has not existed for delaySeconds.
                     type: boolean
                 type: object
               resources:
@@ -1928,18 +1778,13 @@ spec:
                     type: object
                 type: object
               restartPauseSeconds:
-                description: >-
-                  Time for which a restarted broker must be ready before the next one stops, so
-                  that load balancers find it healthy. Defaults to 30 with a LoadBalancer listener,
-                  and otherwise to 0.
+                description: Time for which a restarted broker must be ready before the next one stops, so that load balancers find it healthy. Defaults to 30 with a LoadBalancer listener, and otherwise to 0.
                 format: int32
                 maximum: 86400.0
                 minimum: 0.0
                 type: integer
               stopped:
-                description: >-
-                  Whether all nodes are stopped. Their PVCs and Services stay. Not allowed with
-                  ephemeral storage.
+                description: Whether all nodes are stopped. Their PVCs and Services stay. Not allowed with ephemeral storage.
                 type: boolean
               storage:
                 description: Storage of each broker. It can be expanded.
@@ -1947,36 +1792,25 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: >-
-                      Annotations for the PVCs, such as for backup tools. Removing one here does not
-                      remove it from the PVCs.
+                    description: Annotations for the PVCs, such as for backup tools. Removing one here does not remove it from the PVCs.
                     type: object
                   ephemeral:
                     default: false
-                    description: >-
-                      Whether the volumes and their records are deleted with the pod. Meant for
-                      tests. Immutable.
+                    description: Whether the volumes and their records are deleted with the pod. Meant for tests. Immutable.
                     type: boolean
                   expansionPauseSeconds:
-                    description: >-
-                      The provider's pause between two expansions of a volume. Each automatic
-                      expansion is sized to last that long.
+                    description: The provider's pause between two expansions of a volume. Each automatic expansion is sized to last that long.
                     format: int32
                     maximum: 604800.0
                     minimum: 0.0
                     type: integer
                   maxSize:
-                    description: >-
-                      Lets the brokers' volumes grow by themselves up to this size, before they fill
-                      up. The storage class must allow expansion.
+                    description: Lets the brokers' volumes grow by themselves up to this size, before they fill up. The storage class must allow expansion.
                     maxLength: 32
                     minLength: 1
                     type: string
                   size:
-                    description: >-
-                      Size of each volume, such as 100Gi. It can be raised while the brokers run if
-                      the storage class allows expansion. It can be lowered only while
-                      status.undersizedVolumes is set.
+                    description: Size of each volume, such as 100Gi. It can be raised while the brokers run if the storage class allows expansion. It can be lowered only while status.undersizedVolumes is set.
                     maxLength: 32
                     minLength: 1
                     type: string
@@ -1984,9 +1818,7 @@ spec:
                     - message: storage.size must be a positive quantity such as 100Gi
                       rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
                   storageClassName:
-                    description: >-
-                      Storage class. Defaults to the Kubernetes default. After a change, the nodes
-                      get new volumes one at a time and replicate their data from each other.
+                    description: Storage class. Defaults to the Kubernetes default. After a change, the nodes get new volumes one at a time and replicate their data from each other.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -2006,9 +1838,7 @@ spec:
                 - message: ephemeral is immutable
                   rule: self.ephemeral == oldSelf.ephemeral
               topicNames:
-                description: >-
-                  Pattern that all new topic names must match, however the topic is created.
-                  Internal topics are exempt.
+                description: Pattern that all new topic names must match, however the topic is created. Internal topics are exempt.
                 properties:
                   description:
                     description: Description for error messages, such as <domain>.<event or state>.v<version>.
@@ -2016,9 +1846,7 @@ spec:
                     minLength: 1
                     type: string
                   pattern:
-                    description: >-
-                      A regular expression that the whole name must match, such as
-                      [a-z]+[.](event|state)[.]v[0-9]+.
+                    description: A regular expression that the whole name must match, such as [a-z]+[.](event|state)[.]v[0-9]+.
                     maxLength: 1000
                     minLength: 1
                     type: string
@@ -2185,9 +2013,7 @@ spec:
                 description: The timeline in the bucket, and the times that can be restored.
                 properties:
                   lastUpdateTime:
-                    description: >-
-                      Time of the last update. While the backup is current, the operator updates
-                      these fields every five minutes.
+                    description: Time of the last update. While the backup is current, the operator updates these fields every five minutes.
                     format: date-time
                     type: string
                   restorableFrom:
@@ -2227,9 +2053,7 @@ spec:
                 minimum: -2147483648
                 type: integer
               topicDeletions:
-                description: >-
-                  The next 100 topics to be deleted. Their KafkaTopics are gone; a new one
-                  cancels the deletion.
+                description: The next 100 topics to be deleted. Their KafkaTopics are gone; a new one cancels the deletion.
                 items:
                   description: A scheduled deletion.
                   properties:
@@ -2246,9 +2070,7 @@ spec:
                   type: object
                 type: array
               undersizedVolumes:
-                description: >-
-                  Number of volumes that are missing, unbound or smaller than the size in the
-                  spec. Absent if there are none.
+                description: Number of volumes that are missing, unbound or smaller than the size in the spec. Absent if there are none.
                 format: int32
                 maximum: 2147483647
                 minimum: -2147483648
@@ -2265,9 +2087,7 @@ spec:
         type: object
         x-kubernetes-validations:
         - message: "the name of a KafkaCluster becomes part of Service names: at most 40 lower-case letters, digits and '-', beginning with a letter, ending with a letter or a digit"
-          rule: >-
-            self.metadata.name.size() <= 40 &&
-            self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
+          rule: self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: a volume can grow, but not shrink
           rule: "!(true && isQuantity(self.spec.storage.size) && isQuantity(oldSelf.spec.storage.size) && quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size))) || has(oldSelf.status) && has(oldSelf.status.undersizedVolumes)"
         - message: a volume can grow, but not shrink

@@ -47,9 +47,7 @@ spec:
             description: A user of a Kafka cluster.
             properties:
               authentication:
-                description: >-
-                  How the user authenticates. If unset, the operator creates no credentials, and
-                  the user needs a mechanism that is configured on the brokers.
+                description: How the user authenticates. If unset, the operator creates no credentials, and the user needs a mechanism that is configured on the brokers.
                 properties:
                   password:
                     description: The source of the password. If unset, the operator generates a random one.
@@ -81,9 +79,7 @@ spec:
                     - valueFrom
                     type: object
                   renewalDays:
-                    description: >-
-                      Number of days before its expiry at which a certificate is renewed. Defaults to
-                      30.
+                    description: Number of days before its expiry at which a certificate is renewed. Defaults to 30.
                     format: uint32
                     maximum: 36500.0
                     minimum: 1.0
@@ -109,9 +105,7 @@ spec:
                   rule: "!has(self.password) || self.type == 'scram-sha-512'"
                 - message: authentication.validityDays and renewalDays require type tls
                   rule: (!has(self.validityDays) && !has(self.renewalDays)) || self.type == 'tls'
-                - message: >-
-                    authentication.renewalDays (30 when absent) must be less than validityDays (365
-                    when absent)
+                - message: authentication.renewalDays (30 when absent) must be less than validityDays (365 when absent)
                   rule: "(has(self.renewalDays) ? self.renewalDays : 30) < (has(self.validityDays) ? self.validityDays : 365)"
               authorization:
                 description: The user's ACLs.
@@ -212,9 +206,7 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: >-
-                      Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster
-                      in another namespace must list this one as allowed.
+                    description: Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster in another namespace must list this one as allowed.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -242,9 +234,7 @@ spec:
                     minimum: 1.0
                     type: integer
                   requestPercentage:
-                    description: >-
-                      Percentage of a broker thread's time that the user's requests may use. 100 is
-                      one full thread.
+                    description: Percentage of a broker thread's time that the user's requests may use. 100 is one full thread.
                     format: double
                     type: number
                     x-kubernetes-validations:
@@ -252,9 +242,7 @@ spec:
                       rule: self > 0.0
                 type: object
               secretName:
-                description: >-
-                  Name of the Secret with the credentials. Defaults to the resource's name.
-                  Immutable.
+                description: Name of the Secret with the credentials. Defaults to the resource's name. Immutable.
                 maxLength: 253
                 minLength: 1
                 pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -290,9 +278,7 @@ spec:
             - message: clusterRef is immutable
               rule: self.clusterRef == oldSelf.clusterRef
             - message: secretName is immutable
-              rule: >-
-                has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) ||
-                self.secretName == oldSelf.secretName)
+              rule: has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) || self.secretName == oldSelf.secretName)
           status:
             default:
               observedGeneration: 0
@@ -344,14 +330,10 @@ spec:
                 description: The Secret that holds the client's credentials.
                 type: string
               secretVersion:
-                description: >-
-                  The versions of the Secret and of its source that were last applied to the
-                  cluster.
+                description: The versions of the Secret and of its source that were last applied to the cluster.
                 type: string
               written:
-                description: >-
-                  The credential, ACLs and quotas that this resource has written for the
-                  principal. Only these are deleted with the resource.
+                description: The credential, ACLs and quotas that this resource has written for the principal. Only these are deleted with the resource.
                 properties:
                   acls:
                     description: The ACLs that this KafkaUser manages.
@@ -374,9 +356,7 @@ spec:
         title: KafkaUser
         type: object
         x-kubernetes-validations:
-        - message: >-
-            the name of a user with certificate authentication may have at most 64
-            characters
+        - message: the name of a user with certificate authentication may have at most 64 characters
           rule: "!has(self.spec.authentication) || self.spec.authentication.type == 'scram-sha-512' || self.metadata.name.size() <= 64"
     served: true
     storage: true

@@ -46,7 +46,7 @@ pub(crate) const PAUSED: &str = "kafka.milena.dev/paused";
 pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
 /// Maximum size of one CRD as YAML. `kubectl apply` copies it into an annotation, and Kubernetes limits annotations to 256 KiB.
 #[cfg(test)]
-const CRD_BYTES_MAX: usize = 128 << 10;
+const CRD_BYTES_MAX: usize = 100_000;
 
 impl KafkaCluster {
     pub(crate) fn key(&self) -> ClusterKey {
@@ -135,7 +135,9 @@ pub(crate) fn yaml(definition: &CustomResourceDefinition) -> anyhow::Result<Stri
     // Flux calls a resource healthy if its status has no generation. The first generation is 1.
     value["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"]["default"] =
         serde_json::json!({"observedGeneration": 0});
-    Ok(format!("---\n{}", serde_saphyr::to_string(&value)?))
+    // A folded description repeats its deep indentation on each line.
+    let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+    Ok(format!("---\n{}", serde_saphyr::to_string_with_options(&value, options)?))
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ pub(crate) struct KafkaClusterSpec {
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("moveRate must be a positive quantity such as 50Mi"))]
     pub(crate) move_rate: Option<String>,
-    /// What happens when a broker stays down.
+    /// The recovery from a broker that stays down.
     pub(crate) recovery: Option<Recovery>,
     /// Storage of each broker. It can be expanded.
     pub(crate) storage: Storage,
@@ -170,7 +170,7 @@ fn no_shrinking(guard: &str, storage: &str) -> Rule {
     Rule::new(format!("!({guard} && {is_lower}) || {is_unmet}")).message("a volume can grow, but not shrink")
 }
 
-/// What happens when a broker stays down.
+/// The recovery from a broker that stays down.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Recovery {

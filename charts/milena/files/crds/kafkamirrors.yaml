@@ -52,20 +52,14 @@ spec:
             description: Copies topics from another Kafka cluster and keeps their offsets.
             properties:
               acceptDifferences:
-                description: >-
-                  Whether a promotion, failover or deletion continues although the clusters
-                  differ, as with a skipped topic or a lag.
+                description: Whether a promotion, failover or deletion continues although the clusters differ, as with a skipped topic or a lag.
                 type: boolean
               acls:
                 default: false
-                description: >-
-                  Whether the source's ACLs are copied. The source's administrators can then
-                  grant permissions in this cluster.
+                description: Whether the source's ACLs are copied. The source's administrators can then grant permissions in this cluster.
                 type: boolean
               clusterRef:
-                description: >-
-                  The cluster that receives the copy. It must be in the namespace of this
-                  resource. Immutable.
+                description: The cluster that receives the copy. It must be in the namespace of this resource. Immutable.
                 properties:
                   name:
                     description: Name of the KafkaCluster.
@@ -73,9 +67,7 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: >-
-                      Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster
-                      in another namespace must list this one as allowed.
+                    description: Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster in another namespace must list this one as allowed.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -84,21 +76,14 @@ spec:
                 type: object
               groups:
                 default: .*
-                description: >-
-                  A Java regular expression that matches the whole id of each group whose offsets
-                  are copied.
+                description: A Java regular expression that matches the whole id of each group whose offsets are copied.
                 maxLength: 8000
                 type: string
               ownRetention:
-                description: >-
-                  Whether the copies keep the records that the source deletes. Retention keys are
-                  then copied only to new topics. Removing the field changes nothing. A change to
-                  false deletes those records.
+                description: Whether the copies keep the records that the source deletes. Retention keys are then copied only to new topics. Removing the field changes nothing. A change to false deletes those records.
                 type: boolean
               rate:
-                description: >-
-                  Bytes per second that each broker may fetch from the source, such as 50Mi.
-                  Unlimited if unset.
+                description: Bytes per second that each broker may fetch from the source, such as 50Mi. Unlimited if unset.
                 maxLength: 32
                 minLength: 1
                 type: string
@@ -114,9 +99,7 @@ spec:
                     minLength: 1
                     type: string
                   caSecretName:
-                    description: >-
-                      A Secret whose ca.crt verifies the source, in place of the one in secretName.
-                      Strimzi names it CLUSTER-cluster-ca-cert.
+                    description: A Secret whose ca.crt verifies the source, in place of the one in secretName. Strimzi names it CLUSTER-cluster-ca-cert.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -130,10 +113,7 @@ spec:
                 type: object
               state:
                 default: Following
-                description: >-
-                  Following keeps the topics read-only. Promoted makes each topic writable once
-                  its source is idle and completely copied. FailedOver makes all topics writable
-                  without the records that cannot be copied. A writable topic never follows again.
+                description: Following keeps the topics read-only. Promoted makes each topic writable once its source is idle and completely copied. FailedOver makes all topics writable without the records that cannot be copied. A writable topic never follows again.
                 enum:
                 - Following
                 - Promoted
@@ -141,9 +121,7 @@ spec:
                 type: string
               topics:
                 default: .*
-                description: >-
-                  A Java regular expression that matches the whole name of each topic to copy.
-                  Internal topics are never copied.
+                description: A Java regular expression that matches the whole name of each topic to copy. Internal topics are never copied.
                 maxLength: 8000
                 minLength: 1
                 type: string
@@ -189,9 +167,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               lag:
-                description: >-
-                  Offsets that are not copied yet, summed over all partitions. Absent if unknown,
-                  or if no topic follows.
+                description: Offsets that are not copied yet, summed over all partitions. Absent if unknown, or if no topic follows.
                 format: int64
                 maximum: 9007199254740991.0
                 minimum: 0.0
@@ -214,9 +190,7 @@ spec:
                 minimum: -2147483648
                 type: integer
               recordsNotCopied:
-                description: >-
-                  The first partitions whose source has more records than the promoted copy. They
-                  are kept after the source is shut down.
+                description: The first partitions whose source has more records than the promoted copy. They are kept after the source is shut down.
                 type: string
               settingsVersion:
                 description: Identifies the spec and the versions of the Secrets that were last applied.
@@ -240,9 +214,7 @@ spec:
                 minimum: -2147483648
                 type: integer
               warnings:
-                description: >-
-                  The first warnings about skipped topics, groups and keys. They are kept after a
-                  promotion or failover.
+                description: The first warnings about skipped topics, groups and keys. They are kept after a promotion or failover.
                 items:
                   type: string
                 type: array
@@ -256,10 +228,7 @@ spec:
           rule: self.metadata.name.matches('^[a-z0-9-]{1,63}$')
         - fieldPath: .spec
           message: state cannot change after a failover or a complete promotion
-          rule: >-
-            self.spec.state == oldSelf.spec.state || oldSelf.spec.state == 'Following' ||
-            oldSelf.spec.state == 'Promoted' && oldSelf.?status.?state.orValue('') !=
-            'Promoted'
+          rule: self.spec.state == oldSelf.spec.state || oldSelf.spec.state == 'Following' || oldSelf.spec.state == 'Promoted' && oldSelf.?status.?state.orValue('') != 'Promoted'
     served: true
     storage: true
     subresources:

@@ -63,9 +63,7 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: >-
-                      Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster
-                      in another namespace must list this one as allowed.
+                    description: Namespace of the KafkaCluster. Defaults to this resource's namespace. A cluster in another namespace must list this one as allowed.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -79,36 +77,26 @@ spec:
                 maxProperties: 256
                 type: object
               deletionDelaySeconds:
-                description: >-
-                  Seconds for which a topic with records keeps working after this resource is
-                  deleted. A KafkaTopic that names it in this time cancels the deletion. Defaults to
-                  86400, one day. 0 deletes the topic at once.
+                description: Seconds for which a topic with records keeps working after this resource is deleted. A KafkaTopic that names it in this time cancels the deletion. Defaults to 86400, one day. 0 deletes the topic at once.
                 format: int32
                 maximum: 2147483647.0
                 minimum: 0.0
                 type: integer
               deletionPolicy:
                 default: Delete
-                description: >-
-                  Whether the topic and its records are deleted or retained when this resource is
-                  deleted.
+                description: Whether the topic and its records are deleted or retained when this resource is deleted.
                 enum:
                 - Delete
                 - Retain
                 type: string
               partitions:
-                description: >-
-                  Number of partitions. It can be raised but not lowered. With a multiple of the
-                  current number, consumer groups read each key in order. Any other number waits
-                  until they have caught up.
+                description: Number of partitions. It can be raised but not lowered. With a multiple of the current number, consumer groups read each key in order. Any other number waits until they have caught up.
                 format: int32
                 maximum: 100000.0
                 minimum: 1.0
                 type: integer
               replicationFactor:
-                description: >-
-                  Number of replicas per partition. If unset, the topic gains replicas with the
-                  cluster, up to 3, and never loses any. Changing it reassigns replicas.
+                description: Number of replicas per partition. If unset, the topic gains replicas with the cluster, up to 3, and never loses any. Changing it reassigns replicas.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
@@ -160,9 +148,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               configKeys:
-                description: >-
-                  The config keys that this resource has set. They are reset when they are
-                  removed from the spec.
+                description: The config keys that this resource has set. They are reset when they are removed from the spec.
                 items:
                   type: string
                 type: array
@@ -190,9 +176,7 @@ spec:
                       description: The group id.
                       type: string
                     withheldPartitions:
-                      description: >-
-                        New partitions that the group gets when it has read the older records of their
-                        keys.
+                      description: New partitions that the group gets when it has read the older records of their keys.
                       format: int32
                       maximum: 2147483647.0
                       minimum: 0.0
@@ -221,9 +205,7 @@ spec:
                 minimum: 0.0
                 type: integer
               plan:
-                description: >-
-                  Changes that delete records or replicas, or change the order of keys. The spec
-                  waits until the annotation kafka.milena.dev/approved-plan has this id.
+                description: Changes that delete records or replicas, or change the order of keys. The spec waits until the annotation kafka.milena.dev/approved-plan has this id.
                 properties:
                   id:
                     description: The id to put in the approval annotation.
@@ -244,9 +226,7 @@ spec:
                 minimum: 0.0
                 type: integer
               topicId:
-                description: >-
-                  The Kafka id of the topic that last matched this resource. With deletionPolicy
-                  Delete, that topic is deleted with the resource.
+                description: The Kafka id of the topic that last matched this resource. With deletionPolicy Delete, that topic is deleted with the resource.
                 type: string
               topicName:
                 description: Name of the topic in Kafka.
@@ -257,22 +237,15 @@ spec:
         title: KafkaTopic
         type: object
         x-kubernetes-validations:
-        - message: >-
-            a topic's name (spec.topicName, else the resource's name) has 1 to 249 letters,
-            digits, '.', '_' and '-', and is neither '.' nor '..'
+        - message: a topic's name (spec.topicName, else the resource's name) has 1 to 249 letters, digits, '.', '_' and '-', and is neither '.' nor '..'
           rule: "(has(self.spec.topicName) ? self.spec.topicName : self.metadata.name).matches('^[a-zA-Z0-9._-]{1,249}$') && !((has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) in ['.', '..'])"
-        - message: >-
-            __consumer_offsets, __transaction_state, __cluster_metadata and
-            __share_group_state are Kafka's internal topics
+        - message: __consumer_offsets, __transaction_state, __cluster_metadata and __share_group_state are Kafka's internal topics
           rule: "!((has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) in ['__consumer_offsets', '__transaction_state', '__cluster_metadata', '__share_group_state'])"
         - message: topicName is immutable
           rule: "(has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) == (has(oldSelf.spec.topicName) ? oldSelf.spec.topicName : oldSelf.metadata.name)"
         - fieldPath: .spec
           messageExpression: "'partitions can grow but never shrink: the topic has %d, the change asks for %d'.format([oldSelf.spec.partitions, self.spec.partitions])"
-          rule: >-
-            self.spec.partitions >= oldSelf.spec.partitions ||
-            oldSelf.?status.?conditions[?0].?reason.orValue('') in ['RefusedByKafka', 'WaitingForGroups',
-            'ApprovalPending'] && self.spec.partitions >= oldSelf.status.?partitions.orValue(0)
+          rule: self.spec.partitions >= oldSelf.spec.partitions || oldSelf.?status.?conditions[?0].?reason.orValue('') in ['RefusedByKafka', 'WaitingForGroups', 'ApprovalPending'] && self.spec.partitions >= oldSelf.status.?partitions.orValue(0)
     served: true
     storage: true
     subresources:

@@ -14,7 +14,7 @@ const FREE_DIVISOR_MIN: u64 = 64;
 /// Below this part of free space, a disk is short of space.
 const SHORT_DIVISOR: u64 = 16;
 
-/// What a measurement shows.
+/// The change of a disk since the last measurement.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Change {
     /// The disk has filled by another step.
