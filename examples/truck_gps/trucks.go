@@ -49,19 +49,22 @@ func trucks(ctx context.Context, args []string) error {
 func drive(ctx context.Context, client *kgo.Client, count int, every time.Duration) {
 	random := rand.New(rand.NewPCG(1, uint64(count)))
 	fleet := newFleet(count, random)
-	turn := time.NewTicker(every / time.Duration(count))
+	turn := time.NewTicker(100 * time.Millisecond)
 	defer turn.Stop()
 	report := time.NewTicker(time.Second)
 	defer report.Stop()
 
 	var sent tally
+	start, gap := time.Now(), every/time.Duration(count)
 	for next := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-turn.C:
-			send(client, fleet[next].move(every, now, random), &sent)
-			next = (next + 1) % len(fleet)
+			// A ticker drops ticks on a busy machine, so the clock decides which positions are due.
+			for ; next < int(now.Sub(start)/gap) && ctx.Err() == nil; next++ {
+				send(client, fleet[next%count].move(every, now, random), &sent)
+			}
 		case <-report.C:
 			fmt.Printf("trucks=%d %s\n", count, &sent)
 		}

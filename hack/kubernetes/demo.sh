@@ -16,7 +16,7 @@ take_turn
 cluster_runs || die "no Kubernetes responds at $KUBECONFIG: make demo starts one"
 
 started=$SECONDS
-section() { printf '\n== %s   (%d s)\n' "$*" $((SECONDS - started)); }
+section() { step=$*; printf '\n== %s   (%d s)\n' "$*" $((SECONDS - started)); }
 say() { printf '   %s\n' "$*"; }
 k() { kubectl -n "$namespace" "$@"; }
 indent() { sed 's/^/   /'; }
@@ -29,7 +29,7 @@ shown() {
 }
 
 fail() {
-  printf '\n%s\n' "$*" >&2
+  cause=$*
   exit 1
 }
 
@@ -37,7 +37,7 @@ fail() {
 report() {
   local status=$?
   ((status != 0)) || return 0
-  printf '\nThe demo FAILED after %d s. Cluster state:\n' $((SECONDS - started)) >&2
+  printf '\nCluster state:\n' >&2
   {
     k get kafkaclusters,kafkatopics,pods,persistentvolumeclaims -o wide
     k get events --sort-by=.lastTimestamp | tail -n 15
@@ -45,6 +45,7 @@ report() {
     kubectl -n "$operator_namespace" get pods -o wide
     kubectl -n "$operator_namespace" logs -l app.kubernetes.io/component=operator --tail=20 --ignore-errors
   } 2>&1 | indent >&2 || true
+  printf '\nThe demo FAILED after %d s, in "%s": %s\n' $((SECONDS - started)) "${step:-}" "${cause:-a command has failed}" >&2
   exit "$status"
 }
 trap report EXIT
