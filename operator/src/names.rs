@@ -41,15 +41,18 @@ pub(crate) const MIRRORS_VOLUME: &str = "milena-mirrors";
 
 static DOMAIN: OnceLock<String> = OnceLock::new();
 
-/// Takes the DNS domain of the Kubernetes cluster from the operator's own `resolv.conf`, in which the kubelet lists `svc.DOMAIN`.
+/// Takes the DNS domain of the Kubernetes cluster from the operator's own `resolv.conf`.
 pub(crate) fn set_domain(resolver_config: &str) {
-    let searched = resolver_config
-        .lines()
-        .filter_map(|line| line.strip_prefix("search"))
-        .flat_map(str::split_whitespace);
-    if let Some(domain) = searched.filter_map(|name| name.strip_prefix("svc.")).next_back() {
-        DOMAIN.get_or_init(|| domain.trim_end_matches('.').to_owned());
+    if let Some(domain) = domain_in(resolver_config) {
+        DOMAIN.get_or_init(|| domain.to_owned());
     }
+}
+
+/// The kubelet lists `NAMESPACE.svc.DOMAIN` and `svc.DOMAIN`, and then the domains of its node.
+fn domain_in(resolver_config: &str) -> Option<&str> {
+    let searched = resolver_config.lines().find_map(|line| line.strip_prefix("search"))?;
+    let domain = searched.split_whitespace().skip(1).find_map(|name| name.strip_prefix("svc."))?;
+    Some(domain.trim_end_matches('.'))
 }
 
 /// Returns the DNS domain of the Kubernetes cluster.
@@ -213,5 +216,21 @@ impl ClusterKey {
         let mut labels = self.labels(role);
         labels.remove(INSTANCE_LABEL);
         labels
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn domain_is_the_one_that_the_kubelet_lists() {
+        for (searched, expected) in [
+            ("a.svc.k8s.example svc.k8s.example k8s.example", Some("k8s.example")),
+            ("svc.svc.k8s.example. svc.k8s.example. k8s.example. svc.corp.example", Some("k8s.example")),
+            ("svc.corp.example", None),
+        ] {
+            assert_eq!(domain_in(&format!("nameserver 10.0.0.10\nsearch {searched}\n")), expected);
+        }
     }
 }

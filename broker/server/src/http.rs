@@ -199,7 +199,7 @@ async fn node(State(state): State<HttpState>) -> Response {
     let image = broker.quorum.committed();
     let features = BTreeMap::from_iter(image.features().iter().map(|(name, level)| (&**name, level)));
     let version = env!("CARGO_PKG_VERSION");
-    let disks = Vec::from_iter(broker.partitions.dirs().iter().map(|dir| *dir.usage.lock()));
+    let disks = Vec::from_iter(broker.partitions.dirs().iter().map(|dir| dir.usage.lock().clone()));
     Json(json!({"clusterId": &*broker.cluster_id, "version": version, "features": features, "disks": disks}))
         .into_response()
 }

@@ -255,11 +255,20 @@ pub(crate) struct Controllers {
     #[x_kube(validation = Rule::new("self % 2 == 1").message("controllers.replicas must be odd: an even number survives no more failures"))]
     pub(crate) replicas: i32,
     /// Storage of each controller.
+    #[schemars(schema_with = "storage_without_growth")]
     pub(crate) storage: Storage,
     /// CPU and memory of each controller. The default requests are 50m and 128Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "bare::<ResourceRequirements>")]
     pub(crate) resources: Option<ResourceRequirements>,
+}
+
+fn storage_without_growth(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    let mut schema = generator.subschema_for::<Storage>();
+    if let Some(fields) = schema.get_mut("properties").and_then(|it| it.as_object_mut()) {
+        fields.retain(|name, _| !["maxSize", "expansionPauseSeconds"].contains(&name.as_str()));
+    }
+    schema
 }
 
 fn one() -> i32 {

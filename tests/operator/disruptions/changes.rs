@@ -50,10 +50,7 @@ fn table_sets_every_field() -> Result<()> {
         let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
         let specs =
             changes.iter().flatten().filter(|(resource, _)| resource.starts_with(kind)).map(|(_, spec)| spec);
-        let growth =
-            ["expansionPauseSeconds", "maxSize"].map(|it| format!("KafkaCluster.controllers.storage.{it}"));
-        let only_for_brokers = if kind == "KafkaCluster" { &growth[..] } else { &[] };
-        assert_eq!(unset_fields(kind, schema, &Vec::from_iter(specs)), only_for_brokers);
+        assert_eq!(unset_fields(kind, schema, &Vec::from_iter(specs)), [""; 0]);
     }
     Ok(())
 }

@@ -80,13 +80,17 @@ pub struct OtherFiles {
 }
 
 impl OtherFiles {
-    /// Sets `other_bytes` to the lowest value of the recent reports.
-    pub fn complete(&mut self, now: Timestamp, report: &mut ReportLoadRequest) {
-        let records: i64 = report.replicas.iter().map(|it| it.size_bytes).sum();
-        let other = (report.total_bytes - report.usable_bytes - records).max(0);
+    /// Adds a measurement, and returns the lowest of the recent ones.
+    pub fn lasting(&mut self, now: Timestamp, other: i64) -> i64 {
         self.minima.retain(|(at, size)| now.ms_since(*at) < OTHER_FILES_MS && *size < other);
         self.minima.push_back((now, other));
-        report.other_bytes = self.minima[0].1;
+        self.minima[0].1
+    }
+
+    /// Sets `other_bytes`.
+    pub fn complete(&mut self, now: Timestamp, report: &mut ReportLoadRequest) {
+        let records: i64 = report.replicas.iter().map(|it| it.size_bytes).sum();
+        report.other_bytes = self.lasting(now, (report.total_bytes - report.usable_bytes - records).max(0));
     }
 }
 

@@ -51,6 +51,7 @@ use flusher::Flusher;
 pub(super) use flusher::{SyncTarget, Waiter};
 use health::DirHealth;
 pub(crate) use health::Failure;
+pub(super) use usage::Logs;
 
 /// One log directory.
 #[derive(Debug)]

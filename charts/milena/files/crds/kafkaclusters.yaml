@@ -376,17 +376,6 @@ spec:
                         default: false
                         description: Whether the volumes and their records are deleted with the pod. Meant for tests. Immutable.
                         type: boolean
-                      expansionPauseSeconds:
-                        description: The provider's pause between two expansions of a volume. Each automatic expansion is sized to last that long.
-                        format: int32
-                        maximum: 604800.0
-                        minimum: 0.0
-                        type: integer
-                      maxSize:
-                        description: Lets the brokers' volumes grow by themselves up to this size, before they fill up. The storage class must allow expansion.
-                        maxLength: 32
-                        minLength: 1
-                        type: string
                       size:
                         description: Size of each volume, such as 100Gi. It can be raised while the brokers run if the storage class allows expansion. It can be lowered only while status.undersizedVolumes is set.
                         maxLength: 32

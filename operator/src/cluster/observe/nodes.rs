@@ -26,7 +26,8 @@ pub(crate) struct NodeReport {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct DiskUsage {
     pub(crate) total_bytes: f64,
-    pub(crate) used_bytes: f64,
+    /// Without short-lived files and preallocated space.
+    pub(crate) lasting_bytes: f64,
     pub(crate) recent_rate: f64,
     pub(crate) hourly_rate: f64,
 }

@@ -19,7 +19,6 @@ use crate::names::Role;
 
 /// The annotation with the grown size.
 pub(crate) const GROWN_ANNOTATION: &str = "kafka.milena.dev/grown-size";
-/// XFS preallocates for growing files, so the used bytes can exceed the data by a tenth.
 const ROOM_PER_USED_BYTE: f64 = 0.25;
 /// Enough for the provider, the kubelet's next sync of the pod, and a restart for an offline expansion.
 const EXPANSION_SECONDS: f64 = 300.0;
@@ -61,18 +60,18 @@ pub(crate) fn size(cluster: &ApprovedSpec, observed: &ObservedCluster, now: Time
 
 /// Returns the size that a volume of `current` bytes must grow to, if any.
 fn needed(disk: DiskUsage, current: f64, pause_seconds: f64) -> Option<f64> {
-    let room = (disk.used_bytes * ROOM_PER_USED_BYTE)
+    let room = (disk.lasting_bytes * ROOM_PER_USED_BYTE)
         .max(disk.recent_rate * EXPANSION_SECONDS)
         .max(disk.hourly_rate * (pause_seconds + EXPANSION_SECONDS) / ROOM_SHARE_MIN);
-    let is_short = disk.used_bytes + room * ROOM_SHARE_MIN > current * USABLE_SHARE;
+    let is_short = disk.lasting_bytes + room * ROOM_SHARE_MIN > current * USABLE_SHARE;
     (is_short && disk.total_bytes <= current * SHARED_FACTOR)
-        .then(|| ((disk.used_bytes + room) / USABLE_SHARE / MEBIBYTE).ceil() * MEBIBYTE)
+        .then(|| ((disk.lasting_bytes + room) / USABLE_SHARE / MEBIBYTE).ceil() * MEBIBYTE)
 }
 
 /// Returns true if a node's disk can wait for its expansion without a warning.
 pub(super) fn has_room(observed: &ObservedCluster, node: Node) -> bool {
     let mut disks = observed.reports.get(&node).into_iter().flat_map(|it| &it.disks);
-    disks.all(|it| it.used_bytes <= it.total_bytes * QUIET_SHARE_MAX)
+    disks.all(|it| it.lasting_bytes <= it.total_bytes * QUIET_SHARE_MAX)
 }
 
 fn waiting_seconds(pvc: &Pvc, now: Timestamp) -> f64 {
@@ -98,9 +97,9 @@ mod tests {
             (970.0, 100.0, 0.1, 0.1, 21_600.0, Some(3_283.0)),
             (50_000.0, 40_000.0, 0.0, 0.0, 0.0, None),
         ] {
-            let [total_bytes, used_bytes, recent_rate, hourly_rate] =
+            let [total_bytes, lasting_bytes, recent_rate, hourly_rate] =
                 [total, used, recent, hourly].map(|it| it * MEBIBYTE);
-            let disk = DiskUsage { total_bytes, used_bytes, recent_rate, hourly_rate };
+            let disk = DiskUsage { total_bytes, lasting_bytes, recent_rate, hourly_rate };
             assert_eq!(needed(disk, 1_000.0 * MEBIBYTE, pause).map(|it| it / MEBIBYTE), expected, "{disk:?}");
         }
     }

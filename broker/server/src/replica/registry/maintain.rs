@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::{Inner, LogDir, NewStart, Partitions};
-use crate::replica::log_dir::{File, Work};
+use crate::replica::log_dir::{File, Logs, Work};
 use crate::replica::partition::{Partition, Trim};
 use crate::runtime::clock::now;
 use crate::runtime::task;
@@ -107,7 +107,15 @@ impl Partitions {
     /// Measures the disk, and applies the retention limits that were lowered.
     pub(super) fn free_space_in(&self, dir: &LogDir) {
         let space = self.0.disk.space(&dir.path).ok().filter(|it| it.total_bytes > 0);
-        let change = space.map(|space| dir.usage.lock().measure(now(), space)).unwrap_or_default();
+        let change = space.map(|space| dir.usage.lock().measure(space)).unwrap_or_default();
+        if space.is_some() && dir.usage.lock().is_count_due(now()) {
+            let mut logs = Logs::default();
+            self.scan(|it| {
+                logs.count += 1;
+                logs.bytes += if it.is_in(dir) { it.size_bytes() } else { 0 };
+            });
+            dir.usage.lock().count(now(), logs);
+        }
         if change.has_filled || change.has_become_short {
             self.scan(|partition| {
                 if change.has_filled && partition.is_in(dir) {
