@@ -82,9 +82,9 @@ def main(losses: int, restarts: int) -> None:
     producer = Client(TOPIC, "produce")
     disturb(restarts)
     spared = {it["spec"]["nodeName"] for it in get("pods", "--namespace=milena-system")["items"]}
-    for _ in range(losses):
+    for loss in range(losses):
         producer.await_records(now())
-        brokers = [Broker(number) for number in range(3)]
+        brokers = [Broker((loss + number) % 3) for number in range(3)]
         shared = {it.node for it in brokers if sum(other.node == it.node for other in brokers) > 1}
         victim = next(it for it in brokers if it.node not in spared | shared)
         others = [it["metadata"]["name"] for it in get("nodes")["items"] if it["metadata"]["name"] != victim.node]

@@ -39,6 +39,10 @@ bench-rolls: bench-pods ## what clients notice when brokers get a new image: COU
 bench-silence: bench-pods ## what clients notice when a Kubernetes node freezes or is disconnected: COUNT=20
 	python3 bench/pods/silence.py $(or $(COUNT),20) 60
 
+.PHONY: bench-saturation
+bench-saturation: bench-pods ## busy processors fence no broker: MINUTES=30
+	python3 bench/pods/saturation.py $(or $(MINUTES),30)
+
 .PHONY: bench-node-loss
 bench-node-loss: bench-pods ## the time until a broker has its replicas again after the loss of its node and volume: COUNT=10
 	python3 bench/pods/node_loss.py $(or $(COUNT),10) 20
