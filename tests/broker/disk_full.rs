@@ -140,27 +140,36 @@ fn lower_retention_frees_a_full_disk_and_the_active_segment_before_the_next_chec
     let settings = [("log.dirs", &*dir.display().to_string()), ("log.retention.ms", "-1")];
     let mut broker = TestBroker::start_with(Flavor::Milena, &settings).unwrap();
     create_topic(&broker);
-    let keep = |broker: &TestBroker, records: usize| {
-        let lower = request::set_config(2, TOPIC, "retention.bytes", &(records * RECORD_BYTES).to_string());
-        assert_eq!(frame::connect(&broker.bootstrap()).unwrap().call(1, &lower).responses[0].error_code, 0);
+    let await_space = |records: usize| {
         eventually("the space to be free", TIMEOUT, || {
             let files = fs::read_dir(dir.join("ledger-0")).unwrap().filter_map(|it| it.ok()?.metadata().ok());
             (files.map(|it| it.blocks() * 512).sum::<u64>() < ((records + 1) * RECORD_BYTES) as u64)
                 .then_some(())
         });
     };
+    let keep = |broker: &TestBroker, records: usize| {
+        let lower = request::set_config(2, TOPIC, "retention.bytes", &(records * RECORD_BYTES).to_string());
+        assert_eq!(frame::connect(&broker.bootstrap()).unwrap().call(1, &lower).responses[0].error_code, 0);
+        await_space(records);
+    };
     (0..10).for_each(|number| assert_eq!(produce(&broker, number), Ok(number)));
     keep(&broker, 3);
     broker.kill();
     broker.restart().unwrap();
     assert_eq!(read_from(&broker, 7), [7, 8, 9]);
+    // A crash during a trim also leaves the log start inside the first segment.
+    assert_eq!(produce(&broker, 10), Ok(10));
+    frame::connect(&broker.bootstrap()).unwrap().call(2, &request::delete_records((TOPIC, 0), 8));
+    broker.kill();
+    broker.restart().unwrap();
+    await_space(3);
 
     keep(&broker, 1_000);
     // The broker measures its disk once a second.
     let used = |broker: &TestBroker| {
         broker.page("/node").unwrap().split("usedBytes").nth(1).unwrap()[..10].to_owned()
     };
-    let mut next = 10;
+    let mut next = 11;
     loop {
         let before = used(&broker);
         let written = (next..next + 5).take_while(|number| produce(&broker, *number).is_ok()).count();

@@ -1,6 +1,7 @@
 //! Nodes stop and restart. The other nodes must detect this and take over the leaderships.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::time::Duration;
 
 use milena_protocol::messages::MetadataRequest;
@@ -183,26 +184,35 @@ fn frozen_node_is_replaced_without_a_timeout_and_comes_back() {
 }
 
 #[test]
-fn leader_that_was_frozen_and_replaced_acknowledges_no_record_by_itself() {
-    let cluster = TestCluster::start(3, &[]).unwrap();
-    assert_eq!(create(cluster.node(1), "led", 9, 3), ErrorCode::None);
-    await_in_sync(&cluster, 1);
-    let other = cluster.controller(&[]);
-    let (index, (frozen, _)) =
-        leaders(&cluster, other, "led").into_iter().find(|(_, it)| it.0 != other).unwrap();
-    let produce = request::produce(("led", index), 1, request::batch(Timestamp(0), b"a"));
-    let mut stream = frame::connect(&cluster.node(frozen).bootstrap()).unwrap();
-    eventually("a first record", TIMEOUT, || (stream.produce(9, &produce).error_code == 0).then_some(()));
-    cluster.node(frozen).process().unwrap().signal("STOP");
-    eventually("another leader", TIMEOUT, || {
-        (leaders(&cluster, other, "led")[&index].0 != frozen).then_some(())
-    });
-    let code = std::thread::scope(|scope| {
-        let sent = scope.spawn(|| stream.produce(9, &produce).error_code);
-        cluster.node(frozen).process().unwrap().signal("CONT");
-        sent.join().unwrap()
-    });
-    assert_eq!(ErrorCode::from(code), ErrorCode::NotLeaderOrFollower);
+fn paused_leader_keeps_its_records_with_acks_0_and_1() {
+    for acks in [0, 1] {
+        let cluster = TestCluster::start(5, &[]).unwrap();
+        assert_eq!(create(cluster.node(1), "led", 10, 3), ErrorCode::None);
+        let active = cluster.controller(&[]);
+        let (index, (leader, _)) = eventually("a leader", TIMEOUT, || {
+            leaders(&cluster, active, "led").into_iter().find(|(_, it)| it.0 > 0 && it.0 != active)
+        });
+        let record = |acks| request::produce(("led", index), acks, request::batch(Timestamp(0), b"a"));
+        let mut stream = frame::connect(&cluster.node(leader).bootstrap()).unwrap();
+        let first = stream.produce_when_leader(9, &record(-1)).base_offset;
+        // Returns the offset of a record that follows the one with fewer acks.
+        let mut append = |after_sending: &dyn Fn()| {
+            stream.write_all(&frame::request_bytes(0, 9, &record(acks))).unwrap();
+            after_sending();
+            if acks == 1 {
+                frame::read_frame(&mut stream).unwrap();
+            }
+            stream.produce(9, &record(-1)).base_offset
+        };
+        assert_eq!(append(&|| ()), first + 2);
+        // The fencing of a broker that was paused later shows that the controller has spared the leader.
+        let other = (1..=5).find(|id| ![leader, active].contains(id)).unwrap();
+        let signal =
+            |name| [leader, other].iter().for_each(|id| cluster.node(*id).process().unwrap().signal(name));
+        signal("STOP");
+        await_gone(&cluster, active, other);
+        assert_eq!(append(&|| signal("CONT")), first + 4);
+    }
 }
 
 #[test]

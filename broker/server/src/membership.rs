@@ -2,7 +2,7 @@
 
 pub(crate) mod advertised;
 pub(crate) mod cluster_id;
-mod confirmations;
 pub(crate) mod controller_registration;
 pub(crate) mod failure_detector;
 pub(crate) mod lifecycle;
+mod unreplicated;

@@ -29,7 +29,7 @@ pub(crate) mod session;
 pub(crate) use meter::Meter;
 pub(crate) use pipeline::{Overlap, PipelinePosition};
 pub(crate) use refresh::{
-    Arrival, BootstrapConnections, ProducerConnections, Refreshes, Silence, TopicChange,
+    Arrival, BootstrapConnections, FencedLeaders, ProducerConnections, Refreshes, Silence, TopicChange,
 };
 
 const WAIT_MAX: Duration = Duration::from_secs(5 * 60);

@@ -53,6 +53,9 @@ pub(crate) fn apply(broker: &Arc<Broker>, delta: &MetadataDelta, image: &Metadat
     for (fenced, topics) in
         led.into_iter().filter_map(|(id, topics)| Some((image.broker(id)?.clone(), topics)))
     {
+        if !broker.config.bootstrap_services.is_empty() {
+            broker.fenced_leaders.add(fenced.id);
+        }
         let (broker, offset) = (broker.clone(), image.next_offset());
         task::spawn(broker.coordinators.stopped().clone().run_until_cancelled_owned(async move {
             let address = fenced.endpoint(&broker.config.inter_broker_listener())?;

@@ -6,7 +6,7 @@
 //! | It has sent no heartbeat for [`SILENCE`], or none to this new controller. | It does not respond for [`SILENCE`], but another broker does. |
 //!
 //! The other broker shows that the fault is not in the controller's own network. The second row applies only to brokers with
-//! [`FAST_HEARTBEAT_FEATURE`], and only if `broker.session.timeout.ms` is not above its default.
+//! [`FAST_FENCING_FEATURE`], and only if `broker.session.timeout.ms` is not above its default.
 //!
 //! The address of a proxy, such as a Kubernetes Service, does not show the state of the process. Brokers must not register such
 //! an address for their inter-broker listener. Only the inter-broker listener is probed, because other listeners may be reachable
@@ -33,11 +33,13 @@ use crate::quorum::QuorumHandle;
 use crate::request::{HeartbeatSource, RegistrationId};
 use crate::runtime::probe::{Reaction, is_gone, react};
 
-/// A broker registers with this feature if it sends a heartbeat every [`FAST_HEARTBEAT_MS`].
-pub(super) const FAST_HEARTBEAT_FEATURE: &str = "milena.fast.heartbeats";
+/// A broker registers with this feature if it sends a heartbeat every [`FAST_HEARTBEAT_MS`], and takes only records with `acks=all`.
+pub(super) const FAST_FENCING_FEATURE: &str = "milena.fast.fencing";
 pub(super) const FAST_HEARTBEAT_MS: i64 = 200;
 /// Three missed heartbeats.
-pub(super) const SILENCE: Duration = Duration::from_millis(600);
+const SILENCE: Duration = Duration::from_millis(600);
+/// The probe of the previous controller is shorter, because the election has already waited for it.
+const PREDECESSOR_SILENCE: Duration = Duration::from_millis(250);
 /// Most brokers have sent their first heartbeat to a new controller after this time.
 const FIRST_HEARTBEAT_TIME: Duration = Duration::from_millis(50);
 /// Maximum number of other brokers that are probed together with a silent one.
@@ -59,7 +61,8 @@ pub(crate) struct FailureDetector {
 #[derive(Debug, Clone, Copy)]
 enum Suspicion {
     Exited,
-    Silent,
+    /// The time for its response.
+    Silent(Duration),
 }
 
 impl FailureDetector {
@@ -87,13 +90,18 @@ impl FailureDetector {
     /// Checks the brokers during each term of this node's controller. Call it only once.
     pub(crate) async fn run(&self, quorum: &QuorumHandle, config: &Config) {
         let Some(mut inbox) = self.inbox.lock().take() else { return };
-        let mut leader = quorum.leader();
-        while let Ok(epoch) = leader.wait_for(|it| it.is_local).await.map(|it| it.epoch) {
+        let (mut leader, mut predecessor) = (quorum.leader(), None);
+        loop {
+            let is_local = leader.wait_for(|it| {
+                predecessor = it.id.filter(|_| !it.is_local).or(predecessor);
+                it.is_local
+            });
+            let Ok(epoch) = is_local.await.map(|it| it.epoch) else { return };
             self.heard.lock().clear();
             tokio::select! {
                 biased;
                 ended = leader.wait_for(|it| !it.is_local || it.epoch != epoch) => if ended.is_err() { return },
-                () = self.watch(&mut inbox, quorum, config) => {}
+                () = self.watch(&mut inbox, quorum, config, predecessor.take()) => {}
             }
         }
     }
@@ -104,6 +112,7 @@ impl FailureDetector {
         inbox: &mut mpsc::Receiver<RegistrationId>,
         quorum: &QuorumHandle,
         config: &Config,
+        predecessor: Option<NodeId>,
     ) {
         let check = |suspect, suspicion| self.check(quorum, config, suspect, suspicion);
         let mut checks: FuturesUnordered<_> = others(&quorum.committed(), config)
@@ -120,15 +129,16 @@ impl FailureDetector {
                 () = sleep_until(next) => {
                     let (now, image) = (Instant::now(), quorum.committed());
                     next = now + SILENCE;
-                    let is_fast = |it: &&BrokerImage| it.features.iter().any(|(name, ..)| *name == FAST_HEARTBEAT_FEATURE);
-                    for broker in others(&image, config).filter(|it| fences_silent && is_fast(it)) {
+                    for broker in others(&image, config).filter(|it| fences_silent && has_fast_fencing(it)) {
                         let last = self.heard.lock().get(&broker.id).max(probed.get(&broker.id)).copied();
                         if let Some(due) = last.map(|at| at + SILENCE).filter(|due| *due > now) {
                             next = next.min(due);
                         } else if checks.len() < HINTS_MAX {
                             // The next check begins after this one has had its effect.
                             probed.insert(broker.id, now + SILENCE / 3);
-                            checks.push(check(registration(broker), Suspicion::Silent));
+                            let is_overdue = last.is_none() && predecessor == Some(broker.id);
+                            let time = if is_overdue { PREDECESSOR_SILENCE } else { SILENCE };
+                            checks.push(check(registration(broker), Suspicion::Silent(time)));
                         }
                     }
                 }
@@ -149,7 +159,7 @@ impl FailureDetector {
         let Some((host, port)) = address(config, &image, suspect) else { return };
         let reason = match suspicion {
             Suspicion::Exited if is_gone(&host, port).await => "broker refuses connections; fencing it",
-            Suspicion::Silent if self.is_silent(&image, config, id, (&host, port)).await => {
+            Suspicion::Silent(time) if self.is_silent(&image, config, id, (&host, port), time).await => {
                 "broker is silent; fencing it"
             }
             _ => return,
@@ -167,17 +177,21 @@ impl FailureDetector {
         config: &Config,
         id: NodeId,
         (host, port): (&str, u16),
+        time: Duration,
     ) -> bool {
         let heard = |id: NodeId| self.heard.lock().get(&id).copied();
         let before = heard(id);
         let mut witnesses = Vec::from_iter(others(image, config).filter(|it| it.id != id));
         witnesses.sort_by_cached_key(|it| std::cmp::Reverse(heard(it.id)));
         let addresses = witnesses.into_iter().filter_map(|it| address(config, image, registration(it)));
-        let probes =
-            addresses.take(WITNESSES_MAX).map(async |(host, port)| react(&host, port, SILENCE).await);
-        let (reaction, of_witnesses) = join(react(host, port, SILENCE), join_all(probes)).await;
+        let probes = addresses.take(WITNESSES_MAX).map(async |(host, port)| react(&host, port, time).await);
+        let (reaction, of_witnesses) = join(react(host, port, time), join_all(probes)).await;
         reaction == Reaction::Silent && of_witnesses.contains(&Reaction::Responds) && heard(id) == before
     }
+}
+
+pub(super) fn has_fast_fencing(broker: &BrokerImage) -> bool {
+    broker.features.iter().any(|(name, ..)| *name == FAST_FENCING_FEATURE)
 }
 
 /// Returns all unfenced brokers except this node.

@@ -6,6 +6,7 @@
 //! leaderships to other brokers while clients are still served.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -30,8 +31,8 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::membership::advertised::Advertised;
-use crate::membership::confirmations::Confirmations;
-use crate::membership::failure_detector::{FAST_HEARTBEAT_FEATURE, FAST_HEARTBEAT_MS};
+use crate::membership::failure_detector::{FAST_FENCING_FEATURE, FAST_HEARTBEAT_MS, has_fast_fencing};
+use crate::membership::unreplicated::UnreplicatedWrites;
 use crate::quorum::QuorumHandle;
 use crate::replica::registry::Partitions;
 use crate::rpc::controller_channel::ControllerChannel;
@@ -63,7 +64,7 @@ pub(crate) struct Lifecycle {
     inputs: mpsc::Sender<Input>,
     status: watch::Receiver<Status>,
     thread_channels: Mutex<Option<ThreadChannels>>,
-    confirmations: Arc<Mutex<Confirmations>>,
+    pub(crate) unreplicated: Arc<UnreplicatedWrites>,
 }
 
 /// The channel ends that the thread takes over when it starts.
@@ -79,8 +80,10 @@ struct Member {
     config_features: Vec<Feature>,
     addresses: Advertised,
     settings: Settings,
-    /// `None` unless the broker can be fenced as silent.
-    confirmations: Option<Arc<Mutex<Confirmations>>>,
+    unreplicated: Arc<UnreplicatedWrites>,
+    has_fast_heartbeats: bool,
+    /// True if the registration must have [`FAST_FENCING_FEATURE`].
+    wants_fast_fencing: AtomicBool,
     /// How long each request keeps searching for a controller.
     request_timeout: Duration,
     quorum: QuorumHandle,
@@ -111,26 +114,21 @@ impl Incarnation {
 
 impl Lifecycle {
     /// Creates the handle of a broker that is not registered yet.
-    pub(crate) fn new(node_id: NodeId) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (sender, status) = watch::channel(Status::default());
         Self {
-            node_id,
+            node_id: config.node_id,
             inputs,
             status,
             thread_channels: Mutex::new(Some(ThreadChannels { inbox, status: sender })),
-            confirmations: Arc::default(),
+            unreplicated: Arc::new(UnreplicatedWrites::new(session_timeout(config))),
         }
     }
 
     /// Returns the broker's lifecycle state.
     pub(crate) fn state(&self) -> State {
         self.status.borrow().state
-    }
-
-    /// See [`Confirmations::doubt_until`].
-    pub(crate) fn doubt_until(&self) -> Option<Instant> {
-        self.confirmations.lock().doubt_until(Instant::now())
     }
 
     /// Returns the broker epoch, or -1 before the broker is registered.
@@ -168,7 +166,9 @@ impl Lifecycle {
             config_features: config_features(config),
             addresses: Advertised::follow(config)?,
             settings: settings(config),
-            confirmations: has_fast_heartbeats(config).then(|| self.confirmations.clone()),
+            unreplicated: self.unreplicated.clone(),
+            has_fast_heartbeats: has_fast_heartbeats(config),
+            wants_fast_fencing: has_fast_heartbeats(config).into(),
             request_timeout: session_timeout(config),
             quorum: quorum.clone(),
             controller: controller.with_separate_connection(),
@@ -251,27 +251,32 @@ impl Member {
         let (mut leader, mut applied) = (self.quorum.leader(), self.quorum.applied_ends());
         while machine.state() != State::ShuttingDown {
             let due = machine.next_deadline().map(|due| Instant::now() + clamp::millis(due.ms_since(now())));
-            let input = tokio::select! {
-                Some(input) = inbox.recv() => input,
-                Ok(()) = leader.changed() => match leader.borrow_and_update().id {
-                    Some(_) => Input::HeartbeatNeeded,
-                    None => continue,
-                },
-                Ok(()) = applied.changed() => {
-                    let image = self.quorum.image();
-                    let was_current = std::mem::replace(&mut is_current, self.has_current_addresses(&image));
-                    // A registration on an abandoned connection can arrive after a newer one.
-                    if was_current && !is_current {
-                        Input::RegistrationChanged
-                    } else if image.brokers().any(is_leaving) {
-                        Input::HeartbeatNeeded
-                    } else {
-                        continue;
+            let input = if self.choose_fencing() {
+                Input::RegistrationChanged
+            } else {
+                tokio::select! {
+                    Some(input) = inbox.recv() => input,
+                    Ok(()) = leader.changed() => match leader.borrow_and_update().id {
+                        Some(_) => Input::HeartbeatNeeded,
+                        None => continue,
+                    },
+                    Ok(()) = applied.changed() => {
+                        let image = self.quorum.image();
+                        let was_current = std::mem::replace(&mut is_current, self.is_current(&image));
+                        // A registration on an abandoned connection can arrive after a newer one.
+                        if was_current && !is_current {
+                            Input::RegistrationChanged
+                        } else if image.brokers().any(is_leaving) {
+                            Input::HeartbeatNeeded
+                        } else {
+                            continue;
+                        }
                     }
+                    () = addresses.changed() => Input::RegistrationChanged,
+                    response = next_response(&mut in_flight) => response,
+                    () = until(due) => Input::Deadline,
+                    () = self.unreplicated.began.notified() => continue,
                 }
-                () = addresses.changed() => Input::RegistrationChanged,
-                response = next_response(&mut in_flight) => response,
-                () = until(due) => Input::Deadline,
             };
             if self.quorum.blocked_reason().is_some() {
                 machine.extend_registration(now());
@@ -295,8 +300,18 @@ impl Member {
         }
     }
 
-    /// Returns false if `image` has a registration of this process with other addresses, or another rack.
-    fn has_current_addresses(&self, image: &MetadataImage) -> bool {
+    /// Decides whether this broker may be fenced as silent, and returns true if that has changed. The only broker never is.
+    fn choose_fencing(&self) -> bool {
+        let image = self.quorum.image();
+        let is_alone = image.brokers().nth(1).is_none();
+        let is_fast = self.has_fast_heartbeats && (is_alone || !self.unreplicated.are_recent(Instant::now()));
+        let own = image.broker(NodeId(self.registration.broker_id));
+        self.unreplicated.set_safe(is_alone || !is_fast && !own.is_some_and(has_fast_fencing));
+        self.wants_fast_fencing.swap(is_fast, Ordering::Relaxed) != is_fast
+    }
+
+    /// Returns false if `image` has an outdated registration of this process.
+    fn is_current(&self, image: &MetadataImage) -> bool {
         let own = image.broker(NodeId(self.registration.broker_id));
         own.filter(|own| own.incarnation_id == self.registration.incarnation_id).is_none_or(|own| {
             let is_listed = |it: &Listener| {
@@ -304,12 +319,16 @@ impl Member {
             };
             self.addresses.apply(&self.registration.listeners).iter().all(is_listed)
                 && self.addresses.rack().is_none_or(|rack| own.rack == Some(rack))
+                && has_fast_fencing(own) == self.wants_fast_fencing.load(Ordering::Relaxed)
         })
     }
 
     async fn register(&self, epoch_before: Option<i64>) -> Input {
         let mut request = self.registration.clone();
         request.features = features(&self.quorum.committed(), &self.config_features);
+        let is_fast = self.wants_fast_fencing.load(Ordering::Relaxed);
+        request.features.extend(is_fast.then(|| range(FAST_FENCING_FEATURE.into(), 0, 1)));
+        request.log_dirs.retain(|id| self.partitions.dirs().iter().any(|it| it.id == *id && it.is_online()));
         request.rack = request.rack.or(self.addresses.rack());
         request.listeners = self.addresses.apply(&request.listeners);
         // A broker that registers again without a restart has lost no data. It reports this by sending the epoch that it had so
@@ -345,12 +364,8 @@ impl Member {
             offline_log_dirs: heartbeat.offline_log_dirs.into_iter().collect(),
             cordoned_log_dirs: Some(self.partitions.cordoned()),
         };
-        let sent = Instant::now();
         match self.controller.send_within(&request, timeout).await {
             Ok(response) if response.error_code == 0 => {
-                self.confirmations
-                    .iter()
-                    .for_each(|it| it.lock().add(sent, Instant::now(), self.request_timeout));
                 let (is_fenced, should_shut_down) = (response.is_fenced, response.should_shut_down);
                 Input::Heartbeat(Ok(HeartbeatResponse { is_fenced, should_shut_down }))
             }
@@ -475,8 +490,7 @@ fn features(image: &MetadataImage, of_config: &[Feature]) -> Vec<Feature> {
 fn config_features(config: &Config) -> Vec<Feature> {
     let min_isr = range(min_isr::FILE_FEATURE.into(), 0, min_isr::file_level(&config.properties));
     let no_authorizer = config.rejects_acls().then(|| range(NO_AUTHORIZER_FEATURE.into(), 0, 1));
-    let is_fast = has_fast_heartbeats(config).then(|| range(FAST_HEARTBEAT_FEATURE.into(), 0, 1));
-    [min_isr].into_iter().chain(no_authorizer).chain(is_fast).collect()
+    [min_isr].into_iter().chain(no_authorizer).collect()
 }
 
 fn range(name: ByteString, min: i16, max: i16) -> Feature {

@@ -35,7 +35,7 @@ use self::rejected::{RETURN_TIME, Rejected};
 mod rejected;
 mod silence;
 
-pub(crate) use silence::{BootstrapConnections, Silence};
+pub(crate) use silence::{BootstrapConnections, FencedLeaders, Silence};
 
 /// Produce, and the requests that can precede it.
 const PRODUCER_APIS: [i16; 7] = [

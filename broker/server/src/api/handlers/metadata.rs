@@ -98,7 +98,11 @@ fn respond(
         }
     }
     let image = broker.image();
-    let is_listed = |found: &&BrokerImage| !found.fenced || broker.leader_liveness.is_listed(found.id);
+    let is_listed = |found: &&BrokerImage| {
+        !found.fenced
+            || broker.leader_liveness.is_listed(found.id)
+            || broker.fenced_leaders.lists(found.id, context)
+    };
     let mut brokers: Vec<_> =
         image.brokers().filter(is_listed).filter_map(|found| address(found, context)).collect();
     if brokers.is_empty() {

@@ -42,7 +42,7 @@ use crate::replica::partition::{Appended, Partition, PendingAppend, ProduceOptio
 use crate::request::{Arrival, HandlerResult, RequestContext};
 use crate::runtime::clock::now;
 use verification::Verifications;
-use waits::{await_appends, commit_all, confirm_leadership};
+use waits::{await_appends, commit_all};
 
 mod verification;
 mod waits;
@@ -69,6 +69,9 @@ pub(crate) async fn handle(
     request: ProduceRequest,
 ) -> HandlerResult<ProduceResponse> {
     let (acks, timeout_ms) = (request.acks, request.timeout_ms);
+    if [ACKS_NONE, ACKS_LEADER].contains(&acks) {
+        broker.lifecycle.unreplicated.admit().await;
+    }
     let mut budget =
         CodecBudget { batch_bytes_max: broker.memory.budget().frame(), bytes_left: CHEAP_CODEC_BYTES_MAX };
     let mut attempts = append_all(broker, context, &request, &mut budget);
@@ -90,11 +93,6 @@ pub(crate) async fn handle(
         };
     }
     commit_all(&mut attempts, acks, deadline).await;
-    if acks == ACKS_LEADER
-        && let Some(until) = broker.lifecycle.doubt_until()
-    {
-        Box::pin(confirm_leadership(&mut attempts, until.min(deadline))).await;
-    }
     HandlerResult::Send(respond(broker, context, attempts))
 }
 

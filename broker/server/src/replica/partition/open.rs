@@ -92,6 +92,9 @@ impl Partition {
             unsynced_from: None,
             has_failed: false,
         };
+        // A trim stores the log start before its copy, which a crash can interrupt.
+        let is_trim_due = params.config.retention_bytes >= 0
+            && log.segments().first().is_some_and(|it| it.base_offset < log.start_offset());
         Ok(Self {
             name: PartitionKey { topic: params.topic.to_string(), index: params.index },
             topic: params.topic,
@@ -118,7 +121,7 @@ impl Partition {
             unchecked_bytes: AtomicU32::new(0),
             is_retired: Mutex::new(false),
             compaction: Compaction::default(),
-            is_trim_due: Default::default(),
+            is_trim_due: is_trim_due.into(),
             retention_limit: Default::default(),
             failures: Default::default(),
             producer_charges: Default::default(),

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use milena_protocol::{PartitionIndex, TopicId};
+use milena_protocol::{NodeId, PartitionIndex, TopicId};
 use milena_sync::Mutex;
 use tokio::time::Instant;
 
@@ -14,6 +14,8 @@ use crate::request::RequestContext;
 
 /// The Java client closes its unused bootstrap connection after nine minutes.
 const BOOTSTRAP_IDLE_TIME: Duration = Duration::from_secs(600);
+/// The operator removes a pod from the bootstrap Service well within this time.
+const LISTING_TIME: Duration = Duration::from_secs(5);
 
 /// The recent loss of silent leaders.
 #[derive(Debug)]
@@ -59,17 +61,41 @@ impl Silence {
         state.software == Some(Software::Librdkafka) && self.tell(&mut state)
     }
 
-    /// Without idempotence, the batches on the producer's other connections could be written twice.
     fn may_rebootstrap(&self, state: &State, context: &RequestContext) -> bool {
-        state.software == Some(Software::Java)
-            && state.is_idempotent
-            && (state.names_node || state.opened.elapsed() > BOOTSTRAP_IDLE_TIME)
+        can_rebootstrap(state)
             && state.knows(self.topic_bits)
             && self.removed.lock().contains(context.listener.name.as_str())
     }
 
     fn tell(&self, state: &mut State) -> bool {
         state.opened < self.change.at && state.told.replace(self.change.at) != Some(self.change.at)
+    }
+}
+
+/// Without idempotence, the batches on the producer's other connections could be written twice.
+fn can_rebootstrap(state: &State) -> bool {
+    state.software == Some(Software::Java)
+        && state.is_idempotent
+        && (state.names_node || state.opened.elapsed() > BOOTSTRAP_IDLE_TIME)
+}
+
+/// The time at which each leader was last fenced.
+///
+/// A rebootstrap closes only the connections to the brokers in the client's metadata. A refresh can precede it, for example at a
+/// broker that has not checked the bootstrap address yet. That response must still list the silent broker.
+#[derive(Debug, Default)]
+pub(crate) struct FencedLeaders(Mutex<HashMap<NodeId, Instant>>);
+
+impl FencedLeaders {
+    pub(crate) fn add(&self, id: NodeId) {
+        self.0.lock().insert(id, Instant::now());
+    }
+
+    /// Returns true if the connection's Metadata response must list this fenced broker.
+    pub(crate) fn lists(&self, id: NodeId, context: &RequestContext) -> bool {
+        let at = self.0.lock().get(&id).copied().filter(|at| at.elapsed() < LISTING_TIME);
+        let state = context.refreshes.0.lock();
+        at.is_some_and(|at| state.opened < at && can_rebootstrap(&state))
     }
 }
 
@@ -138,7 +164,10 @@ mod tests {
             context
         });
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let silence = Silence::new([TOPIC].into());
+        let (silence, fenced) = (Silence::new([TOPIC].into()), FencedLeaders::default());
+        fenced.add(NodeId(1));
+        let listed = [1, 2].map(|id| all.each_ref().map(|it| fenced.lists(NodeId(id), it)));
+        assert_eq!(listed, [[true, false, false], [false; 3]]);
         let rebootstraps = || all.each_ref().map(|it| silence.takes_rebootstrap(it));
         assert_eq!(rebootstraps(), [false; 3]);
         silence.set_removed(&all[0].listener.name);

@@ -35,15 +35,3 @@ pub(super) async fn commit_all(attempt: &mut [TopicAttempt], acks: i16, deadline
         }
     }
 }
-
-/// Waits for the followers, at most until `deadline`, and rejects the appends to partitions that have another leader by then.
-pub(super) async fn confirm_leadership(attempts: &mut [TopicAttempt], deadline: Instant) {
-    for attempt in attempts.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let (Some(partition), Some(appended)) = (&attempt.partition, &attempt.appended) else { continue };
-        if let Ok(Err(code @ ErrorCode::NotLeaderOrFollower)) =
-            timeout_at(deadline, partition.committed(appended)).await
-        {
-            attempt.result = Err(Rejection::new(code, ""));
-        }
-    }
-}
