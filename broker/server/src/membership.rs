@@ -5,4 +5,5 @@ pub(crate) mod cluster_id;
 pub(crate) mod controller_registration;
 pub(crate) mod failure_detector;
 pub(crate) mod lifecycle;
+pub(crate) mod registration;
 mod unreplicated;

@@ -53,6 +53,7 @@ impl Controller {
             record.fenced = amended.fenced;
             record.in_controlled_shutdown = amended.in_controlled_shutdown;
             record.broker_epoch = amended.epoch;
+            record.cordoned_log_dirs.clone_from(&amended.cordoned_log_dirs);
         } else {
             let stays = |partition: &PartitionImage| !self.has_other_live_replica(partition, id);
             records = self.view().end_incarnation(id, knows_epoch, &request.log_dirs, stays);

@@ -80,7 +80,7 @@ impl FailureDetector {
         }
     }
 
-    /// Records the arrival of a heartbeat.
+    /// Records the arrival of a heartbeat or a registration.
     pub(crate) fn heard(&self, image: &MetadataImage, id: NodeId) {
         if image.broker(id).is_some() {
             self.heard.lock().insert(id, Instant::now());

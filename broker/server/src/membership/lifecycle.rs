@@ -10,16 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use bytestring::ByteString;
 use futures::future::BoxFuture;
-use milena_core::acl::NO_AUTHORIZER_FEATURE;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
-use milena_core::config::min_isr;
 use milena_core::lifecycle::{
     Heartbeat, HeartbeatResponse, Input, Lifecycle as Machine, Output, Settings, State,
 };
-use milena_core::metadata::features::{SUPPORTED, is_acceptable, is_supported};
 use milena_core::metadata::{BrokerImage, MetadataImage};
 use milena_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use milena_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
@@ -32,6 +28,7 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::membership::advertised::Advertised;
 use crate::membership::failure_detector::{FAST_FENCING_FEATURE, FAST_HEARTBEAT_MS, has_fast_fencing};
+use crate::membership::registration::{Incarnation, config_features, features, range, registration};
 use crate::membership::unreplicated::UnreplicatedWrites;
 use crate::quorum::QuorumHandle;
 use crate::replica::registry::Partitions;
@@ -91,27 +88,6 @@ struct Member {
     partitions: Partitions,
 }
 
-/// The identity and log directories that a broker process registers with.
-pub(crate) struct Incarnation {
-    pub(crate) id: Uuid,
-    /// The broker epoch of the previous run if none of its writes were lost; otherwise -1.
-    pub(crate) previous_epoch: i64,
-    pub(crate) dirs: Vec<Uuid>,
-}
-
-impl Incarnation {
-    /// Creates the identity of this process from `last`, the saved state of the broker's previous process. If the last process
-    /// was killed before it saw the result of its registration, only the controller knows whether the registration succeeded. The
-    /// new process then reuses the same incarnation id.
-    fn after(last: Option<BrokerRun>, dirs: Vec<Uuid>) -> Self {
-        Self {
-            id: last.and_then(|run| run.registers_as).unwrap_or_else(Uuid::new_v4),
-            previous_epoch: last.map_or(-1, |run| run.broker_epoch),
-            dirs,
-        }
-    }
-}
-
 impl Lifecycle {
     /// Creates the handle of a broker that is not registered yet.
     pub(crate) fn new(config: &Config) -> Self {
@@ -159,6 +135,10 @@ impl Lifecycle {
         let is_alone = || quorum.committed().brokers().map(|broker| broker.id).eq([node_id]);
         while !partitions.mark_run(new_run).await && !is_alone() {
             tokio::time::sleep(MARKER_RETRY_PAUSE).await;
+        }
+        // The producers of the previous run will return.
+        if quorum.committed().broker(node_id).is_some_and(|it| !has_fast_fencing(it)) {
+            self.unreplicated.record();
         }
         let registration = registration(config, quorum, incarnation);
         self.run(Member {
@@ -305,15 +285,19 @@ impl Member {
         let image = self.quorum.image();
         let is_alone = image.brokers().nth(1).is_none();
         let is_fast = self.has_fast_heartbeats && (is_alone || !self.unreplicated.are_recent(Instant::now()));
-        let own = image.broker(NodeId(self.registration.broker_id));
-        self.unreplicated.set_safe(is_alone || !is_fast && !own.is_some_and(has_fast_fencing));
+        self.unreplicated.set_safe(is_alone || !is_fast && !self.own(&image).is_some_and(has_fast_fencing));
         self.wants_fast_fencing.swap(is_fast, Ordering::Relaxed) != is_fast
+    }
+
+    /// Returns the registration of this process.
+    fn own<'a>(&self, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
+        let own = image.broker(NodeId(self.registration.broker_id));
+        own.filter(|own| own.incarnation_id == self.registration.incarnation_id)
     }
 
     /// Returns false if `image` has an outdated registration of this process.
     fn is_current(&self, image: &MetadataImage) -> bool {
-        let own = image.broker(NodeId(self.registration.broker_id));
-        own.filter(|own| own.incarnation_id == self.registration.incarnation_id).is_none_or(|own| {
+        self.own(image).is_none_or(|own| {
             let is_listed = |it: &Listener| {
                 own.endpoint(&it.name).is_some_and(|at| at.host == it.host && at.port == it.port)
             };
@@ -328,7 +312,10 @@ impl Member {
         request.features = features(&self.quorum.committed(), &self.config_features);
         let is_fast = self.wants_fast_fencing.load(Ordering::Relaxed);
         request.features.extend(is_fast.then(|| range(FAST_FENCING_FEATURE.into(), 0, 1)));
-        request.log_dirs.retain(|id| self.partitions.dirs().iter().any(|it| it.id == *id && it.is_online()));
+        // A failed directory stays in the list until a heartbeat has reported it, because only that changes the leaders.
+        if let Some(own) = self.own(&self.quorum.committed()) {
+            request.log_dirs.retain(|id| own.log_dirs.is_empty() || own.log_dirs.contains(id));
+        }
         request.rack = request.rack.or(self.addresses.rack());
         request.listeners = self.addresses.apply(&request.listeners);
         // A broker that registers again without a restart has lost no data. It reports this by sending the epoch that it had so
@@ -443,58 +430,6 @@ fn session_timeout(config: &Config) -> Duration {
 /// Returns true if `image` contains the registration with `epoch`, or a later one.
 fn has_registration(image: &MetadataImage, node_id: NodeId, epoch: i64) -> bool {
     image.broker(node_id).is_some_and(|broker| broker.epoch >= epoch)
-}
-
-/// Builds the registration request of this broker.
-pub(crate) fn registration(
-    config: &Config,
-    quorum: &QuorumHandle,
-    incarnation: Incarnation,
-) -> BrokerRegistrationRequest {
-    let listeners = config.listeners.iter().filter(|listener| !listener.is_controller);
-    let listeners = listeners.map(|listener| Listener {
-        name: listener.name.as_str().into(),
-        host: listener.advertised_host.as_str().into(),
-        port: listener.advertised_port,
-        security_protocol: listener.protocol as i16,
-    });
-    let identity = quorum.identity();
-    BrokerRegistrationRequest {
-        broker_id: config.node_id.0,
-        cluster_id: identity.cluster_id.clone(),
-        incarnation_id: incarnation.id,
-        listeners: listeners.collect(),
-        features: features(&quorum.committed(), &config_features(config)),
-        rack: config.rack.clone(),
-        log_dirs: incarnation.dirs,
-        previous_broker_epoch: incarnation.previous_epoch,
-        ..BrokerRegistrationRequest::default()
-    }
-}
-
-/// Returns the features to list in the registration. Besides the implemented features, the list has finalized features that this
-/// broker does not implement but can run with.
-fn features(image: &MetadataImage, of_config: &[Feature]) -> Vec<Feature> {
-    let built = SUPPORTED.iter().map(|feature| {
-        range(ByteString::from_static(feature.name), *feature.levels.start(), *feature.levels.end())
-    });
-    let is_tolerated = |name: &str, level| !is_supported(name, level) && is_acceptable(name, level);
-    let tolerated = image.features().iter().filter(|(name, level)| is_tolerated(name, **level));
-    built
-        .chain(tolerated.map(|(name, level)| range(name.clone(), 0, *level)))
-        .chain(of_config.to_vec())
-        .collect()
-}
-
-/// Returns the features through which the controller learns settings of this broker's file.
-fn config_features(config: &Config) -> Vec<Feature> {
-    let min_isr = range(min_isr::FILE_FEATURE.into(), 0, min_isr::file_level(&config.properties));
-    let no_authorizer = config.rejects_acls().then(|| range(NO_AUTHORIZER_FEATURE.into(), 0, 1));
-    [min_isr].into_iter().chain(no_authorizer).collect()
-}
-
-fn range(name: ByteString, min: i16, max: i16) -> Feature {
-    Feature { name, min_supported_version: min, max_supported_version: max }
 }
 
 #[cfg(test)]

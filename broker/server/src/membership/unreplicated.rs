@@ -27,15 +27,17 @@ impl UnreplicatedWrites {
         Self { recent: Mutex::default(), began: Notify::new(), is_safe: watch::Sender::new(true), wait_max }
     }
 
+    /// Records a write, and returns the time of the first recent one.
+    pub(super) fn record(&self) -> Instant {
+        let (now, mut recent) = (Instant::now(), self.recent.lock());
+        let (first, last) = recent.get_or_insert((now, now));
+        *last = now;
+        *first
+    }
+
     /// Records a write, and waits until it may be appended.
     pub(crate) async fn admit(&self) {
-        let now = Instant::now();
-        let first = {
-            let mut recent = self.recent.lock();
-            let (first, last) = recent.get_or_insert((now, now));
-            *last = now;
-            *first
-        };
+        let first = self.record();
         if !*self.is_safe.borrow() {
             self.began.notify_one();
             let mut is_safe = self.is_safe.subscribe();

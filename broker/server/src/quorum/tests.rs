@@ -16,7 +16,7 @@ use milena_storage::{Disk, MemDisk, Survival};
 use super::QuorumHandle;
 use crate::config::Config;
 use crate::disk_io::DirIo;
-use crate::membership::lifecycle::Incarnation;
+use crate::membership::registration::Incarnation;
 
 mod levels;
 mod reconcile;
@@ -47,7 +47,7 @@ async fn start(config: &Arc<Config>, disk: &Arc<MemDisk>) -> QuorumHandle {
 
 /// Registers this node's broker and gets it unfenced. Returns `None` if the quorum has stopped.
 async fn register_broker(config: &Config, quorum: &QuorumHandle) -> Option<()> {
-    let request = crate::membership::lifecycle::registration(
+    let request = crate::membership::registration::registration(
         config,
         quorum,
         Incarnation { id: milena_protocol::Uuid::new_v4(), previous_epoch: -1, dirs: vec![data_id(quorum)] },

@@ -470,6 +470,7 @@ fn placement_skips_cordoned_and_stopping_brokers() {
     let cordon =
         BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![directory(3)]), ..cluster.mk_heartbeat(3) };
     cluster.heartbeat(cordon).1.unwrap();
+    cluster.register(incarnation(3, cluster.now)).unwrap();
     cluster.quorum.create(manual("t", &[(0, &[4, 1])])).unwrap();
     let stop = BrokerHeartbeatRequest { want_shut_down: true, ..cluster.mk_heartbeat(4) };
     cluster.heartbeat(stop).1.unwrap();

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use milena_core::controller::BrokerRegistration;
+use milena_protocol::NodeId;
 use milena_protocol::messages::broker_registration::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
 use crate::broker::Broker;
@@ -24,6 +25,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> BrokerRegistrationResponse {
+    broker.failure_detector.heard(&broker.quorum.committed(), NodeId(request.broker_id));
     let has_previous_epoch = context.version >= PREVIOUS_EPOCH_VERSION;
     let registration = BrokerRegistration { request, tells_previous_epoch: has_previous_epoch };
     match broker.quorum.submit_for_peer(registration).await.flatten() {

@@ -42,7 +42,7 @@ use crate::replica::partition::{Appended, Partition, PendingAppend, ProduceOptio
 use crate::request::{Arrival, HandlerResult, RequestContext};
 use crate::runtime::clock::now;
 use verification::Verifications;
-use waits::{await_appends, commit_all};
+use waits::{await_appends, commit_all, has_replica};
 
 mod verification;
 mod waits;
@@ -69,7 +69,7 @@ pub(crate) async fn handle(
     request: ProduceRequest,
 ) -> HandlerResult<ProduceResponse> {
     let (acks, timeout_ms) = (request.acks, request.timeout_ms);
-    if [ACKS_NONE, ACKS_LEADER].contains(&acks) {
+    if [ACKS_NONE, ACKS_LEADER].contains(&acks) && has_replica(broker, context, &request) {
         broker.lifecycle.unreplicated.admit().await;
     }
     let mut budget =

@@ -1,10 +1,22 @@
-//! The waits between the append of a Produce request and its response.
+//! The waits of a Produce request.
 
-use milena_protocol::ErrorCode;
+use milena_protocol::messages::ProduceRequest;
 use milena_protocol::records::Rejection;
+use milena_protocol::{ErrorCode, PartitionIndex};
 use tokio::time::{Instant, timeout_at};
 
-use super::{ACKS_ALL, TopicAttempt};
+use super::{ACKS_ALL, Target, TopicAttempt, Verifications};
+use crate::broker::Broker;
+use crate::request::RequestContext;
+
+/// Returns true if this broker has one of the request's partitions. Denied topics have been removed before.
+pub(super) fn has_replica(broker: &Broker, context: &RequestContext, request: &ProduceRequest) -> bool {
+    let none = Verifications::new();
+    request.topic_data.iter().any(|topic| {
+        let target = Target::new(topic, request.acks, broker, context, &none);
+        topic.partition_data.iter().any(|it| target.find(PartitionIndex(it.index)).is_ok())
+    })
+}
 
 /// Waits until the queued batches are in their logs. The last one is awaited first, so that the task is usually woken only once.
 pub(super) async fn await_appends(attempts: &mut [TopicAttempt]) {
