@@ -38,10 +38,7 @@ use crate::replication::alter_partition::IsrChanges;
 use crate::replication::leader_liveness::LeaderLiveness;
 use crate::request::connection_limits::Connections;
 use crate::request::quotas::Quotas;
-use crate::request::{
-    BootstrapConnections, FencedLeaders, LocalChannel, ProducerConnections, RequestContext, Silence,
-    TopicChange,
-};
+use crate::request::{LocalChannel, ProducerConnections, Rebootstraps, RequestContext, Silence, TopicChange};
 use crate::rpc::broker_channel::BrokerChannel;
 use crate::rpc::controller_channel::ControllerChannel;
 use crate::rpc::topic_creations::TopicCreations;
@@ -95,8 +92,7 @@ pub(crate) struct Broker {
     pub(crate) fetch_sessions: Mutex<Sessions<Watcher>>,
     pub(crate) grown_topics: ArcSwap<HashMap<ByteString, Arc<TopicChange>>>,
     pub(crate) silence: ArcSwapOption<Silence>,
-    pub(crate) fenced_leaders: FencedLeaders,
-    pub(crate) bootstrap_connections: BootstrapConnections,
+    pub(crate) rebootstraps: Rebootstraps,
     pub(crate) producer_connections: ProducerConnections,
     pub(crate) _log_dirs: Vec<LogDirLock>,
 }

@@ -28,9 +28,7 @@ pub(crate) mod session;
 
 pub(crate) use meter::Meter;
 pub(crate) use pipeline::{Overlap, PipelinePosition};
-pub(crate) use refresh::{
-    Arrival, BootstrapConnections, FencedLeaders, ProducerConnections, Refreshes, Silence, TopicChange,
-};
+pub(crate) use refresh::{Arrival, ProducerConnections, Rebootstraps, Refreshes, Silence, TopicChange};
 
 const WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 

@@ -54,7 +54,7 @@ pub(crate) fn apply(broker: &Arc<Broker>, delta: &MetadataDelta, image: &Metadat
         led.into_iter().filter_map(|(id, topics)| Some((image.broker(id)?.clone(), topics)))
     {
         if !broker.config.bootstrap_services.is_empty() {
-            broker.fenced_leaders.add(fenced.id);
+            broker.rebootstraps.fenced.add(fenced.id);
         }
         let (broker, offset) = (broker.clone(), image.next_offset());
         task::spawn(broker.coordinators.stopped().clone().run_until_cancelled_owned(async move {

@@ -35,7 +35,7 @@ use self::rejected::{RETURN_TIME, Rejected};
 mod rejected;
 mod silence;
 
-pub(crate) use silence::{BootstrapConnections, FencedLeaders, Silence};
+pub(crate) use silence::{Rebootstraps, Silence};
 
 /// Produce, and the requests that can precede it.
 const PRODUCER_APIS: [i16; 7] = [
@@ -76,7 +76,7 @@ struct State {
     is_registered: bool,
     has_new_batch: bool,
     is_idempotent: bool,
-    /// True if the client has closed its bootstrap connection, or will be made to; see [`BootstrapConnections`].
+    /// True if the client has closed its bootstrap connection, or will be made to; see [`silence::BootstrapConnections`].
     names_node: bool,
     /// The time of the last [`Silence`] that the client was told about.
     told: Option<Instant>,

@@ -45,7 +45,7 @@ pub(crate) async fn handle(
     }
     context.refreshes.set_software(&request.client_software_name, &request.client_software_version);
     if context.version >= 5 && !broker.config.bootstrap_services.is_empty() {
-        broker.bootstrap_connections.introduce(context, request.cluster_id.is_some());
+        broker.rebootstraps.connections.introduce(context, request.cluster_id.is_some());
     }
     let image = broker.image_at(&context.listener);
     let features = image.features();

@@ -101,7 +101,7 @@ fn respond(
     let is_listed = |found: &&BrokerImage| {
         !found.fenced
             || broker.leader_liveness.is_listed(found.id)
-            || broker.fenced_leaders.lists(found.id, context)
+            || broker.rebootstraps.fenced.lists(found.id, context)
     };
     let mut brokers: Vec<_> =
         image.brokers().filter(is_listed).filter_map(|found| address(found, context)).collect();

@@ -79,6 +79,13 @@ fn can_rebootstrap(state: &State) -> bool {
         && (state.names_node || state.opened.elapsed() > BOOTSTRAP_IDLE_TIME)
 }
 
+/// The state that lets the rebootstrap of a Java producer close every connection to a silent broker.
+#[derive(Debug, Default)]
+pub(crate) struct Rebootstraps {
+    pub(crate) fenced: FencedLeaders,
+    pub(crate) connections: BootstrapConnections,
+}
+
 /// The time at which each leader was last fenced.
 ///
 /// A rebootstrap closes only the connections to the brokers in the client's metadata. A refresh can precede it, for example at a
