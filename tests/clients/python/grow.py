@@ -25,7 +25,8 @@ def produce(bootstrap: str, topic: str, prefix: str, burst: Path) -> None:
             producer.produce(topic, str(sent // KEYS), f"{prefix}{sent % KEYS}")
             sent += 1
         producer.poll(0)
-        time.sleep(0.01)
+        # Each turn sends one request for each partition. More of them overload a debug build on a busy machine.
+        time.sleep(0.05)
     producer.flush()
     for number in range(sent - KEYS, sent):
         say(f"sent {prefix}{number % KEYS} {number // KEYS}")
