@@ -93,7 +93,7 @@ impl FailureDetector {
         let (mut leader, mut predecessor) = (quorum.leader(), None);
         loop {
             let is_local = leader.wait_for(|it| {
-                predecessor = it.id.filter(|_| !it.is_local).or(predecessor);
+                predecessor = it.id.filter(|id| *id != config.node_id).or(predecessor);
                 it.is_local
             });
             let Ok(epoch) = is_local.await.map(|it| it.epoch) else { return };
