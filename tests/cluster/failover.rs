@@ -216,6 +216,27 @@ fn paused_leader_keeps_its_records_with_acks_0_and_1() {
 }
 
 #[test]
+fn only_a_broker_that_took_records_with_acks_1_keeps_its_session_also_after_a_restart() {
+    let mut cluster = TestCluster::start(5, &[]).unwrap();
+    let active = cluster.controller(&[]);
+    let [writer, other] = [active % 5 + 1, (active + 1) % 5 + 1];
+    let topic = request::assigned_topic("led", &[&[writer]], &[]);
+    cluster.node(active).send(7, &request::create_topics([topic], 60_000)).unwrap();
+    let record = request::produce(("led", 0), 1, request::batch(Timestamp(0), b"a"));
+    let connect = |id| frame::connect(&cluster.node(id).bootstrap()).unwrap();
+    assert_eq!(connect(writer).produce_when_leader(9, &record).error_code, 0);
+    assert_ne!(connect(other).produce(9, &record).error_code, 0);
+    cluster.stop(writer);
+    cluster.restart(writer).unwrap();
+    cluster.await_all();
+    let signal = |name| [writer, other].map(|id| cluster.node(id).process().unwrap().signal(name));
+    signal("STOP");
+    await_gone(&cluster, active, other);
+    assert!(cluster.node(active).brokers().unwrap().contains(&writer));
+    signal("CONT");
+}
+
+#[test]
 fn nodes_killed_in_quick_succession_are_both_detected() {
     let mut cluster = TestCluster::start(5, ENDLESS_SESSIONS).unwrap();
     let first = cluster.controller(&[]);

@@ -70,6 +70,7 @@ pub(crate) fn apply(broker: &Arc<Broker>, delta: &MetadataDelta, image: &Metadat
 
 async fn redirect_clients(broker: &Broker, silent: &BrokerImage, mut topics: HashSet<TopicId>) {
     tracing::info!(broker = silent.id.0, "a fenced leader is silent; making clients refresh their metadata");
+    broker.leader_liveness.silent(silent.id);
     topics.extend(broker.silence.load().iter().flat_map(|earlier| &earlier.topics));
     let silence = Arc::new(Silence::new(topics));
     broker.silence.store(Some(silence.clone()));

@@ -40,6 +40,12 @@ impl LeaderLiveness {
         });
     }
 
+    /// Ends the listing of a silent leader, also if a connection to it fails later. librdkafka leaves it only once it is omitted.
+    pub(crate) fn silent(&self, leader: NodeId) {
+        let ended = Instant::now().checked_sub(LISTING_PERIOD);
+        self.0.send_modify(|lost| lost.extend(ended.map(|at| (leader, at))));
+    }
+
     /// Records that the leader is reachable again.
     pub(crate) fn found(&self, leader: NodeId) {
         self.0.send_if_modified(|lost| lost.remove(&leader).is_some());
@@ -130,6 +136,10 @@ mod tests {
         assert!(!is_listed_at(LEADER, Instant::now() + LISTING_PERIOD));
         liveness.found(LEADER);
         assert!(!is_listed_at(LEADER, Instant::now()), "a reachable leader needs no special listing");
+        liveness.lost(LEADER);
+        liveness.silent(LEADER);
+        liveness.lost(LEADER);
+        assert!(!is_listed_at(LEADER, Instant::now()), "a silent leader has not closed its connections");
     }
 
     #[test]
