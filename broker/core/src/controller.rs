@@ -83,6 +83,7 @@ pub use acls::AclFilter;
 pub use activation::{bootstrap_records, feature_records};
 pub use configs::{altered_values, check_config_operations};
 pub use moves::MoveStep;
+pub use registration::{FAST_FENCING_FEATURE, has_fast_fencing};
 pub use request::{
     AllocateProducerIds, AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, BrokerRegistration,
     Client, ControllerReply, ControllerRequest, CreateAcls, CreatePartitions, CreateToken, CreateTopics,

@@ -15,6 +15,7 @@
 //!   the eligible leader replicas (KIP-966).
 //! - If the new registration does not list a replica's directory, the replica's log is lost, and the broker is not eligible to
 //!   lead that partition. Apache Kafka does not detect this loss after a clean shutdown.
+//! - A new process gets [`FAST_FENCING_FEATURE`] only if it has no predecessor without it.
 //! - The broker must support the finalized level of every feature that Milena implements. Otherwise registration fails with
 //!   UNSUPPORTED_VERSION.
 //!
@@ -32,6 +33,14 @@ use crate::metadata::directory::is_reserved;
 use crate::metadata::features::{KRAFT_VERSION, METADATA_VERSION, UNREGISTER_CONTROLLER_LEVEL, is_supported};
 use crate::metadata::{BrokerImage, PartitionImage};
 
+/// A broker with this feature may be fenced after a short silence. It sends frequent heartbeats, and takes only `acks=all`.
+pub const FAST_FENCING_FEATURE: &str = "milena.fast.fencing";
+
+/// Returns true if the broker has registered with [`FAST_FENCING_FEATURE`].
+pub fn has_fast_fencing(broker: &BrokerImage) -> bool {
+    broker.features.iter().any(|(name, ..)| *name == FAST_FENCING_FEATURE)
+}
+
 impl Controller {
     pub(super) fn register(
         &mut self,
@@ -48,6 +57,10 @@ impl Controller {
         }
         let amended = before.filter(|before| before.incarnation_id == request.incarnation_id);
         let mut record = registration_record(request);
+        // The producers of the previous process will return. The new one may not have read its registration yet.
+        if !(amended.is_some() && knows_epoch) && before.is_some_and(|it| !has_fast_fencing(it)) {
+            record.features.retain(|it| it.name != FAST_FENCING_FEATURE);
+        }
         let mut records = Vec::new();
         if let Some(amended) = amended {
             record.fenced = amended.fenced;

@@ -6,7 +6,7 @@
 //! | It has sent no heartbeat for [`SILENCE`], or none to this new controller. | It does not respond for [`SILENCE`], but another broker does. |
 //!
 //! The other broker shows that the fault is not in the controller's own network. The second row applies only to brokers with
-//! [`FAST_FENCING_FEATURE`], and only if `broker.session.timeout.ms` is not above its default.
+//! `FAST_FENCING_FEATURE`, and only if `broker.session.timeout.ms` is not above its default.
 //!
 //! The address of a proxy, such as a Kubernetes Service, does not show the state of the process. Brokers must not register such
 //! an address for their inter-broker listener. Only the inter-broker listener is probed, because other listeners may be reachable
@@ -21,7 +21,7 @@ use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
 use milena_core::config::Properties;
 use milena_core::config::broker::{quorum, server};
-use milena_core::controller::ProcessGone;
+use milena_core::controller::{ProcessGone, has_fast_fencing};
 use milena_core::metadata::{BrokerImage, MetadataImage};
 use milena_protocol::NodeId;
 use milena_sync::Mutex;
@@ -33,8 +33,6 @@ use crate::quorum::QuorumHandle;
 use crate::request::{HeartbeatSource, RegistrationId};
 use crate::runtime::probe::{Reaction, is_gone, react};
 
-/// A broker registers with this feature if it sends a heartbeat every [`FAST_HEARTBEAT_MS`], and takes only records with `acks=all`.
-pub(super) const FAST_FENCING_FEATURE: &str = "milena.fast.fencing";
 pub(super) const FAST_HEARTBEAT_MS: i64 = 200;
 /// Three missed heartbeats.
 const SILENCE: Duration = Duration::from_millis(600);
@@ -188,10 +186,6 @@ impl FailureDetector {
         let (reaction, of_witnesses) = join(react(host, port, time), join_all(probes)).await;
         reaction == Reaction::Silent && of_witnesses.contains(&Reaction::Responds) && heard(id) == before
     }
-}
-
-pub(super) fn has_fast_fencing(broker: &BrokerImage) -> bool {
-    broker.features.iter().any(|(name, ..)| *name == FAST_FENCING_FEATURE)
 }
 
 /// Returns all unfenced brokers except this node.

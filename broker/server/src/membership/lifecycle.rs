@@ -13,6 +13,7 @@ use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
+use milena_core::controller::{FAST_FENCING_FEATURE, has_fast_fencing};
 use milena_core::lifecycle::{
     Heartbeat, HeartbeatResponse, Input, Lifecycle as Machine, Output, Settings, State,
 };
@@ -27,7 +28,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::membership::advertised::Advertised;
-use crate::membership::failure_detector::{FAST_FENCING_FEATURE, FAST_HEARTBEAT_MS, has_fast_fencing};
+use crate::membership::failure_detector::FAST_HEARTBEAT_MS;
 use crate::membership::registration::{Incarnation, config_features, features, range, registration};
 use crate::membership::unreplicated::UnreplicatedWrites;
 use crate::quorum::QuorumHandle;
@@ -136,10 +137,6 @@ impl Lifecycle {
         while !partitions.mark_run(new_run).await && !is_alone() {
             tokio::time::sleep(MARKER_RETRY_PAUSE).await;
         }
-        // The producers of the previous run will return.
-        if quorum.committed().broker(node_id).is_some_and(|it| !has_fast_fencing(it)) {
-            self.unreplicated.record();
-        }
         let registration = registration(config, quorum, incarnation);
         self.run(Member {
             registration,
@@ -157,6 +154,11 @@ impl Lifecycle {
         self.send(Input::Start).await;
         let is_known = |broker: &BrokerImage| broker.incarnation_id == incarnation_id;
         let image = quorum.committed_where(|image| image.broker(node_id).is_some_and(is_known)).await;
+        // The controller has removed the feature if the previous process took such writes.
+        if has_fast_heartbeats(config) && !image.broker(node_id).is_some_and(has_fast_fencing) {
+            self.unreplicated.record();
+            self.send(Input::RegistrationChanged).await;
+        }
         self.send(Input::CaughtUp).await;
         self.status.clone().wait_for(|status| status.epoch.is_some()).await.context(ENDED)?;
         partitions.mark_run(BrokerRun { broker_epoch: self.epoch(), registers_as: None }).await;
@@ -283,7 +285,7 @@ impl Member {
     /// Decides whether this broker may be fenced as silent, and returns true if that has changed. The only broker never is.
     fn choose_fencing(&self) -> bool {
         let image = self.quorum.image();
-        let is_alone = image.brokers().nth(1).is_none();
+        let is_alone = self.quorum.committed().brokers().nth(1).is_none();
         let is_fast = self.has_fast_heartbeats && (is_alone || !self.unreplicated.are_recent(Instant::now()));
         self.unreplicated.set_safe(is_alone || !is_fast && !self.own(&image).is_some_and(has_fast_fencing));
         self.wants_fast_fencing.swap(is_fast, Ordering::Relaxed) != is_fast
@@ -314,7 +316,8 @@ impl Member {
         request.features.extend(is_fast.then(|| range(FAST_FENCING_FEATURE.into(), 0, 1)));
         // A failed directory stays in the list until a heartbeat has reported it, because only that changes the leaders.
         if let Some(own) = self.own(&self.quorum.committed()) {
-            request.log_dirs.retain(|id| own.log_dirs.is_empty() || own.log_dirs.contains(id));
+            let is_online = |id| self.partitions.dirs().iter().any(|it| it.id == id && it.is_online());
+            request.log_dirs.retain(|id| is_online(*id) || own.log_dirs.contains(id));
         }
         request.rack = request.rack.or(self.addresses.rack());
         request.listeners = self.addresses.apply(&request.listeners);

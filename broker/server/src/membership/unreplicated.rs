@@ -1,7 +1,7 @@
 //! Keeps the session timeout for a broker that takes records with `acks=0` or `acks=1`.
 //!
 //! A new leader can lack such records, so a short pause must not fence this broker as silent. Before it appends the first one, the
-//! broker registers again without [`super::failure_detector::FAST_FENCING_FEATURE`]. Any later controller knows that too.
+//! broker registers again without [`milena_core::controller::FAST_FENCING_FEATURE`]. Any later controller knows that too.
 
 use std::time::Duration;
 
