@@ -226,9 +226,12 @@ fn only_a_broker_that_took_records_with_acks_1_keeps_its_session_also_after_a_re
     let connect = |id| frame::connect(&cluster.node(id).bootstrap()).unwrap();
     assert_eq!(connect(writer).produce_when_leader(9, &record).error_code, 0);
     assert_ne!(connect(other).produce(9, &record).error_code, 0);
-    cluster.stop(writer);
-    cluster.restart(writer).unwrap();
-    cluster.await_all();
+    for end in [TestCluster::stop, TestCluster::kill] {
+        end(&mut cluster, writer);
+        await_gone(&cluster, active, writer);
+        cluster.restart(writer).unwrap();
+        cluster.await_all();
+    }
     let signal = |name| [writer, other].map(|id| cluster.node(id).process().unwrap().signal(name));
     signal("STOP");
     await_gone(&cluster, active, other);

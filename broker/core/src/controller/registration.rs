@@ -15,7 +15,7 @@
 //!   the eligible leader replicas (KIP-966).
 //! - If the new registration does not list a replica's directory, the replica's log is lost, and the broker is not eligible to
 //!   lead that partition. Apache Kafka does not detect this loss after a clean shutdown.
-//! - A new process gets [`FAST_FENCING_FEATURE`] only if it has no predecessor without it.
+//! - A new process loses [`FAST_FENCING_FEATURE`] if its predecessor did not have it.
 //! - The broker must support the finalized level of every feature that Milena implements. Otherwise registration fails with
 //!   UNSUPPORTED_VERSION.
 //!
