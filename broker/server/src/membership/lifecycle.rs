@@ -155,11 +155,16 @@ impl Lifecycle {
         let is_known = |broker: &BrokerImage| broker.incarnation_id == incarnation_id;
         let image = quorum.committed_where(|image| image.broker(node_id).is_some_and(is_known)).await;
         // The controller has removed the feature if the previous process took such writes.
-        if has_fast_heartbeats(config) && !image.broker(node_id).is_some_and(has_fast_fencing) {
+        let has_lost_feature =
+            has_fast_heartbeats(config) && !image.broker(node_id).is_some_and(has_fast_fencing);
+        if has_lost_feature {
             self.unreplicated.record();
-            self.send(Input::RegistrationChanged).await;
         }
         self.send(Input::CaughtUp).await;
+        if has_lost_feature {
+            // The only broker takes it back.
+            self.send(Input::RegistrationChanged).await;
+        }
         self.status.clone().wait_for(|status| status.epoch.is_some()).await.context(ENDED)?;
         partitions.mark_run(BrokerRun { broker_epoch: self.epoch(), registers_as: None }).await;
         let epoch = self.epoch();
@@ -274,7 +279,7 @@ impl Member {
             status.send_replace(Status { state, epoch, failed });
             match output {
                 Some(Output::Register { epoch_before }) => {
-                    in_flight = Some(Box::pin(self.register(epoch_before)))
+                    in_flight = Some(Box::pin(self.register(epoch_before, state)))
                 }
                 Some(Output::Heartbeat(heartbeat)) => in_flight = Some(Box::pin(self.heartbeat(heartbeat))),
                 Some(Output::Fail) | None => {}
@@ -309,7 +314,7 @@ impl Member {
         })
     }
 
-    async fn register(&self, epoch_before: Option<i64>) -> Input {
+    async fn register(&self, epoch_before: Option<i64>, state: State) -> Input {
         let mut request = self.registration.clone();
         request.features = features(&self.quorum.committed(), &self.config_features);
         let is_fast = self.wants_fast_fencing.load(Ordering::Relaxed);
@@ -322,8 +327,9 @@ impl Member {
         request.rack = request.rack.or(self.addresses.rack());
         request.listeners = self.addresses.apply(&request.listeners);
         // A broker that registers again without a restart has lost no data. It reports this by sending the epoch that it had so
-        // far.
-        request.previous_broker_epoch = epoch_before.unwrap_or(request.previous_broker_epoch);
+        // far. That also makes the controller accept its features, so `join` must have read the registration first.
+        let known_epoch = epoch_before.filter(|_| state > State::Starting);
+        request.previous_broker_epoch = known_epoch.unwrap_or(request.previous_broker_epoch);
         match self.controller.send_within(&request, self.request_timeout).await {
             Ok(response) if response.error_code == 0 => {
                 let broker_epoch = response.broker_epoch;
