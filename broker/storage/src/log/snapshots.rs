@@ -37,8 +37,9 @@ impl Log {
         debug_assert!(end <= self.end_offset(), "a snapshot is within the log");
         let Some(entries) = producers.snapshot() else { return Ok(()) };
         // The log assumes that a snapshot at or below the recovery point is durable. Sync such a snapshot now if no other durable
-        // snapshot has the producer state of the deleted segments.
-        let durable = end <= self.recovery_point() && !entries.is_empty() && self.lacks_snapshot();
+        // snapshot has the producer state of the deleted segments, or of the batches that a trim removes.
+        let is_only_source = self.lacks_snapshot() || end < self.active_base_offset();
+        let durable = end <= self.recovery_point() && !entries.is_empty() && is_only_source;
         let path = self.snapshot_path(end);
         let written = self.disk.replace(&path, &producers::encode(&entries), durable);
         if matches!(written, Err(StorageError::Io { action: "sync", .. })) {

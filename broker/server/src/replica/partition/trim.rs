@@ -65,6 +65,7 @@ impl Trim<'_> {
             self.roll()?;
         }
         self.0.flush()?;
+        self.0.store_producers_at(start)?;
         move_start(start).ok().context("the log start cannot move")?;
         self.drop_deleted_records()?;
         sweep()?;

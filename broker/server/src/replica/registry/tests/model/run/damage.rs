@@ -49,6 +49,9 @@ impl Run {
         // The other replica is a copy of this one, so it lacks the deleted records that a lost checkpoint has brought back.
         if self.partition().future_dir().is_some()
             || self.partition().log_start_offset().0 < self.rewritten_start.get()
+            // After a failed sync of a whole file system, no shutdown is clean.
+            || damage.stop == Some(Stop::Clean)
+                && self.node.borrow().partitions().0.disk_sync_error.get().is_some()
         {
             return;
         }
