@@ -10,7 +10,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use milena_protocol::records::BatchHeader;
+use milena_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
 use milena_protocol::{LeaderEpoch, Offset};
 
 use super::append::OFFSET_MAX;
@@ -219,7 +219,8 @@ impl<'a> Recovery<'a> {
         let is_confirmed = |end: &Offset| {
             (1..=i64::from(u32::MAX)).contains(&end.0.saturating_sub(segment.base_offset.0))
                 && position > 0
-                && listed.time_index_bytes > Some(0)
+                // A truncation can leave only the empty batch of a rewrite, which has no timestamp.
+                && listed.time_index_bytes.is_some_and(|it| it > 0 || position as usize == BATCH_HEADER_BYTES)
                 && listing.snapshots.contains(end)
                 && self.options.size_bytes == Some(size_bytes())
         };

@@ -37,11 +37,31 @@ impl Log {
         debug_assert!(end <= self.end_offset(), "a snapshot is within the log");
         let Some(entries) = producers.snapshot() else { return Ok(()) };
         // The log assumes that a snapshot at or below the recovery point is durable. Sync such a snapshot now if no other durable
-        // snapshot has the producer state of the deleted segments, or of the batches that a trim removes.
-        let is_only_source = self.lacks_snapshot() || end < self.active_base_offset();
-        let durable = end <= self.recovery_point() && !entries.is_empty() && is_only_source;
-        let path = self.snapshot_path(end);
-        let written = self.disk.replace(&path, &producers::encode(&entries), durable);
+        // snapshot has the producer state of the deleted segments.
+        let durable = end <= self.recovery_point() && !entries.is_empty() && self.lacks_snapshot();
+        self.store_snapshot(end, &entries, durable)?;
+        let earlier: Vec<_> = self.snapshots.lock().range(self.active_base_offset() + 1..).copied().collect();
+        // The new snapshot is not durable yet. Keep the last durable snapshot, unless a replay from the first segment can restore
+        // all producers.
+        let durable = earlier.iter().rfind(|at| **at <= self.recovery_point() && **at < end).copied();
+        let kept = durable.filter(|_| !self.can_replay_from_start());
+        // A rewrite may have left out the batches below the log start.
+        let first = earlier.iter().rfind(|at| **at <= self.start_offset()).copied();
+        earlier
+            .into_iter()
+            .filter(|at| *at < end && ![kept, first].contains(&Some(*at)))
+            .try_for_each(|at| self.remove_snapshots(at..=at))
+    }
+
+    /// Writes the file of a snapshot that does not exist yet. The caller holds the writer's lock.
+    pub(super) fn store_snapshot(
+        &self,
+        offset: Offset,
+        entries: &[ProducerEntry],
+        durable: bool,
+    ) -> Result<(), StorageError> {
+        let path = self.snapshot_path(offset);
+        let written = self.disk.replace(&path, &producers::encode(entries), durable);
         if matches!(written, Err(StorageError::Io { action: "sync", .. })) {
             // The file exists although the directory sync failed. Remove it now: the log does not track this snapshot, so a
             // truncation would not remove it.
@@ -50,16 +70,8 @@ impl Log {
         }
         written?;
         self.names_changed.fetch_add(1, Ordering::AcqRel);
-        self.snapshots.lock().insert(end);
-        let earlier: Vec<_> = self.snapshots.lock().range(self.active_base_offset() + 1..).copied().collect();
-        // The new snapshot is not durable yet. Keep the last durable snapshot, unless a replay from the first segment can restore
-        // all producers.
-        let durable = earlier.iter().rfind(|at| **at <= self.recovery_point() && **at < end).copied();
-        let kept = durable.filter(|_| !self.can_replay_from_start());
-        earlier
-            .into_iter()
-            .filter(|at| *at < end && Some(*at) != kept)
-            .try_for_each(|at| self.remove_snapshots(at..=at))
+        self.snapshots.lock().insert(offset);
+        Ok(())
     }
 
     /// Durably writes a snapshot from another replica. The caller closes the log if this fails.

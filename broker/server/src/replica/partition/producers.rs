@@ -6,7 +6,7 @@ use milena_protocol::{Offset, ProducerId, Timestamp};
 use milena_storage::log::ProducersAt;
 use milena_storage::{Log, ProducerEntry, ProducerState, StorageError};
 
-use super::{Failure, Partition};
+use super::Partition;
 use crate::runtime::clock::now;
 
 /// Number of offsets to scan at the end of a log. The scan finds the batches and transaction markers that a producer snapshot
@@ -83,14 +83,6 @@ impl ProducerState for DeferredProducers<'_> {
 }
 
 impl Partition {
-    /// Writes a snapshot at the batch boundary `offset`, so that the batches below it can be removed from their segment. Blocks.
-    pub(super) fn store_producers_at(&self, offset: Offset) -> Result<(), Failure> {
-        let mut scratch = Replica::new(self.node_id, offset, self.settings());
-        scratch.restore_high_watermark(offset);
-        let mut scratch = ReplicaProducers::new(&mut scratch, now());
-        self.with_dir_lock(|| self.change_log(|log| log.repair_snapshot(offset, &mut scratch))).map(drop)
-    }
-
     /// See [`Log::producers_at`]. Blocks.
     pub(crate) fn producers_at(
         &self,

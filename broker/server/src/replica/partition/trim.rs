@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use anyhow::Context as _;
 use milena_core::config::effective::TopicConfig;
 use milena_core::retention::Limits;
+use milena_protocol::records::BatchHeader;
 use milena_protocol::{ErrorCode, Offset};
 use milena_storage::log::copied_end;
 
@@ -65,7 +66,6 @@ impl Trim<'_> {
             self.roll()?;
         }
         self.0.flush()?;
-        self.0.store_producers_at(start)?;
         move_start(start).ok().context("the log start cannot move")?;
         self.drop_deleted_records()?;
         sweep()?;
@@ -98,6 +98,13 @@ impl Trim<'_> {
             while !rest.is_empty() {
                 let batches = self.0.read_log(|log| log.copy(rest.clone(), COPY_BYTES));
                 let batches = batches.ok().context("the log cannot be read")?;
+                if rest.start == start {
+                    // The log start can be inside a batch.
+                    let first = BatchHeader::parse(&batches).map_or(start, |it| it.base_offset.min(start));
+                    let state = self.0.read_log(|log| self.0.producers_at(log, first, None));
+                    let state = state.ok().context("the producers cannot be read")?;
+                    output.write(|rewrite, log| rewrite.keep_producers(log, &state))?;
+                }
                 rest.start = copied_end(batches.clone(), &rest).context("the log is damaged")?;
                 output.write(|rewrite, log| rewrite.append(log, batches))?;
             }

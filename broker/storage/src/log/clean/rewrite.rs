@@ -13,9 +13,9 @@ use milena_protocol::{LeaderEpoch, Message as _, Offset, ProducerEpoch, Timestam
 
 use super::{CleanedSegment, SegmentGroup};
 use crate::error::StorageError;
-use crate::log::Log;
 use crate::log::append::SEGMENT_OFFSETS_MAX;
 use crate::log::replay::{end_of, index_of};
+use crate::log::{Log, ProducersAt};
 use crate::segment::Segment;
 use crate::segment::scan::take_checked;
 use crate::transactions::{Marker, OpenTransactions, is_transactional};
@@ -61,6 +61,23 @@ impl Log {
 }
 
 impl Rewrite {
+    /// Stores the producer state of the batches that are left out. `state` is that before the first new batch, and was read after
+    /// the rewrite began.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn keep_producers(&mut self, log: &Log, state: &ProducersAt) -> Result<(), StorageError> {
+        let _writer = log.lock_to_change()?;
+        self.start = self.start.min(state.offset);
+        // After a truncation, the swap discards this rewrite.
+        if log.truncations.load(Ordering::Acquire) != self.group.truncations
+            || log.has_snapshot_at(state.offset)
+        {
+            return Ok(());
+        }
+        log.close_unless_transient(|| log.store_snapshot(state.offset, &state.entries, true))
+    }
+
     /// Checks and writes the next batches.
     ///
     /// # Errors

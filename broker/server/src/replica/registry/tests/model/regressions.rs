@@ -11,6 +11,7 @@ use super::steps::Operation::{
 use super::steps::{Case, Damage, Disturbance, Kind, NewBatch, Operation, Recreate, Step, Stop, Topic};
 
 mod slow;
+mod trim;
 
 /// A topic with one batch in each segment.
 const DELETED: Topic = Topic {
