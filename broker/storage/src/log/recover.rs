@@ -155,9 +155,9 @@ impl<'a> Recovery<'a> {
     pub(super) fn read_last_epoch(&self) -> Result<Option<LeaderEpoch>, StorageError> {
         let Some(segment) = self.segments.iter().rfind(|it| it.end().position > 0) else { return Ok(None) };
         let end = segment.end();
-        let last = segment.position_before(end.offset, end).and_then(|from| {
-            segment.walk(from, end.position).try_fold(None, |_, found| Ok(Some(found?.1.leader_epoch)))
-        });
+        let last = segment
+            .position_before(end.offset, end)
+            .and_then(|from| segment.headers(from).try_fold(None, |_, found| Ok(Some(found?.leader_epoch))));
         match last {
             Err(error) if error.is_damage() => Ok(None),
             last => Ok(last?.filter(|it| self.options.leader_epoch_max.is_none_or(|max| *it <= max))),
@@ -180,8 +180,8 @@ impl<'a> Recovery<'a> {
     }
 
     fn read_epochs_before(&mut self, known: Option<&epochs::EpochStart>) -> Result<(), StorageError> {
-        for found in self.segments.iter().flat_map(|it| it.walk(0, it.end().position).with_large_reads()) {
-            let (_, header) = found?;
+        for found in self.segments.iter().flat_map(|it| it.headers(0)) {
+            let header = found?;
             if known.is_some_and(|first| first.start_offset <= header.base_offset) {
                 break;
             }

@@ -130,10 +130,9 @@ impl Log {
             let newest = self.snapshots.lock().range(..=limit).next_back().copied();
             let Some(offset) = newest.filter(|offset| *offset >= first) else { return Ok(None) };
             let path = self.snapshot_path(offset);
-            let bytes = match self.disk.read(&path).context("read", &path) {
-                Err(error) if error.is_damage() && !self.is_retired() && self.disk.read(&path).is_err() => {
-                    Vec::new()
-                }
+            let read = || self.disk.read(&path).context("read", &path);
+            let bytes = match read().or_else(|error| if error.is_damage() { read() } else { Err(error) }) {
+                Err(error) if error.is_damage() && !self.is_retired() => Vec::new(),
                 read => read?,
             };
             match producers::decode(&bytes) {

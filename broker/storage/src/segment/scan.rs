@@ -248,3 +248,16 @@ fn is_whole(segment: &Segment, position: u64, bytes: u64) -> Result<bool, Storag
     check.read(bytes.min(CHECK_BYTES as u64) as usize)?;
     check.next().transpose().map(|found| found.is_some())
 }
+
+impl Segment {
+    /// Returns the headers from `position` to that of the segment's last offset. Padding after it can look like a batch.
+    pub(crate) fn headers(&self, position: u32) -> impl Iterator<Item = Result<BatchHeader, StorageError>> {
+        let (end, mut has_ended) = (self.end(), false);
+        let mut walk = self.walk(position, end.position).with_large_reads();
+        std::iter::from_fn(move || {
+            let header = (!has_ended).then(|| walk.next())??.map(|(_, header)| header);
+            has_ended = header.as_ref().is_ok_and(|it| it.next_offset() == end.offset);
+            Some(header)
+        })
+    }
+}

@@ -144,8 +144,8 @@ pub(super) fn recent_batches(log: &Log) -> Result<Vec<BatchHeader>, StorageError
 fn producer_batches_before(log: &Log, end: Offset) -> Result<Vec<BatchHeader>, StorageError> {
     let from = log.start_of_last_segments(RECALLED_BYTES).unwrap_or(end).min(end + -RECALLED_OFFSETS);
     let is_relevant = |header: &BatchHeader| header.has_producer_id() && header.base_offset < end;
-    // The scan is limited anyway, so damage only shortens it.
-    for from in [from, log.active_base_offset()] {
+    // A read error can be transient. The scan is limited anyway, so lasting damage only shortens it.
+    for from in [from, from, log.active_base_offset()] {
         let mut headers = Vec::new();
         match log.headers_from(from.max(log.local_start_offset()), |header| {
             headers.extend(is_relevant(header).then_some(*header))

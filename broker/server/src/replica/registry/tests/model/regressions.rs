@@ -10,6 +10,7 @@ use super::steps::Operation::{
 };
 use super::steps::{Case, Damage, Disturbance, Kind, NewBatch, Operation, Recreate, Step, Stop, Topic};
 
+mod reads;
 mod slow;
 mod trim;
 
