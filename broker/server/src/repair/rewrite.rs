@@ -168,6 +168,10 @@ impl<'a, S: Sources> Attempt<'a, S> {
                 cleaned_to = self.copy(piece, &output).await?;
             }
             self.write(&output, Rewrite::finish).await?;
+            if cleaned_to.is_none() {
+                let output = output.clone();
+                self.worker.blocking(move |_| output.lock().keep_producers(None)).await?;
+            }
             let (partitions, is_foreign) =
                 (self.partitions.clone(), pieces.iter().any(|it| it.origin != Origin::Local));
             self.worker.blocking(move |it| Ok(partitions.store_before_swap(it, is_foreign)?)).await?;

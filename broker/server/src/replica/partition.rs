@@ -147,8 +147,7 @@ pub(crate) struct Partition {
     /// append holds this lock while it creates, renames or deletes files.
     is_retired: Mutex<bool>,
     compaction: compact::Compaction,
-    /// True until a lower retention limit has been applied.
-    is_trim_due: AtomicBool,
+    trim: trim::State,
     retention_limit: OnceLock<Box<Mutex<retention_limit::State>>>,
     failures: failure::Failures,
     producer_charges: producer_memory::ProducerCharges,

@@ -39,7 +39,7 @@ impl Partition {
                     && log.segment_count() > 1
                     && self.cleaner().cleaned_to() != log.active_base_offset()
             }
-            Work::Trim => self.is_trim_due.load(Ordering::Acquire),
+            Work::Trim => self.trim.is_due.load(Ordering::Acquire),
             Work::StoreOffsets => true,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use milena_protocol::{ErrorCode, LeaderEpoch, Offset};
-use milena_storage::log::{DamagedSegment, Rewrite, copied_end};
+use milena_storage::log::{DamagedSegment, ProducersAt, Rewrite, copied_end};
 use milena_storage::{Log, StorageError};
 
 use super::{CleanerGuard, DeferredProducers, Failure, Partition};
@@ -159,6 +159,23 @@ impl LogRewrite {
         step: impl FnOnce(&mut Rewrite, &Log) -> Result<(), StorageError>,
     ) -> anyhow::Result<()> {
         change(&self.partition, &self.log, || step(&mut self.rewrite, &self.log))
+    }
+
+    /// Stores the state of the producers of the batches that are left out. `seed` is that of [`Log::producers_at`].
+    pub(crate) fn keep_producers(&mut self, seed: Option<&ProducersAt>) -> anyhow::Result<()> {
+        let (partition, Some(end)) = (self.partition.clone(), self.rewrite.omitted_end()) else {
+            return Ok(());
+        };
+        match partition.producers_at(&self.log, end, seed) {
+            Err(error) if error.is_damage() => {
+                tracing::warn!(
+                    topic = %partition.topic, partition = partition.index.0, %error,
+                    "deleted records are damaged; a later truncation can forget their producers"
+                );
+                Ok(())
+            }
+            state => self.write(|rewrite, log| rewrite.keep_producers(log, &state?)),
+        }
     }
 
     /// `cleaned_to` is set if the batches are those of a replica that was compacted up to there.

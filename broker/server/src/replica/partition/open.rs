@@ -121,7 +121,7 @@ impl Partition {
             unchecked_bytes: AtomicU32::new(0),
             is_retired: Mutex::new(false),
             compaction: Compaction::default(),
-            is_trim_due: is_trim_due.into(),
+            trim: super::trim::State::new(is_trim_due),
             retention_limit: Default::default(),
             failures: Default::default(),
             producer_charges: Default::default(),

@@ -4,14 +4,13 @@
 //! into it, and its other records are copied. That needs room for the copy, so active segments also roll while a disk fills up.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use milena_core::config::effective::TopicConfig;
 use milena_core::retention::Limits;
-use milena_protocol::records::BatchHeader;
 use milena_protocol::{ErrorCode, Offset};
-use milena_storage::log::copied_end;
+use milena_storage::log::{ProducersAt, copied_end};
 
 use super::tier::remote_part;
 use super::{DeferredProducers, Failure, LogRewrite, Partition};
@@ -24,6 +23,20 @@ const COPIED_PER_FREED_BYTE: u64 = 4;
 /// An active segment below this size does not roll for a filling disk.
 const ROLLED_BYTES_MIN: u64 = 1 << 20;
 
+/// The trim of one partition.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// True until a lower retention limit has been applied.
+    pub(super) is_due: AtomicBool,
+    has_failed: AtomicBool,
+}
+
+impl State {
+    pub(super) fn new(is_due: bool) -> Self {
+        Self { is_due: is_due.into(), ..Self::default() }
+    }
+}
+
 /// The work of this module for one partition.
 pub(crate) struct Trim<'a>(pub(crate) &'a Arc<Partition>);
 
@@ -33,7 +46,7 @@ impl Trim<'_> {
         let (old, new) = (Limits::total(&self.0.config.load()), Limits::total(config));
         let is_lower = new.bytes_max.is_some_and(|new| old.bytes_max.is_none_or(|old| new < old))
             || new.age_ms_max.is_some_and(|new| old.age_ms_max.is_none_or(|old| new < old));
-        self.0.is_trim_due.fetch_or(is_lower, Ordering::AcqRel);
+        self.0.trim.is_due.fetch_or(is_lower, Ordering::AcqRel);
     }
 
     /// Makes the trim due if there is a size limit. That limit may have been lowered while this broker was down.
@@ -44,15 +57,19 @@ impl Trim<'_> {
     }
 
     fn retry(&self) {
-        self.0.is_trim_due.store(true, Ordering::Release);
+        self.0.trim.is_due.store(true, Ordering::Release);
         self.0.mark_changed();
     }
 
     /// Applies the limits. `move_start` must store the new log start. After a failure, the trim stays due. Blocks.
     pub(crate) fn run(&self, move_start: impl FnOnce(Offset) -> Result<Offset, ErrorCode>) {
-        self.0.is_trim_due.store(false, Ordering::Release);
-        if let Err(error) = self.try_run(move_start) {
-            tracing::debug!(topic = %self.0.topic, partition = self.0.index.0, %error, "cannot apply the lower retention yet");
+        self.0.trim.is_due.store(false, Ordering::Release);
+        let result = self.try_run(move_start);
+        let has_warned = self.0.trim.has_failed.swap(result.is_err(), Ordering::Relaxed);
+        if let Err(error) = result {
+            if !has_warned {
+                tracing::warn!(topic = %self.0.topic, partition = self.0.index.0, %error, "cannot free a part of a segment yet");
+            }
             self.retry();
         }
     }
@@ -66,8 +83,11 @@ impl Trim<'_> {
             self.roll()?;
         }
         self.0.flush()?;
+        // Once the log start has passed a damaged batch, no replica can repair it.
+        let producers = self.0.read_log(|log| self.0.producers_at(log, start, None));
+        let producers = producers.ok().context("the log cannot be read")?;
         move_start(start).ok().context("the log start cannot move")?;
-        self.drop_deleted_records()?;
+        self.drop_deleted_records(&producers)?;
         sweep()?;
         Ok(())
     }
@@ -84,12 +104,13 @@ impl Trim<'_> {
         let is_permitted = cut.offset <= self.0.high_watermark()
             && self.0.retention_limit().permitted_end(cut.offset) == cut.offset;
         anyhow::ensure!(is_permitted, "the records are not committed or not uploaded");
+        anyhow::ensure!(!self.0.damage().is_known_or_suspected(), "the log is damaged");
         log.check_space(cut.copied_bytes, cut.copied_bytes / COPIED_PER_FREED_BYTE)?;
         Ok(Some(cut.offset))
     }
 
     /// Replaces the first segment by a copy without the records below the log start.
-    fn drop_deleted_records(&self) -> anyhow::Result<()> {
+    fn drop_deleted_records(&self, producers: &ProducersAt) -> anyhow::Result<()> {
         let start = self.0.log_start_offset();
         let end = self.0.log().segments().iter().map(|it| it.base_offset).find(|base| *base > start);
         let Some(mut rest) = end.map(|end| start..end) else { return Ok(()) };
@@ -98,17 +119,11 @@ impl Trim<'_> {
             while !rest.is_empty() {
                 let batches = self.0.read_log(|log| log.copy(rest.clone(), COPY_BYTES));
                 let batches = batches.ok().context("the log cannot be read")?;
-                if rest.start == start {
-                    // The log start can be inside a batch.
-                    let first = BatchHeader::parse(&batches).map_or(start, |it| it.base_offset.min(start));
-                    let state = self.0.read_log(|log| self.0.producers_at(log, first, None));
-                    let state = state.ok().context("the producers cannot be read")?;
-                    output.write(|rewrite, log| rewrite.keep_producers(log, &state))?;
-                }
                 rest.start = copied_end(batches.clone(), &rest).context("the log is damaged")?;
                 output.write(|rewrite, log| rewrite.append(log, batches))?;
             }
-            output.write(|rewrite, log| rewrite.finish(log))
+            output.write(|rewrite, log| rewrite.finish(log))?;
+            output.keep_producers(Some(producers))
         };
         match copy() {
             Ok(()) => output.swap(None),

@@ -61,14 +61,17 @@ impl Log {
 }
 
 impl Rewrite {
-    /// Stores the producer state of the batches that are left out. `state` is that before the first new batch, and was read after
-    /// the rewrite began.
+    /// Returns the offset of the first new batch, if deleted batches before it are left out.
+    pub fn omitted_end(&self) -> Option<Offset> {
+        Some(self.start).filter(|start| *start > self.group.base_offset())
+    }
+
+    /// Stores the producer state at [`Rewrite::omitted_end`], which the new segments cannot restore. Call it just before the swap.
     ///
     /// # Errors
     /// Disk errors.
-    pub fn keep_producers(&mut self, log: &Log, state: &ProducersAt) -> Result<(), StorageError> {
+    pub fn keep_producers(&self, log: &Log, state: &ProducersAt) -> Result<(), StorageError> {
         let _writer = log.lock_to_change()?;
-        self.start = self.start.min(state.offset);
         // After a truncation, the swap discards this rewrite.
         if log.truncations.load(Ordering::Acquire) != self.group.truncations
             || log.has_snapshot_at(state.offset)
@@ -94,11 +97,11 @@ impl Rewrite {
             {
                 return Err(invalid(&format_args!("unexpected batch at offset {}", header.base_offset)));
             }
-            if self.current.is_none() && self.next < self.start.min(header.base_offset) {
+            // The log start can be inside a batch.
+            self.start = self.start.min(header.base_offset);
+            if self.current.is_none() && self.next < self.start {
                 // A truncation before the first batch must not end far below the log start.
-                let empty = BatchBuilder::new(self.start.min(header.base_offset) + -1)
-                    .leader_epoch(LeaderEpoch::NONE)
-                    .build();
+                let empty = BatchBuilder::new(self.start + -1).leader_epoch(LeaderEpoch::NONE).build();
                 self.output_for(log, empty.header())?.push(empty.header(), empty.bytes())?;
             }
             if self.open.is_none() && is_transactional(&header) {

@@ -34,3 +34,19 @@ fn truncation_after_a_trim_keeps_the_producers_of_the_removed_batches() {
 fn clean_start_reads_no_batch_of_a_trimmed_log_that_has_lost_all_records() {
     run(&case(TRIMMED, [produce(&[Kind::Plain; 3]), Trim, restart(Stop::Damage(1)), restart(Stop::Clean)]));
 }
+
+#[test]
+fn repair_that_leaves_out_deleted_batches_keeps_their_producers() {
+    let topic = Topic { segment_bytes: 350, has_retention_ms: false, ..DELETED };
+    for file in 0..12 {
+        // The position is in the fourth batch.
+        let damage =
+            Damage { file, kind: FileDamage::Flipped, position: 270, stop: None, has_all_records: false };
+        let first = produce(&[Kind::Idempotent(0), Kind::Plain, Kind::Plain, Kind::Plain]);
+        let operations =
+            [first, produce(&[Kind::Plain; 2]), DeleteRecords(4), Operation::Damage(damage), Truncate(3)];
+        let run = Run::new(topic);
+        run.all(&case(topic, operations).steps);
+        run.assert_knows_producer(0);
+    }
+}
