@@ -166,7 +166,18 @@ impl LogRewrite {
         let (partition, Some(end)) = (self.partition.clone(), self.rewrite.omitted_end()) else {
             return Ok(());
         };
-        match partition.producers_at(&self.log, end, seed) {
+        let state = match partition.producers_at(&self.log, end, seed) {
+            // The next snapshot has the same state of each producer that has not written since.
+            Err(error) if error.is_damage() => {
+                let next = self.log.segments().iter().map(|it| it.base_offset).find(|base| *base > end);
+                partition.producers_at(&self.log, next.unwrap_or(end), None).map(|mut state| {
+                    state.entries.retain(|it| it.last_sequence >= 0 && it.last_offset < end);
+                    ProducersAt { offset: end, ..state }
+                })
+            }
+            state => state,
+        };
+        match state {
             Err(error) if error.is_damage() => {
                 tracing::warn!(
                     topic = %partition.topic, partition = partition.index.0, %error,

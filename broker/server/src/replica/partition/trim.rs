@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use milena_core::config::effective::TopicConfig;
 use milena_core::retention::Limits;
 use milena_protocol::{ErrorCode, Offset};
-use milena_storage::log::{ProducersAt, copied_end};
+use milena_storage::log::{DamagedSegment, ProducersAt, copied_end};
 
 use super::tier::remote_part;
 use super::{DeferredProducers, Failure, LogRewrite, Partition};
@@ -83,11 +83,12 @@ impl Trim<'_> {
             self.roll()?;
         }
         self.0.flush()?;
-        // Once the log start has passed a damaged batch, no replica can repair it.
-        let producers = self.0.read_log(|log| self.0.producers_at(log, start, None));
-        let producers = producers.ok().context("the log cannot be read")?;
+        // Once the log start has passed a damaged batch, no replica can repair it. The replay finds such a batch in time.
+        let replay = || self.0.read_log(|log| self.0.producers_at(log, start, None));
+        let producers = self.first_damage().is_none().then(replay).transpose();
+        let producers = producers.ok().context("the log is damaged or cannot be read")?;
         move_start(start).ok().context("the log start cannot move")?;
-        self.drop_deleted_records(&producers)?;
+        self.drop_deleted_records(producers.as_ref())?;
         sweep()?;
         Ok(())
     }
@@ -104,13 +105,23 @@ impl Trim<'_> {
         let is_permitted = cut.offset <= self.0.high_watermark()
             && self.0.retention_limit().permitted_end(cut.offset) == cut.offset;
         anyhow::ensure!(is_permitted, "the records are not committed or not uploaded");
-        anyhow::ensure!(!self.0.damage().is_known_or_suspected(), "the log is damaged");
+        anyhow::ensure!(self.0.future_dir().is_none(), "the log is being moved");
+        let is_dropped = |it: DamagedSegment| {
+            !self.0.damage().is_being_repaired() && it.holes.iter().all(|hole| hole.offsets.end <= cut.offset)
+        };
+        let is_intact = log.suspects(false).is_empty() && self.first_damage().is_none_or(is_dropped);
+        anyhow::ensure!(is_intact, "the segment is damaged");
         log.check_space(cut.copied_bytes, cut.copied_bytes / COPIED_PER_FREED_BYTE)?;
         Ok(Some(cut.offset))
     }
 
+    fn first_damage(&self) -> Option<DamagedSegment> {
+        let log = self.0.log();
+        log.damage().into_iter().find(|it| it.offsets.start <= log.local_start_offset())
+    }
+
     /// Replaces the first segment by a copy without the records below the log start.
-    fn drop_deleted_records(&self, producers: &ProducersAt) -> anyhow::Result<()> {
+    fn drop_deleted_records(&self, producers: Option<&ProducersAt>) -> anyhow::Result<()> {
         let start = self.0.log_start_offset();
         let end = self.0.log().segments().iter().map(|it| it.base_offset).find(|base| *base > start);
         let Some(mut rest) = end.map(|end| start..end) else { return Ok(()) };
@@ -123,7 +134,7 @@ impl Trim<'_> {
                 output.write(|rewrite, log| rewrite.append(log, batches))?;
             }
             output.write(|rewrite, log| rewrite.finish(log))?;
-            output.keep_producers(Some(producers))
+            output.keep_producers(producers)
         };
         match copy() {
             Ok(()) => output.swap(None),

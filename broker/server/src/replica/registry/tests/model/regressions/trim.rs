@@ -38,10 +38,9 @@ fn clean_start_reads_no_batch_of_a_trimmed_log_that_has_lost_all_records() {
 #[test]
 fn repair_that_leaves_out_deleted_batches_keeps_their_producers() {
     let topic = Topic { segment_bytes: 350, has_retention_ms: false, ..DELETED };
-    for file in 0..12 {
-        // The position is in the fourth batch.
-        let damage =
-            Damage { file, kind: FileDamage::Flipped, position: 270, stop: None, has_all_records: false };
+    // The positions are in a deleted batch and in a remaining one.
+    for (file, position) in (0..12).flat_map(|file| [(file, 135), (file, 270)]) {
+        let damage = Damage { file, kind: FileDamage::Flipped, position, stop: None, has_all_records: false };
         let first = produce(&[Kind::Idempotent(0), Kind::Plain, Kind::Plain, Kind::Plain]);
         let operations =
             [first, produce(&[Kind::Plain; 2]), DeleteRecords(4), Operation::Damage(damage), Truncate(3)];
