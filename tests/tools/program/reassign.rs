@@ -1,6 +1,6 @@
 //! Tests `kafka-reassign-partitions` in the cases where it differs from Kafka's tool.
 
-use milena_tests::{TestBroker, TestCluster, eventually, request};
+use milena_tests::{Exchange as _, TestBroker, TestCluster, eventually, frame, request};
 use serde_json::{Value, json};
 
 use super::{Shell, TIMEOUT};
@@ -51,7 +51,14 @@ fn throttle_covers_thousands_of_partitions_also_with_a_closed_output() {
     const PARTITIONS: usize = 4_900;
     let (shell, broker) = (Shell::new(), TestBroker::start().unwrap());
     let server = format!("--bootstrap-server {}", broker.bootstrap());
-    shell.check(&format!("topic create t --partitions {PARTITIONS} {server}"), 0, "");
+    // On a busy machine, a debug build needs longer for these logs than the command waits.
+    let count = i32::try_from(PARTITIONS).unwrap();
+    let mut stream = frame::connect(&broker.bootstrap()).unwrap();
+    stream.call(7, &request::create_topics([request::topic("t", count, 1, &[])], 10_000));
+    eventually("the logs of all partitions", 6 * TIMEOUT, || {
+        let listed = stream.call(12, &request::metadata("t", false)).topics.remove(0);
+        (listed.partitions.len() == PARTITIONS).then_some(())
+    });
     let moves = (0..PARTITIONS).map(|index| json!({"topic": "t", "partition": index, "replicas": [1]}));
     shell.write("plan.json", &json!({"partitions": Vec::from_iter(moves)}).to_string());
     let tool = format!("kafka-reassign-partitions {server} --reassignment-json-file plan.json");
