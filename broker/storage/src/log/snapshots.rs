@@ -1,4 +1,5 @@
-//! The producer snapshots of a log: one at the base offset of each segment, and one from the last checkpoint or shutdown.
+//! The producer snapshots of a log: one at the base offset of each segment, one from the last checkpoint or shutdown, and one
+//! after the deleted batches that a rewrite has left out.
 
 use std::ops::RangeBounds;
 use std::path::PathBuf;
