@@ -44,6 +44,8 @@ pub(crate) const GROUP: &str = "kafka.milena.dev";
 pub(crate) const PAUSED: &str = "kafka.milena.dev/paused";
 /// Annotation with the id of the approved plan of a cluster or a topic.
 pub(crate) const APPROVED_PLAN: &str = "kafka.milena.dev/approved-plan";
+/// The annotation of a KafkaCluster with the ids of the nodes that stay stopped in their pods, separated by commas.
+pub(crate) const STOPPED_NODES: &str = "kafka.milena.dev/stopped-nodes";
 /// Maximum size of one CRD as YAML. `kubectl apply` copies it into an annotation, and Kubernetes limits annotations to 256 KiB.
 #[cfg(test)]
 const CRD_BYTES_MAX: usize = 100_000;

@@ -16,6 +16,7 @@ use crate::recovery::{await_output, run};
 use crate::retried::retry;
 use crate::tiered::fixture::{Tiered, recent};
 
+mod losses;
 mod metadata;
 mod slow;
 
@@ -47,11 +48,11 @@ fn stopped(nodes: usize) -> TestCluster {
     cluster
 }
 
-fn segment(node: &Node, base: i32) -> PathBuf {
+pub(crate) fn segment(node: &Node, base: i32) -> PathBuf {
     node.dir().join(format!("data/orders-0/{base:020}.log"))
 }
 
-fn remove_segment(path: &Path) {
+pub(crate) fn remove_segment(path: &Path) {
     ["log", "index", "timeindex"]
         .into_iter()
         .for_each(|it| fs::remove_file(path.with_extension(it)).unwrap());

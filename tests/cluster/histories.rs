@@ -5,6 +5,7 @@ use milena_tests::{Role, TestCluster, eventually};
 
 use crate::TIMEOUT;
 use crate::mirror::data::{append, create_topic, read};
+use crate::recovery::run;
 use crate::requests::create;
 use crate::volumes::{CP, RSYNC, await_not_ready, copy, put_back, save, wipe};
 
@@ -267,8 +268,8 @@ fn later_segment_that_continues_a_copy_is_not_served() {
 }
 
 #[test]
-fn newer_log_in_a_cold_copy_is_kept_without_a_stamp_or_without_the_sizes() {
-    for file in [".milena_stamp", ".milena_log_sizes"] {
+fn newer_log_in_a_cold_copy_is_kept_or_set_aside_as_declared() {
+    for (verdict, count) in [("current", 6), ("restored", 3)] {
         let mut cluster = TestCluster::start(1, &[("log.index.size.max.bytes", "12")]).unwrap();
         write_three_records(&cluster);
         cluster.stop(1);
@@ -279,9 +280,13 @@ fn newer_log_in_a_cold_copy_is_kept_without_a_stamp_or_without_the_sizes() {
         let dir = cluster.node(1).dir();
         copy(RSYNC, &dir.join("data/orders-0"), &dir.join("copy/orders-0"));
         put_back(RSYNC, cluster.node(1));
-        std::fs::remove_file(dir.join("data").join(file)).unwrap();
+        let recover = |words: &str| {
+            run(cluster.node(1), &format!(r#"milena recover --config "$config" {words}"#), &[]).unwrap()
+        };
+        assert!(recover("").contains("data: mixed\n"));
+        recover(&format!("{verdict} --yes"));
         cluster.restart(1).unwrap();
-        assert_eq!(read(&cluster, PARTITION).len(), 6, "{file}");
+        assert_eq!(read(&cluster, PARTITION).len(), count, "{verdict}");
     }
 }
 
@@ -297,7 +302,7 @@ fn restore_after_rejection(cluster: &mut TestCluster, segment: &str) {
     cluster.restart(1).unwrap();
 }
 
-fn await_isr(cluster: &TestCluster, count: usize) {
+pub(crate) fn await_isr(cluster: &TestCluster, count: usize) {
     let is_full = || cluster.node(2).reports_all(PARTITION.0, |it| it.isr_nodes.len() == count);
     eventually("all replicas in sync", TIMEOUT, || is_full().then_some(()));
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 mod authentication;
 mod backup;
 mod balance;
+mod copies;
 mod damage;
 mod dead_letters;
 mod decided;

@@ -14,7 +14,7 @@ use crate::backup::fixture::{self as backup, directory};
 use crate::mirror::data::{append, create_topic, read};
 use crate::retried::retry;
 use crate::tiered::fixture::recent;
-use crate::volumes::{await_not_ready, save, wipe};
+use crate::volumes::{CP, await_not_ready, put_back, save, wipe};
 
 const PAGE: &str = "operations/recover-a-node.md";
 const TOOLS: [&str; 5] =
@@ -32,7 +32,10 @@ pub(crate) fn run(node: &Node, block: &str, variables: &[(&str, &str)]) -> anyho
     command
         .env("PATH", format!("{}:{}", tools.path().display(), std::env::var("PATH")?))
         .env("no_proxy", "*");
-    command.env("node", node.id().to_string()).env("server", node.bootstrap()).env("http", node.http()?);
+    command
+        .env("node", node.id().to_string())
+        .env("server", node.bootstrap())
+        .env("http", node.http().unwrap_or_default());
     command.envs([("config", "server.properties"), ("data", "data"), ("copy", "copy")]);
     command.envs(variables.iter().copied());
     java::run(command, "")
@@ -44,6 +47,26 @@ pub(crate) fn await_output<T>(node: &Node, block: &str, find: impl Fn(&str) -> O
         let output = run(node, block, &[])?;
         find(&output).context(output)
     })
+}
+
+/// Runs a block with `milena recover`, and checks that the manual shows its output. Numbers and ids can differ.
+fn run_as_shown(node: &Node, block: &str, variables: &[(&str, &str)]) {
+    let general = |text: &str| {
+        let word = |it: &str| {
+            if it.contains(|c: char| c.is_ascii_digit()) || it.len() == 22 {
+                "N".to_owned()
+            } else {
+                it.to_owned()
+            }
+        };
+        let text = text.replace(&format!("{}/", node.dir().display()), "").replace("/var/lib/milena/", "");
+        Vec::from_iter(text.split_whitespace().map(word)).join(" ")
+    };
+    let output = run(node, &format!("exec 2>&1\n{block}"), variables).unwrap();
+    let page = fs::read_to_string(paths::repository().join("docs").join(PAGE)).unwrap();
+    let shown =
+        page.split_once(block).unwrap().1.split("```text").nth(1).unwrap().split("```").next().unwrap();
+    assert_eq!(general(&output), general(shown));
 }
 
 /// Starts three voters with three records.
@@ -86,7 +109,7 @@ fn directory_id(output: &str, id: &str, status: &str) -> Option<String> {
 
 /// Returns the directory id that `/readyz` tells the administrator to enter for a voter.
 fn named_directory_id(output: &str) -> Option<String> {
-    Some(output.split_once("directory.id=")?.1.get(..22)?.to_owned())
+    Some(output.split_once("recover identity ")?.1.get(..22)?.to_owned())
 }
 
 #[test]
@@ -150,7 +173,7 @@ fn unlisted_majority_votes_with_its_old_directory_ids() {
         })
     });
     cluster.stop(id);
-    run(cluster.node(id), &enter, &[("old_id", &old_id)]).unwrap();
+    run_as_shown(cluster.node(id), &enter, &[("old_id", &old_id)]);
     cluster.launch(id).unwrap();
     cluster.await_all();
     replace_voter(cluster.node(other));
@@ -159,19 +182,62 @@ fn unlisted_majority_votes_with_its_old_directory_ids() {
 
 #[test]
 fn restored_copy_catches_up() {
-    let [restore] = manual::blocks(PAGE, "Restore a copy or snapshot");
+    let [restore, declare] = manual::blocks(PAGE, "Restore a copy or snapshot");
+    let [show] = manual::blocks(PAGE, "Show the verdict");
     let mut cluster = start();
     save(cluster.node(1));
     append(&cluster, PARTITION, 3..6);
     cluster.stop(1);
     run(cluster.node(1), &restore, &[]).unwrap();
+    run_as_shown(cluster.node(1), &show, &[]);
+    run_as_shown(cluster.node(1), &declare, &[]);
     cluster.start_all().unwrap();
     assert_recovered(&cluster, 6);
 }
 
 #[test]
+fn moved_data_is_declared_current() {
+    let [declare] = manual::blocks(PAGE, "Move the current data");
+    let mut cluster = start();
+    cluster.kill_all();
+    save(cluster.node(1));
+    wipe(cluster.node(1));
+    put_back(CP, cluster.node(1));
+    let listing = || run(cluster.node(1), "find data -type f -exec cksum {} + | sort", &[]).unwrap();
+    let before = listing();
+    run(cluster.node(1), &declare.replace("--yes", "--dry-run"), &[]).unwrap();
+    assert_eq!(listing(), before);
+    run_as_shown(cluster.node(1), &declare, &[]);
+    assert!(listing().contains(".replaced"));
+    [1, 2].into_iter().for_each(|id| cluster.launch(id).unwrap());
+    assert_eq!(append(&cluster, PARTITION, 3..6), 3);
+    let error = run(cluster.node(1), &declare, &[]).unwrap_err().to_string();
+    assert!(error.contains("stop the node first"), "{error}");
+}
+
+#[test]
+fn listed_node_stops_and_leaves_its_directories_alone_until_it_is_removed() {
+    let mut cluster = with_records(TestCluster::prepare_dynamic(&[Role::Combined], &[]).unwrap());
+    let list = cluster.node(1).dir().join("stopped-nodes");
+    fs::write(&list, "7, 1").unwrap();
+    eventually("a shutdown", TIMEOUT, || cluster.has_ended(1).then_some(()));
+    cluster.launch(1).unwrap();
+    await_not_ready(cluster.node(1), "stopped-nodes");
+    let [show] = manual::blocks(PAGE, "Show the verdict");
+    assert!(run(cluster.node(1), &show, &[]).unwrap().contains("data: clean\n"));
+    fs::write(&list, "7").unwrap();
+    assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn page_names_no_hidden_file() {
+    let page = fs::read_to_string(paths::repository().join("docs").join(PAGE)).unwrap();
+    assert!(!page.contains(".milena_"));
+}
+
+#[test]
 fn copies_replace_all_lost_volumes() {
-    let [restore] = manual::blocks(PAGE, "Restore a copy or snapshot");
+    let [restore, _] = manual::blocks(PAGE, "Restore a copy or snapshot");
     let mut cluster = start();
     cluster.kill_all();
     for node in cluster.nodes() {
@@ -185,7 +251,7 @@ fn copies_replace_all_lost_volumes() {
 
 #[test]
 fn only_voter_continues_with_the_metadata_log_of_a_broker() {
-    let [print_offset, replace_log] = manual::blocks(PAGE, "Restore the only voter");
+    let [export, import] = manual::blocks(PAGE, "Restore the only voter");
     let roles = [Role::Combined, Role::Broker, Role::Broker];
     let mut cluster = with_records(TestCluster::prepare_dynamic(&roles, SETTINGS).unwrap());
     cluster.kill_all();
@@ -194,14 +260,20 @@ fn only_voter_continues_with_the_metadata_log_of_a_broker() {
     await_not_ready(cluster.node(2), "another metadata history");
     cluster.kill_all();
 
-    let data = cluster.node(1).dir().join("data");
-    let properties = fs::read(data.join("meta.properties")).unwrap();
     wipe(cluster.node(1));
-    fs::create_dir(&data).unwrap();
-    fs::write(data.join("meta.properties"), properties).unwrap();
-    let offset = |node: &&Node| run(node, &print_offset, &[]).unwrap().trim().parse::<i64>().unwrap();
-    let newest = cluster.nodes()[1..].iter().max_by_key(offset).unwrap().dir().join("data");
-    run(cluster.node(1), &replace_log, &[("newest", newest.to_str().unwrap())]).unwrap();
+    fs::create_dir(cluster.node(1).dir().join("data")).unwrap();
+    let offset = |node: &&Node| {
+        let shown = run(node, r#"milena recover --config "$config""#, &[]).unwrap();
+        shown.split_once("up to offset ").unwrap().1.lines().next().unwrap().parse::<i64>().unwrap()
+    };
+    let newest = cluster.nodes()[1..].iter().max_by_key(offset).unwrap();
+    run(newest, &export, &[]).unwrap();
+    let [archive, received] = [newest, cluster.node(1)].map(|it| it.dir().join("metadata.tar"));
+    let bytes = fs::read(archive).unwrap();
+    fs::write(&received, &bytes[..bytes.len() / 2]).unwrap();
+    assert!(run(cluster.node(1), &import, &[]).unwrap_err().to_string().contains("is not the whole output"));
+    fs::write(&received, bytes).unwrap();
+    run_as_shown(cluster.node(1), &import, &[]);
     cluster.start_all().unwrap();
     assert_recovered(&cluster, 3);
 }

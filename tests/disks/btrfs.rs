@@ -3,12 +3,16 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 
-use milena_storage::{BrokerRun, Disk as _, FsDisk, StoredIn};
+use milena_storage::{BrokerRun, Disk as _, Evidence, FsDisk, RunMarker, StoredIn};
 
 use crate::volume::{self, Volume};
 
-fn run(broker_epoch: i64) -> BrokerRun {
-    BrokerRun { broker_epoch, registers_as: None }
+fn run(broker_epoch: i64) -> RunMarker {
+    RunMarker { run: BrokerRun::registered(broker_epoch), number: 1, ..RunMarker::NEW }
+}
+
+fn intact_epoch(dir: &std::path::Path) -> Option<i64> {
+    Evidence::read(&FsDisk, dir).unwrap().intact_run().map(|it| it.broker_epoch)
 }
 
 #[test]
@@ -18,9 +22,9 @@ fn run_marker_is_invalid_in_a_snapshot_of_the_device() {
     let _volume = Volume::mount_btrfs(&dir);
     run(7).write(&FsDisk, &dir).unwrap();
     volume::snapshot(&dir);
-    assert_eq!(BrokerRun::read(&FsDisk, &dir).unwrap(), Some(run(7)));
+    assert_eq!(intact_epoch(&dir), Some(7));
     volume::roll_back(&dir);
-    assert_eq!(BrokerRun::read(&FsDisk, &dir).unwrap(), None);
+    assert_eq!(intact_epoch(&dir), None);
 }
 
 #[test]
@@ -37,8 +41,8 @@ fn run_marker_is_updated_without_free_space() {
         let error = io::copy(&mut io::repeat(1).take(FILL_BYTES_MAX), &mut filler).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         while io::Write::write_all(&mut filler, &[1; 512]).is_ok() {}
-        let stored = run(epoch).write_as(&FsDisk, &dir, false).unwrap();
-        assert_eq!(BrokerRun::read(&FsDisk, &dir).unwrap(), Some(run(epoch)));
+        let stored = run(epoch).write(&FsDisk, &dir).unwrap();
+        assert_eq!(intact_epoch(&dir), Some(epoch));
         stored == StoredIn::Name
     });
     assert!(was_renamed, "every overwrite found space");

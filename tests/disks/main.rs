@@ -14,6 +14,7 @@ mod cases;
 mod damage;
 mod defaults;
 mod fixture;
+mod mounts;
 mod old_formats;
 mod outcome;
 mod table;

@@ -9,7 +9,7 @@ use crate::{assert_none, read, tracked, without_tests};
 
 const SERVER: &str = "broker/server/src";
 /// A module may import only the modules before it.
-const ORDER: [&str; 31] = [
+const ORDER: [&str; 32] = [
     "runtime",
     "logging",
     "metrics",
@@ -38,6 +38,7 @@ const ORDER: [&str; 31] = [
     "http",
     "initial_topics",
     "storage_tool",
+    "recover_tool",
     "inspect",
     "startup",
     "command",

@@ -55,6 +55,7 @@ pub(super) async fn choose(
         if newest.is_none() && backup.is_empty().await? {
             continue;
         }
+        check_has_start(&backup).await?;
         let origin = backup.plan().await?;
         // After a wrong clock, two timelines can have the requested time.
         let shares_time = |other: &&Timeline| {
@@ -106,6 +107,16 @@ pub(super) async fn check_horizon(backup: &Backup, time: Timestamp) -> Result<()
         return Err(backup.rejected(format!("no longer keeps its backup of {}", format_time(time))));
     }
     Ok(())
+}
+
+/// A broker that still ran while its bucket was emptied leaves such a timeline.
+async fn check_has_start(backup: &Backup) -> Result<(), BackupError> {
+    let key = backup.timeline.start_key();
+    let reason = format!(
+        "lacks its object {key}; if you emptied the bucket on purpose, delete the remaining objects, or set \
+         restore.enable=false to start empty; otherwise recover the object"
+    );
+    backup.object(&key).await?.map(drop).ok_or_else(|| backup.rejected(reason))
 }
 
 async fn check_no_conflict(backup: &Backup) -> Result<(), BackupError> {

@@ -54,6 +54,8 @@ pub struct Options {
     pub receive_buffer_bytes: Option<usize>,
     /// How the connection is secured.
     pub security: Security,
+    /// True if `security` is known to suit the listener. A closed connection is then not explained by a missing login.
+    pub knows_listener: bool,
 }
 
 impl Default for Options {
@@ -66,6 +68,7 @@ impl Default for Options {
             response_bytes_max: 100 * 1024 * 1024,
             receive_buffer_bytes: None,
             security: Security::default(),
+            knows_listener: false,
         }
     }
 }
@@ -176,7 +179,10 @@ impl Connection {
         let versions = negotiate::negotiate(&connection)
             .await
             .map_err(|error| cause::of_negotiation(error, security.tls.is_some()))?;
-        connection.inner.may_need_login.store(security.login.is_none(), Ordering::Relaxed);
+        connection
+            .inner
+            .may_need_login
+            .store(security.login.is_none() && !connection.inner.options.knows_listener, Ordering::Relaxed);
         // `set` cannot fail, because no other handle exists that could have set the versions.
         connection.inner.versions.set(versions).ok();
         if let Some(login) = security.login.clone()

@@ -18,7 +18,7 @@
 //! | BrokerRegistration | PartitionChangeRecord for each ISR of the previous incarnation, RegisterBrokerRecord |
 //! | BrokerHeartbeat, ProcessGone, session timeout | BrokerRegistrationChangeRecord, PartitionChangeRecord per affected partition |
 //! | UnregisterBroker | PartitionChangeRecord, UnregisterBrokerRecord |
-//! | AlterPartition, AssignReplicasToDirs | PartitionChangeRecord |
+//! | AlterPartition, AssignReplicasToDirs, ReportLogEnds | PartitionChangeRecord |
 //! | AlterPartitionReassignments, ElectLeaders | PartitionChangeRecord |
 //! | Balance, MoveReplicas, the end of a move | ConfigRecord of the wish and the throttles, PartitionChangeRecord |
 //! | Any change of the brokers, their files or a replication factor | ConfigRecord of `min.insync.replicas` |
@@ -61,6 +61,7 @@ mod election;
 mod eligible;
 mod features;
 mod heartbeat;
+mod longest_log;
 mod min_isr;
 mod mirrors;
 mod moves;
@@ -82,6 +83,7 @@ mod view;
 pub use acls::AclFilter;
 pub use activation::{bootstrap_records, feature_records};
 pub use configs::{altered_values, check_config_operations};
+pub use longest_log::{ReportLogEndsRequest, ReportLogEndsResponse, ReportedLog};
 pub use moves::MoveStep;
 pub use registration::{FAST_FENCING_FEATURE, has_fast_fencing};
 pub use request::{
@@ -118,6 +120,7 @@ pub struct Controller {
     throttles: Throttles,
     /// Brokers that have registered but are still fenced. Some of them may still be in an ISR.
     returning: BTreeSet<NodeId>,
+    log_ends: longest_log::Reports,
     /// See [`Controller::set_observers`].
     observers: BTreeSet<NodeId>,
     /// The time of the next check for expired delegation tokens.
@@ -146,6 +149,7 @@ impl Controller {
             mutations,
             outdated_min_isr: Outdated::All,
             returning,
+            log_ends: Default::default(),
             observers: BTreeSet::new(),
             next_token_sweep_at: tokens_swept_next,
             last_write_at: now,
@@ -285,6 +289,7 @@ impl Controller {
                 self.elect_leaders(election_type, topics)
             }
             ControllerRequest::AssignReplicasToDirs(request) => self.assign_replicas(&request),
+            ControllerRequest::ReportLogEnds(request) => self.compare_logs(request),
             ControllerRequest::AlterUserScramCredentials(change) => self.alter_credentials(change),
             ControllerRequest::CreateAcls(CreateAcls { rules }) => self.create_acls(rules),
             ControllerRequest::DeleteAcls(DeleteAcls { filters }) => self.delete_acls(&filters),

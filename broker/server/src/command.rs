@@ -12,6 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::widest_host;
 use crate::memory::cgroup;
+use crate::startup::stopped::StopRequest;
 use crate::{AuditLog, Config, ConsoleSettings, HttpListen, LogFormat, install_telemetry};
 
 /// A Kafka broker.
@@ -93,7 +94,9 @@ fn start(arguments: Arguments) -> anyhow::Result<()> {
     let default_listen = HttpListen::OnHost(widest_host(&config.listeners).to_owned());
     let http_listen = arguments.http_listen.map_or(default_listen, HttpListen::At);
     let audit = config.audit.clone();
-    let result = runtime.block_on(run(config, &http_listen, Duration::from_millis(arguments.linger_ms)));
+    let request = StopRequest::new(arguments.properties.as_deref(), config.node_id);
+    let result =
+        runtime.block_on(run(config, &request, &http_listen, Duration::from_millis(arguments.linger_ms)));
     // Do not wait for a log recovery that may still be running. The log directories are no longer locked, so the process must
     // exit now, which ends the recovery.
     runtime.shutdown_background();
@@ -142,9 +145,23 @@ fn is_hangup_ignored() -> bool {
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }
 
-async fn run(config: Config, http_listen: &HttpListen, linger: Duration) -> anyhow::Result<()> {
+async fn run(
+    config: Config,
+    request: &StopRequest,
+    http_listen: &HttpListen,
+    linger: Duration,
+) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
-    let stop = async || signals.next().await;
+    tokio::select! {
+        waited = request.wait_while_listed(http_listen) => waited?,
+        () = signals.next() => return Ok(()),
+    }
+    let stop = async || {
+        tokio::select! {
+            () = signals.next() => {}
+            () = request.until(true) => {}
+        }
+    };
     let disk = ReservingDisk::new(&config.metadata_dir, crate::quorum::may_use_reserve);
     crate::run(config, Arc::new(disk), Some(http_listen), linger, stop).await
 }

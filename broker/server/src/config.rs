@@ -146,6 +146,13 @@ impl Config {
             .map_err(|errors| providers::hide(&provided, &ConfigError::joined(&errors).into()))
     }
 
+    /// Returns the log directories and the directory of the metadata log, sorted.
+    pub(crate) fn all_dirs(&self) -> Vec<PathBuf> {
+        let all: std::collections::BTreeSet<_> =
+            self.log_dirs.iter().chain([&self.metadata_dir]).cloned().collect();
+        all.into_iter().collect()
+    }
+
     /// Fails with one message for each rejected setting.
     fn from_merged(source_config: source::MergedSettings) -> Result<Self, Vec<String>> {
         let (mut properties, mut errors) = (source_config.properties, source_config.errors);

@@ -30,6 +30,7 @@ use backlog::Backlog;
 use calls::RunningCalls;
 use descriptors::Descriptors;
 pub(crate) use descriptors::limit_open_files;
+pub(crate) use monitor::PROBE_FILE;
 use monitored_disk::MonitoredDisk;
 pub(crate) use pool::{Job, Pool};
 

@@ -68,6 +68,8 @@ pub(crate) struct HttpState {
     pub(crate) metrics: Metrics,
     pub(crate) ends: Arc<EndOffsetCache>,
     pub(crate) broker: Arc<std::sync::OnceLock<Arc<Broker>>>,
+    /// The reason why there is no broker yet.
+    pub(crate) absence: &'static str,
 }
 
 const WILDCARD_HOST: &str = "0.0.0.0";
@@ -169,9 +171,13 @@ async fn ready(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     if let Some(reason) = state.broker.get().and_then(|broker| broker.quorum.blocked_reason()) {
         return (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response();
     }
-    match state.broker.get().map_or(Err("recovering"), |broker| broker.readiness()) {
+    match state.broker.get().map_or(Err(state.absence), |broker| broker.readiness()) {
         Ok(()) => "ok\n".into_response(),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+        Err(summary) => {
+            let reason = state.broker.get().and_then(|it| it.missing_leader()).map(|it| it + "\n");
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{summary}\n{}", reason.unwrap_or_default()))
+                .into_response()
+        }
     }
 }
 
@@ -269,6 +275,7 @@ mod tests {
         let socket = listen("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let state = HttpState {
+            absence: "recovering",
             metrics: Metrics::new(std::iter::empty()),
             ends: Arc::default(),
             broker: Arc::default(),
@@ -296,6 +303,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_kubelet_waits_for_the_start() {
         let state = HttpState {
+            absence: "recovering",
             metrics: Metrics::new(std::iter::empty()),
             ends: Arc::default(),
             broker: Arc::default(),

@@ -26,6 +26,7 @@ mod mirror;
 mod network;
 mod object_storage;
 mod quorum;
+pub mod recover_tool;
 mod repair;
 mod replica;
 mod replication;

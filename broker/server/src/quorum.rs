@@ -33,6 +33,7 @@ use milena_protocol::{ErrorCode, LeaderEpoch, MetadataRecord, NodeId, Offset};
 use milena_storage::Disk;
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub(crate) use self::examine::Examined;
 use crate::config::Config;
 use crate::disk_io::DirIo;
 use crate::metrics::ObjectStorageMetrics;
@@ -51,6 +52,7 @@ mod committed;
 mod damage;
 mod download;
 mod election_file;
+mod examine;
 mod format;
 pub(crate) mod history;
 mod log;
@@ -60,6 +62,7 @@ mod open;
 mod peer_reader;
 mod peers;
 mod publisher;
+pub(crate) mod recover;
 mod registration;
 mod restore;
 mod serve;
@@ -122,6 +125,7 @@ pub(crate) struct Identity {
     pub(crate) node_id: NodeId,
     /// The log directories for partitions.
     pub(crate) directories: Vec<Directory>,
+    pub(crate) examined: Examined,
     /// The damage for which this start has replaced the metadata log.
     pub(crate) replaced_for: Option<String>,
 }
@@ -269,6 +273,24 @@ impl QuorumHandle {
     /// Returns the reason why this node neither joins nor forms a quorum, with the remedies.
     pub(crate) fn blocked_reason(&self) -> Option<String> {
         self.0.blocked.borrow().clone()
+    }
+
+    /// Returns the reason why this node's vote cannot give the quorum a leader, with the remedies.
+    pub(crate) fn restricted_vote(&self) -> Option<String> {
+        let (replica, node) = (self.0.replica.borrow(), self.0.identity.node_id);
+        let others = Vec::from_iter(replica.voters.keys().map(|key| key.id.0).filter(|id| *id != node.0));
+        let is_restricted = replica.is_recovering
+            && replica.log_end.offset > Offset::ZERO
+            && replica.voters.by_id(node).is_some();
+        (is_restricted && !others.is_empty() && self.0.leader.borrow().id.is_none()).then(|| {
+            let mut evidence = self.0.identity.examined.evidence.values();
+            let reason = evidence.find(|it| it.may_be_old()).map(|it| it.verdict().1);
+            format!(
+                "this voter's metadata log may be old ({}), so an election waits for all of the voters {others:?}; start them; if \
+                 the log is current, or one of them was removed, stop this node and run: milena recover current",
+                reason.unwrap_or("it has not caught up since it was restored or damaged")
+            )
+        })
     }
 
     /// Returns the reason why a new cluster waits for its backup. After an election, only the leader knows it.

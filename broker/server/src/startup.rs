@@ -33,7 +33,10 @@ use crate::{http, initial_topics, logging, mirror};
 
 mod join;
 mod listeners;
+mod log_ends;
 mod open;
+pub(crate) mod stopped;
+mod waiting;
 
 /// How long a clean shutdown waits for in-flight requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +55,12 @@ pub async fn run(
     config.load_security()?;
     let bound = listener::bind(&mut config).await?;
     let metrics = Metrics::new(dispatch::advertised().iter().map(|api| (api.key, api.name)));
-    let pages = http::HttpState { metrics, ends: Arc::default(), broker: Arc::new(OnceLock::new()) };
+    let pages = http::HttpState {
+        metrics,
+        ends: Arc::default(),
+        broker: Arc::new(OnceLock::new()),
+        absence: "recovering",
+    };
     let pages_stop = CancellationToken::new();
     if let Some(listen) = http_listen
         && let Some(socket) = http::bind(listen).await?

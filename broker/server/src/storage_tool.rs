@@ -53,7 +53,7 @@ pub fn format(request: &FormatRequest) -> anyhow::Result<Vec<String>> {
         }
     }
     let disk: Arc<dyn Disk> = Arc::new(FsDisk);
-    let directories = directories(&config);
+    let directories = config.all_dirs();
     let mut locks = Vec::new();
     let mut new = Vec::new();
     for directory in &directories {
@@ -117,19 +117,11 @@ fn resolve_initial_controllers(request: &FormatRequest, config: &mut Config) -> 
     Ok(())
 }
 
-fn directories(config: &Config) -> Vec<PathBuf> {
-    let mut directories = config.log_dirs.clone();
-    directories.push(config.metadata_dir.clone());
-    directories.sort();
-    directories.dedup();
-    directories
-}
-
 /// Describes the log directories of a configuration. Returns the lines to print, and true if no problem was found.
 pub fn info(properties: &Path) -> anyhow::Result<(Vec<String>, bool)> {
     let config = Config::load(Some(properties), &[], std::iter::empty())?;
     let (mut found, mut problems, mut first) = (Vec::new(), Vec::new(), None::<MetaProperties>);
-    for directory in directories(&config) {
+    for directory in config.all_dirs() {
         let name = directory.display();
         if !directory.is_dir() {
             let problem = if directory.exists() { "is not a directory" } else { "does not exist" };

@@ -9,9 +9,8 @@
 //! | `cleaner-offset-checkpoint` | per compacted partition, the offset up to which it has been compacted |
 //! | `log-start-offset-checkpoint` | per partition, the log start offset, if it is inside a segment |
 //! | `.kafka_cleanshutdown` | exists after a clean shutdown, with the broker's epoch (KIP-966) |
-//! | `.milena_partial_shutdown` | written instead of `.kafka_cleanshutdown` if a log was offline and still needs recovery |
 //! | `.milena_log_sizes` | per partition, the size of the log at the last clean shutdown |
-//! | `.milena_run` | the broker epoch of the current or upcoming registration: see [`BrokerRun`](crate::BrokerRun) |
+//! | `.milena_run` | the last run: see [`RunMarker`](crate::RunMarker) |
 //! | `<topic>-<partition>/` | a log, with `partition.metadata`: the topic's id |
 //! | `<topic>-<partition>.<32 hex digits>-delete/` | a log that is being deleted |
 
@@ -45,7 +44,6 @@ pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// Name of the checkpoint file of the cleaner offsets.
 pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 const LOG_SIZES: &str = ".milena_log_sizes";
-pub(crate) const PARTIAL_SHUTDOWN: &str = ".milena_partial_shutdown";
 /// Suffix of the directory of a log that is being deleted.
 pub const DELETED_SUFFIX: &str = "-delete";
 /// Maximum length of a directory name, in bytes.
@@ -178,12 +176,7 @@ pub struct CleanShutdown {
 impl CleanShutdown {
     /// Reads the marker file.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        // Apache Kafka does not remove `PARTIAL_SHUTDOWN`. If both files exist, Kafka ran after Milena, so `CLEAN_SHUTDOWN` is
-        // the newer file.
-        let partial = read_optional(disk, &dir.join(PARTIAL_SHUTDOWN))?;
-        let Some(contents) = read_optional(disk, &dir.join(CLEAN_SHUTDOWN))?.or(partial) else {
-            return Ok(None);
-        };
+        let Some(contents) = read_optional(disk, &dir.join(CLEAN_SHUTDOWN))? else { return Ok(None) };
         let text = String::from_utf8_lossy(&contents);
         let digits = text.split_once("\"brokerEpoch\"").map(|(_, rest)| rest.trim_start_matches([':', ' ']));
         let digits = digits.map(|rest| rest.trim_end_matches(|c: char| !c.is_ascii_digit()));
@@ -192,27 +185,14 @@ impl CleanShutdown {
 
     /// Removes the marker file durably, so that a later crash is detected as an unclean shutdown.
     pub fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        for name in [PARTIAL_SHUTDOWN, CLEAN_SHUTDOWN] {
-            crate::disk::remove_if_exists(disk, &dir.join(name))?;
-        }
+        remove_if_exists(disk, &dir.join(CLEAN_SHUTDOWN))?;
         disk.sync_dir(dir).context("sync directory", dir)
     }
 
     /// Writes the marker file durably. All other data must already be durable.
     pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        self.write_as(disk, dir, true)
-    }
-
-    /// Like [`CleanShutdown::write`], but if `closed_all_logs` is false, the marker gets a file name that Apache Kafka ignores.
-    pub fn write_as(self, disk: &dyn Disk, dir: &Path, closed_all_logs: bool) -> Result<(), StorageError> {
-        let path = dir.join(if closed_all_logs { CLEAN_SHUTDOWN } else { PARTIAL_SHUTDOWN });
         let text = format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch);
-        disk.replace(&path, text.as_bytes(), true)
-    }
-
-    /// Whether the last shutdown closed all logs. Call this before [`CleanShutdown::remove`].
-    pub fn has_closed_all_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
-        Ok(read_optional(disk, &dir.join(CLEAN_SHUTDOWN))?.is_some())
+        disk.replace(&dir.join(CLEAN_SHUTDOWN), text.as_bytes(), true)
     }
 }
 
@@ -303,7 +283,8 @@ pub fn sync_topic_id(disk: &dyn Disk, partition_dir: &Path) -> Result<(), Storag
     }
 }
 
-pub(crate) fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+/// Reads a whole file. Returns `None` if it does not exist.
+pub fn read_optional(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     match disk.read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         contents => contents.map(Some).context("read", path),

@@ -15,7 +15,7 @@ mod crash;
 mod fs;
 mod lazy;
 mod memory;
-pub(crate) mod mount_id;
+mod mount_id;
 mod name;
 mod nonblocking;
 pub mod page_cache;
@@ -56,8 +56,8 @@ pub struct DirEntry {
 /// The times that a file system keeps for a file.
 #[derive(Debug, Clone, Copy)]
 pub struct FileTimes {
-    /// The creation of the file.
-    pub created: SystemTime,
+    /// The creation of the file, if the file system stores it.
+    pub created: Option<SystemTime>,
     /// The last write. A program can set this time.
     pub modified: SystemTime,
     /// The last write, or the last change of the name, the owner, the mode or the modification time.

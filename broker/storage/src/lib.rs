@@ -14,7 +14,6 @@ pub mod dir;
 pub mod disk;
 pub mod log;
 pub mod pack;
-pub mod stamp;
 
 mod aborted;
 mod checkpoint;
@@ -24,6 +23,7 @@ mod producers;
 mod run_marker;
 mod segment;
 mod transactions;
+mod verdict;
 mod wal;
 
 pub use aborted::AbortedTransaction;
@@ -36,8 +36,7 @@ pub use log::{
     TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
-pub use run_marker::{
-    BrokerRun, StoredIn, has_earlier_power_loss, has_run_marker, machine_has_rebooted, may_be_snapshot,
-};
+pub use run_marker::{BrokerRun, Doubt, RunMarker, RunState, StoredIn};
 pub use transactions::Marker;
+pub use verdict::{Evidence, Verdict};
 pub use wal::Wal;

@@ -38,6 +38,7 @@ use crate::transactions::OpenTransactions;
 
 mod append;
 mod clean;
+mod copy;
 mod damage;
 mod epochs;
 mod first_segment;
@@ -67,6 +68,8 @@ pub use damage::{DamagedSegment, Hole, copied_end, gaps};
 pub use epochs::EpochStart;
 pub(crate) use epochs::epoch_at;
 pub use inspect::Inspection;
+pub use leftovers::Leftover;
+pub use open::REBUILD_MARKER;
 pub use read::{ReadLimits, TimestampedOffset};
 pub use remote::Resume;
 pub use replay::ProducersAt;
@@ -135,8 +138,16 @@ pub struct LogOpenOptions {
     /// [`Log::size_bytes`] at the clean shutdown. If this value is `None` or differs from the actual size, the log end offset is
     /// read from the last segment.
     pub size_bytes: Option<u64>,
-    /// True if missing first segments can be repaired. Otherwise the log starts at the first remaining segment.
+    /// True if the partition has other replicas.
     pub has_other_replicas: bool,
+    /// True if the records are uploaded. Without this or other replicas, the log starts at the first segment that it still has.
+    pub has_bucket: bool,
+    /// True if a tool has copied the files. The log is then checked like a restored one if its size has changed.
+    pub is_copy: bool,
+    /// True if any file and any seal may be missing.
+    pub is_restored: bool,
+    /// The meaning of a gap after a segment of such a log, unless a seal explains it.
+    pub on_gap: OnGap,
     /// Whether to rebuild the whole aborted index from the transaction markers.
     pub rebuilds_aborted_index: bool,
     /// True if the machine has not lost power since the last recovery. Only the last write can then be partial.
@@ -144,6 +155,18 @@ pub struct LogOpenOptions {
     /// The current leader epoch of the partition or the quorum. If a batch has a higher epoch, recovery treats that epoch as
     /// damaged and ignores it.
     pub leader_epoch_max: Option<LeaderEpoch>,
+}
+
+/// See [`LogOpenOptions::on_gap`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OnGap {
+    /// It is the result of a compaction by Apache Kafka or an earlier version.
+    #[default]
+    Accept,
+    /// It is damage.
+    Repair,
+    /// The log ends there, because another replica has all committed records.
+    Truncate,
 }
 
 /// A batch with its assigned offset and leader epoch, which replace the batch's first 16 bytes when it is written.

@@ -72,6 +72,10 @@ impl OpenTransactions {
         self.by_producer.get(&producer).copied()
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
+        self.by_producer.iter().map(|(producer, first)| (*producer, *first))
+    }
+
     pub(crate) fn set(&mut self, producer: ProducerId, first_offset: Option<Offset>) {
         if let Some(before) = self.by_producer.remove(&producer) {
             self.by_offset.remove(&(before, producer));

@@ -25,6 +25,7 @@ mod mirror;
 mod password;
 mod produce;
 mod profile;
+mod recover;
 mod table;
 mod topic;
 mod user;
@@ -79,6 +80,8 @@ enum Command {
     Quorum,
     /// Read logs to find damage, and wait for its repair
     Check(check::Arguments),
+    /// Show why a stopped node counts as restored, and change that
+    Recover(recover::Arguments),
     /// Check a move between Apache Kafka and Milena, or convert Strimzi's resources
     #[command(subcommand)]
     Migrate(migrate::Command),
@@ -130,6 +133,7 @@ pub(crate) async fn run(program: &str, arguments: Vec<String>, out: &mut Out) ->
         Command::Balance(arguments) => balance::run(&cluster()?, arguments, output, out).await,
         Command::Quorum => cluster::quorum(&cluster()?, output, out).await,
         Command::Check(arguments) => check::run(&cluster()?, arguments, output, out).await,
+        Command::Recover(arguments) => recover::run(arguments, output, out),
         Command::Migrate(command) => {
             let target = target()?;
             migrate::run(&target.brokers, target.properties(client_config)?, command, output, out).await

@@ -64,6 +64,7 @@ pub(crate) struct ClusterPlan {
     pub(crate) addresses: Addresses,
     /// The file with the racks.
     pub(crate) racks: String,
+    pub(crate) stopped_nodes: Option<String>,
     pub(crate) routing: Routing,
     pub(crate) first_voters: Vec<i32>,
     /// The records to store, by annotation.
@@ -123,6 +124,9 @@ pub(crate) fn plan(inputs: &PlanInputs<'_>) -> ClusterPlan {
             || step.is_some_and(|(step, view)| scale_up::is_repair(step, cluster, view)),
         addresses: Addresses::new(&running, observed),
         racks: racks::file(&running, observed),
+        stopped_nodes: kube::ResourceExt::annotations(inputs.resource)
+            .get(crate::crd::STOPPED_NODES)
+            .cloned(),
         records: records.into_iter().filter_map(|(name, record)| Some((name, record?))).collect(),
         features: if pods.deferred > 0 { FeaturePlan::Done } else { features::plan(cluster, observed) },
         running,

@@ -42,6 +42,8 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) addresses: &'a Addresses,
     /// The file with the racks.
     pub(crate) racks: &'a str,
+    /// The file with the nodes that stay stopped.
+    pub(crate) stopped_nodes: Option<&'a str>,
     /// The listeners that the existing pods serve.
     pub(crate) routing: &'a Routing,
     /// The operator's records, which are stored as annotations of the brokers' ConfigMap and StatefulSet. Either
@@ -75,6 +77,7 @@ impl<'a> BuildContext<'a> {
             templates: &plan.volumes.templates,
             addresses: &plan.addresses,
             racks: &plan.racks,
+            stopped_nodes: plan.stopped_nodes.as_deref(),
             routing: &plan.routing,
             records: &plan.records,
             budget: plan.restart.budget,
@@ -112,6 +115,9 @@ pub(crate) fn build(cluster: &RunningSpec, context: &BuildContext<'_>) -> Vec<Ma
         let properties = config::server_properties(cluster, role);
         let file = properties + &config::startup_properties(cluster, context.first_voters);
         let mut data = json!({config::FILE: file});
+        if let Some(nodes) = context.stopped_nodes {
+            data[config::STOPPED_NODES] = json!(nodes);
+        }
         if role == Role::Broker {
             data[config::RACKS] = json!(context.racks);
         }

@@ -3,6 +3,7 @@
 use milena_client::admin::ConfigResource;
 use milena_core::balance::messages::{BalanceRequest, ReportLoadRequest};
 use milena_core::check_logs::CheckLogsRequest;
+use milena_core::controller::ReportLogEndsRequest;
 use milena_core::group::FindUnreadRequest;
 use milena_core::health::DescribeHealthRequest;
 use milena_core::mirror::verify::{QUICK, VerifyMirrorRequest};
@@ -25,6 +26,7 @@ fn mirror_calls() -> Vec<Call> {
         call(&cluster(DESCRIBE), BalanceRequest { enable: 1, validate_only: true, ..Default::default() }),
         call(&[alter], BalanceRequest { rate_bytes: 1 << 20, ..Default::default() }),
         call(&cluster(CLUSTER_ACTION), ReportLoadRequest::default()).at_controller(),
+        call(&cluster(CLUSTER_ACTION), ReportLogEndsRequest::default()).at_controller(),
         call(&cluster(CLUSTER_ACTION), FindUnreadRequest::default()),
         call(&cluster(DESCRIBE), DescribeHealthRequest {}),
         call(&cluster(DESCRIBE), CheckLogsRequest::default()),

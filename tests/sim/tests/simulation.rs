@@ -162,6 +162,12 @@ fn clusters_survive_the_mistakes_of_an_administrator() {
 }
 
 #[test]
+fn old_copies_override_no_newer_data() {
+    let (has_passed, output) = sim(&["many", "--seeds", "6", "--mistakes=old-copy"]);
+    assert!(has_passed && output.contains("keys compared"), "{output}");
+}
+
+#[test]
 fn the_same_seed_produces_the_same_run_with_an_administrator() {
     let arguments = ["one", "--seed", "1", "--with", "backup,tiering", "--mistakes=wrong-clock"];
     let first = sim(&arguments);

@@ -14,11 +14,12 @@
 //! | the preferred replica | a preferred election is requested, and the replica is in the ISR |
 //! | the current leader | it is in the ISR |
 //! | the first replica | it is in the ISR, or in the ELR if the ISR is empty |
+//! | the longest log (unclean) | the caller has compared the logs; see [`super::longest_log`] |
 //! | the last known leader (unclean) | the ISR and the ELR are empty |
 //! | the first live replica (unclean) | unclean election is enabled or requested |
 //! | the first live broker, with an empty log | an admin requests an unclean election; or it is enabled and all logs are lost |
 //!
-//! Except in the last row, the broker must be alive and the replica's directory must be online. After an unclean election the
+//! Except for the longest log and the last row, the broker must be alive and the replica's directory must be online. After an unclean election the
 //! leader is the only ISR member and must recover. Before the first leader of a restored partition, only an admin can cause an
 //! unclean election, because the logs of the followers may be empty.
 //!
@@ -69,6 +70,8 @@ pub(super) struct Change<'a> {
     pub(super) recovery: i8,
     /// A new log directory for one broker's replica.
     pub(super) new_directory: Option<(NodeId, Uuid)>,
+    /// The live broker with the longest log.
+    pub(super) longest_log: Option<NodeId>,
     eligible: Vec<NodeId>,
 }
 
@@ -101,6 +104,7 @@ impl<'a> Change<'a> {
             adding: before.adding_replicas.clone(),
             recovery: before.leader_recovery_state,
             new_directory: None,
+            longest_log: None,
             eligible: before.eligible_leader_replicas.clone(),
         }
     }
@@ -189,7 +193,7 @@ impl<'a> Change<'a> {
         if let Some(leader) = candidates.copied().find(|node| self.is_clean_candidate(*node)) {
             return clean(leader);
         }
-        if let Some(leader) = self.last_known_leader() {
+        if let Some(leader) = self.longest_log.or_else(|| self.last_known_leader()) {
             return unclean(leader);
         }
         let alive = || self.replicas.iter().copied().find(|node| self.may_lead(*node));

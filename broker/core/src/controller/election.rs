@@ -161,6 +161,10 @@ impl Controller {
         let view = self.view();
         let mut change = Change::new(view, topic.id, index, partition, view.election_policy(topic));
         change.election = election;
+        if requested == ElectionType::UncleanAllowEmpty {
+            change.longest_log =
+                self.longest_log((topic.id, index), partition, |it| self.image.is_active(it));
+        }
         change.build().ok_or(failed)
     }
 

@@ -22,7 +22,7 @@ use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 
 use super::acls::AclFilter;
-use super::{Controller, MoveStep};
+use super::{Controller, MoveStep, ReportLogEndsRequest};
 use crate::balance::PartitionId;
 use crate::balance::messages::BalanceRequest;
 use crate::machine::{TypedRequest, typed_requests};
@@ -173,6 +173,7 @@ typed_requests! {
     AlterPartitionReassignmentsRequest(it) =>
         ControllerRequest::AlterPartitionReassignments(it), ControllerReply::Partitions(response) => response,
         Result<Vec<TopicResults<(), Rejection>>, Rejection>;
+    ReportLogEndsRequest(it) => ControllerRequest::ReportLogEnds(it), ControllerReply::Done(response) => response, Result<(), Rejection>;
     AssignReplicasToDirsRequest(it) =>
         ControllerRequest::AssignReplicasToDirs(it), ControllerReply::ReplicasAssigned(response) => response,
         Result<Vec<DirectoryResults>, Rejection>;
@@ -241,6 +242,7 @@ pub enum ControllerRequest {
     AlterPartitionReassignments(AlterPartitionReassignmentsRequest),
     ElectLeaders(ElectLeaders),
     AssignReplicasToDirs(AssignReplicasToDirsRequest),
+    ReportLogEnds(ReportLogEndsRequest),
     AlterUserScramCredentials(AlterUserScramCredentials),
     CreateAcls(CreateAcls),
     DeleteAcls(DeleteAcls),

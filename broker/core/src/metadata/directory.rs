@@ -65,6 +65,14 @@ impl PartitionImage {
         })
     }
 
+    /// Returns the last leader of a partition without one. Without eligible leader replicas, it stays in the ISR.
+    pub fn last_leader(&self) -> Option<NodeId> {
+        match (&*self.isr, &*self.last_known_elr) {
+            ([last], _) | ([], [last]) if self.leader == NodeId::NONE => Some(*last),
+            _ => None,
+        }
+    }
+
     /// Returns true if a reassignment is in progress.
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()

@@ -30,6 +30,7 @@ use crate::request::{
 mod messages {
     pub(super) use milena_core::balance::messages::{BalanceRequest, ReportLoadRequest};
     pub(super) use milena_core::check_logs::CheckLogsRequest;
+    pub(super) use milena_core::controller::ReportLogEndsRequest;
     pub(super) use milena_core::group::FindUnreadRequest;
     pub(super) use milena_core::health::DescribeHealthRequest;
     pub(super) use milena_core::mirror::verify::VerifyMirrorRequest;
@@ -360,6 +361,7 @@ apis! {
     BalanceRequest, 0..=0, F => balance;
     FindUnreadRequest, 0..=0, B => find_unread;
     DescribeHealthRequest, 0..=0, B => describe_health;
+    ReportLogEndsRequest, 0..=0, C => report_log_ends;
 }
 
 /// Returns true if brokers forward requests with this API key to the active controller.

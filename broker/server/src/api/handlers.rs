@@ -82,6 +82,7 @@ pub(crate) mod read_replica;
 pub(crate) mod remove_raft_voter;
 pub(crate) mod renew_delegation_token;
 pub(crate) mod report_load;
+pub(crate) mod report_log_ends;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 pub(crate) mod share_acknowledge;

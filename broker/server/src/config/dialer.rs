@@ -16,7 +16,7 @@ pub(crate) const FETCH_RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// the timeout in `options`.
 pub(crate) fn dialer(config: &Config, listener: &str, options: Options) -> Dialer {
     let properties = &config.properties;
-    let options = Options { security: config.security.to(listener), ..options };
+    let options = Options { security: config.security.to(listener), knows_listener: true, ..options };
     let keys = [&server::SOCKET_CONNECTION_SETUP_TIMEOUT_MS, &server::SOCKET_CONNECTION_SETUP_TIMEOUT_MAX_MS];
     if keys.iter().all(|key| properties.explicit(key).is_none()) {
         let same = options.connect_timeout;

@@ -71,6 +71,8 @@ impl CoordinatorLog for LeaderLog {
         if !self.leads(&self.partition.progress()) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+        // The read then checks each batch, and begins a repair.
+        self.partition.log().forget_recent();
         let request = ReadRequest::new(offset, LOAD_BYTES_MAX);
         let read = self.partition.read(&request)?;
         read.records.into_bytes().map_err(|_| ErrorCode::KafkaStorageError)

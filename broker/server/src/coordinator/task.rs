@@ -9,6 +9,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use milena_core::clamp;
 use milena_core::machine::{CallId, Machine};
 use milena_core::metadata::MetadataImage;
@@ -89,7 +90,16 @@ pub(super) async fn run<K: Kind, J: CoordinatorLog>(
     };
     let (machine, memory) = match loaded {
         Ok(loaded) => loaded,
-        Err(error) => return tracing::error!(%error, topic = K::TOPIC, "cannot load coordinator log"),
+        Err(error) if error.downcast_ref() == Some(&ErrorCode::NotLeaderOrFollower) => {
+            return tracing::info!(topic = K::TOPIC, "the leader changed while the coordinator was loading");
+        }
+        Err(error) => {
+            return tracing::error!(
+                error = format!("{error:#}"),
+                topic = K::TOPIC,
+                "cannot load coordinator log"
+            );
+        }
     };
     let mut coordinator = ActiveCoordinator {
         log: coordinator_log,
@@ -134,19 +144,16 @@ async fn load<K: Kind, J: CoordinatorLog>(
     settings: K::Settings,
     node: Account,
 ) -> anyhow::Result<(K, StateMemory)> {
-    let (mut offset, end) = coordinator_log.range().await.map_err(anyhow::Error::msg)?;
+    let (mut offset, end) = coordinator_log.range().await?;
     // The previous leader may have left uncommitted records. Wait until they are committed.
-    coordinator_log
-        .committed(end)
-        .await
-        .map_err(|code| anyhow::anyhow!("{code} while waiting for offset {end} to be committed"))?;
+    coordinator_log.committed(end).await.with_context(|| format!("wait for offset {end} to be committed"))?;
     // Acquired after the wait, so that a log with too few in-sync replicas does not block the loading of other logs.
     let _permit = LOADS.acquire().await?;
     let reader = coordinator_log.clone();
     let loaded = spawn_blocking(move || {
         let (mut machine, mut memory) = (K::empty(settings), StateMemory::new(node));
         while offset < end {
-            let bytes = reader.read(offset).map_err(|code| anyhow::anyhow!("{code} at offset {offset}"))?;
+            let bytes = reader.read(offset).with_context(|| format!("read offset {offset}"))?;
             match log::replay(bytes, &mut machine, &mut memory)? {
                 Some(next) if next > offset => offset = next,
                 _ => break,
@@ -154,7 +161,7 @@ async fn load<K: Kind, J: CoordinatorLog>(
         }
         Ok((machine, memory))
     });
-    coordinator_log.unless_stalled(loaded).await.map_err(anyhow::Error::msg)??
+    coordinator_log.unless_stalled(loaded).await??
 }
 
 /// The log rejected an append permanently because this broker is no longer the leader, or because its directory stalled.

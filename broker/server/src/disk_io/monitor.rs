@@ -31,7 +31,7 @@ const BACKOFF_TICKS_MAX: usize = 64 * STALL_TICKS;
 const RESET_TICKS: usize = 2 * BACKOFF_TICKS_MAX;
 const _: () = assert!(STALL_TICKS < super::calls::SLOTS);
 
-const PROBE_FILE: &str = ".milena_stall_probe";
+pub(crate) const PROBE_FILE: &str = ".milena_probe";
 
 pub(super) async fn run(dir: Arc<DirIo>, disk: Arc<dyn Disk>, timeout: Duration) {
     let (mut detector, mut since_probe) = (Detector::default(), 0_usize);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use futures::future::BoxFuture;
 use milena_core::clamp;
 use milena_core::config::broker::{quorum, server};
@@ -127,6 +127,12 @@ impl Lifecycle {
             tracing::info!("waiting for the cluster's metadata from the controller");
             quorum.committed_where(|image| !image.features().is_empty()).await;
         }
+        // The registration replaces the epoch that shows an old directory.
+        let limit = clamp::millis(settings(config).registration_timeout_ms);
+        while partitions.has_intact_dir() && tokio::time::timeout(limit, quorum.loaded()).await.is_err() {
+            ensure!(is_waiting(quorum), UNREGISTERED);
+        }
+        partitions.compare_runs(quorum.committed().broker(self.node_id));
         let online = partitions.dirs().iter().filter(|dir| dir.is_online());
         let incarnation = Incarnation::after(partitions.last_run(), online.map(|dir| dir.id).collect());
         let (node_id, incarnation_id) = (self.node_id, incarnation.id);
@@ -166,7 +172,7 @@ impl Lifecycle {
             self.send(Input::RegistrationChanged).await;
         }
         self.status.clone().wait_for(|status| status.epoch.is_some()).await.context(ENDED)?;
-        partitions.mark_run(BrokerRun { broker_epoch: self.epoch(), registers_as: None }).await;
+        partitions.mark_run(BrokerRun::registered(self.epoch())).await;
         let epoch = self.epoch();
         if has_registration(&image, node_id, epoch) {
             return Ok(image);
@@ -207,7 +213,7 @@ impl Lifecycle {
     /// Returns an error if the registration fails or the lifecycle thread exits unexpectedly. Otherwise never completes.
     pub(crate) async fn failed(&self) -> anyhow::Error {
         match self.status.clone().wait_for(|status| status.failed).await {
-            Ok(_) => anyhow!("unable to register with the controller quorum"),
+            Ok(_) => anyhow!(UNREGISTERED),
             Err(_) if self.state() == State::ShuttingDown => std::future::pending().await,
             Err(_) => anyhow!(ENDED),
         }
@@ -227,6 +233,12 @@ impl Lifecycle {
 }
 
 const ENDED: &str = "the broker heartbeat thread exited";
+const UNREGISTERED: &str = "unable to register with the controller quorum";
+
+/// Returns true while the node waits for an admin, and therefore does not exit.
+fn is_waiting(quorum: &QuorumHandle) -> bool {
+    quorum.blocked_reason().or_else(|| quorum.restricted_vote()).is_some()
+}
 
 impl Member {
     async fn run(self, mut inbox: mpsc::Receiver<Input>, status: watch::Sender<Status>) {
@@ -265,7 +277,7 @@ impl Member {
                     () = self.unreplicated.began.notified() => continue,
                 }
             };
-            if self.quorum.blocked_reason().is_some() {
+            if is_waiting(&self.quorum) {
                 machine.extend_registration(now());
             }
             let before = machine.state();
@@ -335,13 +347,20 @@ impl Member {
                 let broker_epoch = response.broker_epoch;
                 tracing::info!(broker_epoch, "broker registered with the controller");
                 if epoch_before.is_some() {
-                    drop(self.partitions.mark_run(BrokerRun { broker_epoch, registers_as: None }));
+                    drop(self.partitions.mark_run(BrokerRun::registered(broker_epoch)));
                 }
                 Input::Registered(Ok(broker_epoch))
             }
             Ok(response) => {
                 let code = ErrorCode::from(response.error_code);
-                tracing::warn!(%code, "the controller rejected the broker registration; retrying");
+                if code == ErrorCode::DuplicateBrokerRegistration {
+                    tracing::info!(
+                        "the session of the previous process with this node.id has not expired yet; waiting for that, which takes \
+                         broker.session.timeout.ms unless that process still runs"
+                    );
+                } else {
+                    tracing::warn!(%code, "the controller rejected the broker registration; retrying");
+                }
                 Input::Registered(Err(code))
             }
             Err(error) => no_response(&error),

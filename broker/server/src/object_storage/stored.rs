@@ -86,6 +86,13 @@ impl RemoteStorage {
         self: &Arc<Self>,
         partition: &Arc<Partition>,
     ) -> Result<StoredChunks, BucketError> {
+        if self.has_no_timeline() {
+            return Ok(StoredChunks {
+                bucket: self.bucket.clone(),
+                key: partition.key(),
+                chunks: Vec::new(),
+            });
+        }
         let (key, timeline, start) = (partition.key(), self.timeline()?, partition.local_start_offset());
         let entry = self.catalogs.entry(partition);
         let needed = entry

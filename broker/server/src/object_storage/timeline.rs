@@ -69,6 +69,11 @@ impl RemoteStorage {
         self.timeline.get().cloned().ok_or_else(unverified)
     }
 
+    /// Returns true if the cluster has never stored an object.
+    pub(super) fn has_no_timeline(&self) -> bool {
+        self.quorum.get().is_some_and(|quorum| Timeline::of(&quorum.committed()).is_none())
+    }
+
     /// Fails if this process must no longer use the timeline that it has opened.
     fn check_current(&self) -> Result<(), BucketError> {
         let committed = self.quorum.get().and_then(|quorum| Timeline::of(&quorum.committed()));

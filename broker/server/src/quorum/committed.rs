@@ -6,16 +6,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail};
 use milena_core::metadata::history::Activation;
 use milena_core::raft::LogEnd;
 use milena_protocol::{LeaderEpoch, Offset};
-use milena_storage::{Disk, DiskFile, Open, checked_line};
+use milena_storage::{Disk, DiskFile, Open, StorageError, checked_line};
 
 use super::damage::{corrupt, read_error};
-use super::new_log;
+use super::examine::MIXED_COPY;
+use super::{new_log, snapshot};
 
-const NAME: &str = ".milena_committed";
+pub(super) const NAME: &str = ".milena_committed";
 
 pub(super) struct CommittedFile {
     file: Arc<dyn DiskFile>,
@@ -55,28 +56,30 @@ impl CommittedFile {
     }
 }
 
-/// Fails if the log lacks committed records. Recovery cannot tell damage to the last batch from a partial write.
-pub(super) fn check_end(dir: &Path, committed: LogEnd, end: LogEnd) -> anyhow::Result<()> {
-    let reason =
-        format!("it lacks the committed offsets from {} on; to accept their loss, delete {NAME}", end.offset);
-    ensure!(committed.offset <= end.offset, corrupt(dir, 0, reason));
-    Ok(())
+/// Returns the error for a log that ends below the stored end. Recovery cannot tell damage to the last batch from a partial write.
+pub(super) fn lacks_offsets(dir: &Path, end: LogEnd) -> StorageError {
+    let reason = format!(
+        "it lacks the committed offsets from {} on; to accept their loss, run: milena recover restored",
+        end.offset
+    );
+    corrupt(dir, 0, reason)
 }
 
-/// Fails if a snapshot is newer than the stored end. In a restored directory, it is then not part of the copy.
-pub(super) fn check_snapshots(
-    disk: &dyn Disk,
-    dir: &Path,
-    snapshots: impl Iterator<Item = LogEnd>,
-) -> anyhow::Result<()> {
-    let Some(newest) = snapshots.map(|id| id.offset).max() else { return Ok(()) };
-    let (_, committed) = CommittedFile::open(disk, dir)?;
-    ensure!(
-        committed.is_none_or(|end| newest <= end.offset),
-        "the snapshot at offset {newest} is newer than {}; if the directory was empty before the copy, delete that file",
-        dir.join(NAME).display()
-    );
-    Ok(())
+/// Returns the stored end without a change to any file.
+pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<LogEnd> {
+    parse(&disk.read(&dir.join(NAME)).ok()?)
+}
+
+/// Fails if a snapshot is newer than the stored end. In a copy, it then comes from a later time.
+pub(super) fn check_snapshots(disk: &dyn Disk, dir: &Path) -> anyhow::Result<()> {
+    let entries = disk.list(dir).with_context(|| format!("list {}", dir.display()))?;
+    let newest = entries.iter().filter_map(|entry| snapshot::parse_id(&entry.name)).map(|id| id.offset).max();
+    match newest.zip(read(disk, dir)) {
+        Some((newest, end)) if newest > end.offset => {
+            bail!("the snapshot at offset {newest} in {} is newer than the copy; {MIXED_COPY}", dir.display())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn parse(line: &[u8]) -> Option<LogEnd> {

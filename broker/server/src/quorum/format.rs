@@ -34,7 +34,7 @@ use milena_protocol::messages::metadata_records::{
     FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord,
 };
 use milena_protocol::{Offset, Timestamp, TopicId, Uuid};
-use milena_storage::{Disk, MetaProperties, StorageError, dir, stamp};
+use milena_storage::{Disk, Evidence, MetaProperties, StorageError, dir};
 
 use super::{registration, snapshot, voters};
 use crate::config::{Config, InitialController, InitialUser};
@@ -65,6 +65,8 @@ pub(super) struct LogDir {
     pub(super) metadata: PathBuf,
     /// The file with the bootstrap records of a new cluster.
     pub(super) bootstrap: PathBuf,
+    /// The evidence of the directory that holds the metadata log, once it was read.
+    pub(super) evidence: Evidence,
 }
 
 impl LogDir {
@@ -102,24 +104,14 @@ impl LogDir {
         let directory = |dir: &PathBuf| Directory { path: dir.clone(), id: ids.get(dir.as_path()).copied() };
         let directories = config.log_dirs.iter().map(directory).collect();
         let (metadata, bootstrap) = (dir.join(METADATA_PARTITION_DIR), dir.join(BOOTSTRAP));
-        Ok(Self { meta, directories, metadata, bootstrap })
-    }
-
-    /// Checks and renews the stamp of each directory except `metadata_dir`, which `new_log` handles.
-    pub(super) fn renew_stamps(&mut self, disk: &dyn Disk, metadata_dir: &Path) -> anyhow::Result<()> {
-        for Directory { path, id } in self.directories.iter_mut().filter(|it| it.path != metadata_dir) {
-            let Some(known) = *id else { continue };
-            let renewed = stamp::detect_restore(disk, path).and_then(|_| stamp::open(disk, path));
-            *id = unless_offline(path, renewed.map(|()| known).map_err(Into::into))?;
-        }
-        Ok(())
+        Ok(Self { meta, directories, metadata, bootstrap, evidence: Evidence::default() })
     }
 }
 
-/// Returns the id of a partition log directory, or `None` if an I/O error takes the directory offline.
-fn unless_offline(dir: &Path, id: anyhow::Result<Uuid>) -> anyhow::Result<Option<Uuid>> {
-    match id {
-        Ok(id) => Ok(Some(id)),
+/// Returns `None` if an I/O error takes a partition log directory offline.
+pub(super) fn unless_offline<T>(dir: &Path, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    match result {
+        Ok(value) => Ok(Some(value)),
         // Running out of file descriptors is not a fault of the directory, so it fails the startup instead.
         Err(error) if matches!(error.downcast_ref(), Some(io @ StorageError::Io { .. }) if !io.is_out_of_files()) =>
         {

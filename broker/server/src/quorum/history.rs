@@ -21,7 +21,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(5);
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The end of each message about a controller that lacks this node's metadata.
-pub(super) const REMEDIES: &str = "if that controller has started on an empty or old volume, give it its current metadata log; \
+pub(super) const REMEDIES: &str = "if that controller has started on an empty or old volume, give it its current metadata log with `milena recover`; \
     to discard this node's data instead, start this node with empty directories; see docs/operations/recover-a-node.md";
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -105,8 +105,8 @@ pub(super) async fn describe(
 /// Returns the reason why `voter` cannot vote after the loss of its volume.
 pub(super) fn replaced_directory(voter: ReplicaKey) -> String {
     format!(
-        "voter {} has a new directory and cannot vote; start all other voters; if a majority has lost its volume, restart \
-         that voter with directory.id={} in the meta.properties beside its metadata log",
+        "voter {} has a new directory and cannot vote; start all other voters; if a majority has lost its volume, stop that \
+         voter and run: milena recover identity {}",
         voter.id,
         base64(voter.directory_id)
     )

@@ -8,7 +8,7 @@ use milena_storage::Disk;
 
 use super::format::LogDir;
 use super::node::Node;
-use super::{Identity, damage, history, survey, worker};
+use super::{Examined, Identity, damage, history, survey, worker};
 use crate::config::Config;
 
 /// Opens the replica and runs its first step. In a single-node quorum, the node is the leader when this returns.
@@ -18,13 +18,17 @@ pub(super) async fn open(
     channels: worker::Channels,
 ) -> anyhow::Result<(worker::Worker, Identity)> {
     let mut dir = LogDir::open(&config, &disk, worker::now())?;
-    dir.renew_stamps(&*disk, &config.metadata_dir)?;
+    let mut examined = Examined::read(&*disk, &config.metadata_dir, &mut dir.directories)?;
+    examined.check_leftovers(&*disk, &mut dir.directories)?;
+    dir.evidence = examined.evidence[&config.metadata_dir];
     let seed = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
     let (mut node, replaced_for) = open_node(&config, &disk, &dir, seed).await?;
+    examined.add_stored_image(config.node_id, node.image());
     let identity = Identity {
         cluster_id: dir.meta.cluster_id.as_str().into(),
         node_id: config.node_id,
         directories: dir.directories,
+        examined,
         replaced_for,
     };
     if node.log.end().offset > Offset::ZERO && !node.config.restore_settings()?.is_automatic() {

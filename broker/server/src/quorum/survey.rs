@@ -101,8 +101,8 @@ impl Surveyor {
         let needs_voter = lacks_voter && is_empty && self.config.restore_needs_all_voters();
         let blocked = if let Some(id) = holder {
             Some(format!(
-                "node {id} has newer metadata than this voter; start all controllers; if no voter has that metadata, copy \
-                 __cluster_metadata-0 from node {id}, or discard it by starting node {id} with empty directories; see \
+                "node {id} has newer metadata than this voter; start all controllers; if no voter has that metadata, take \
+                 it from node {id} with `milena recover`, or discard it by starting node {id} with empty directories; see \
                  docs/operations/recover-a-node.md"
             ))
         } else if needs_voter && self.may_have_backup(has_backup).await {

@@ -14,7 +14,7 @@ use milena_core::controller::{ControllerReply, ControllerRequest};
 use milena_core::machine::CallId;
 use milena_core::raft::{Input, PeerResponse};
 use milena_protocol::{Offset, Timestamp};
-use milena_storage::{StorageError, stamp};
+use milena_storage::StorageError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -273,11 +273,6 @@ impl Worker {
         self.node.flush(now())?;
         self.execute_actions();
         self.node.log.close()?;
-        let config = &self.node.config;
-        // A broker closes the stamps of its log directories after their partitions.
-        if !(config.roles.is_broker && config.log_dirs.contains(&config.metadata_dir)) {
-            stamp::close(&*self.node.disk, &config.metadata_dir)?;
-        }
         if let Some((stopped, _)) = self.stopping {
             stopped.send(()).ok();
         }

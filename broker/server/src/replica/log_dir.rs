@@ -1,6 +1,6 @@
 //! The log directories of this broker, and the placement of new logs.
 //!
-//! Each directory has an id (KIP-858), a health state ([`DirHealth`]), a clean shutdown marker and checkpoint files. A directory
+//! Each directory has an id (KIP-858), a health state ([`DirHealth`]), a run marker and checkpoint files. A directory
 //! that is unreadable at startup is offline, like one that fails later, and the others keep working. The process exits when the
 //! metadata log directory or the last remaining directory fails.
 //!
@@ -23,16 +23,13 @@ use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::UNASSIGNED;
 use milena_protocol::{Offset, Uuid};
 use milena_storage::dir::Offsets;
-use milena_storage::{
-    BrokerRun, CleanShutdown, Disk, PartitionKey, StorageError, has_earlier_power_loss, has_run_marker,
-    machine_has_rebooted,
-};
+use milena_storage::{Disk, Doubt, Evidence, PartitionKey, RunMarker, StorageError, Verdict};
 use milena_sync::Mutex;
 
 use crate::config::{Config, LiveProperties};
 use crate::disk_io::{DirIo, DiskIo};
 use crate::metrics::StorageMetrics;
-use crate::quorum::Directory;
+use crate::quorum::{Directory, Examined};
 use crate::rpc::update_queue::Key;
 
 mod activity;
@@ -64,17 +61,12 @@ pub(crate) struct LogDir {
     pub(super) flusher: Flusher,
     /// True if the directory was usable at startup and is therefore part of the broker's registration.
     pub(super) was_online: bool,
-    /// The clean shutdown marker of the last run, if it shut down cleanly.
-    pub(super) clean_shutdown: Option<CleanShutdown>,
-    /// The run marker of the previous broker process. Set only if the machine has not restarted since, so that all writes of that
-    /// process were preserved.
-    last_run: Option<BrokerRun>,
-    /// True if the last run ended with a machine crash. Logs that were created but never written to may then be missing.
-    machine_crashed: bool,
-    /// True while logs may still need recovery from a power loss. The flag survives broker restarts until the logs are recovered.
-    has_power_loss: AtomicBool,
-    /// True if the last run ended with a clean shutdown that closed every log.
-    pub(super) closed_all_logs: bool,
+    /// The evidence of the last run.
+    pub(super) evidence: Evidence,
+    /// Never held during a disk call.
+    doubt: Mutex<Doubt>,
+    /// The run marker without its doubt, or `None` once it is revoked. Held while it is written.
+    marker: Mutex<Option<RunMarker>>,
     /// See the table of locks in [`super::registry`].
     pub(super) changes: Mutex<()>,
     pub(super) truncations: Mutex<()>,
@@ -116,11 +108,9 @@ impl LogDir {
             health,
             flusher: Flusher::new(path),
             was_online: true,
-            clean_shutdown: None,
-            last_run: None,
-            machine_crashed: false,
-            has_power_loss: AtomicBool::new(false),
-            closed_all_logs: false,
+            evidence: Evidence::default(),
+            doubt: Mutex::new(Doubt::None),
+            marker: Mutex::default(),
             changes: Mutex::default(),
             truncations: Mutex::default(),
             activity: Activity::default(),
@@ -141,6 +131,7 @@ impl LogDir {
 
     fn open(
         directory: &Directory,
+        examined: &Examined,
         disk: &dyn Disk,
         disk_io: &DiskIo,
         metrics: StorageMetrics,
@@ -148,68 +139,28 @@ impl LogDir {
         let mut dir = Self::new(&directory.path, directory.id.unwrap_or_default(), metrics);
         dir.io = disk_io.dir(&dir.path);
         dir.health.io = dir.io.clone();
-        match directory.id {
-            Some(_) => match dir.read_last_run(disk) {
-                // Running out of file descriptors is not a fault of the directory. Fail the startup instead of keeping the
-                // directory offline for the whole run.
-                Err(error) if error.is_out_of_files() => return Err(error),
-                Err(error) => dir.health.fail(&error.to_string()),
-                Ok(()) => {}
-            },
+        dir.evidence = examined.evidence.get(&dir.path).copied().unwrap_or_default();
+        match directory.id.map(|_| created_logs::read(disk, &dir.path)) {
+            Some(Ok(created)) => dir.created_in_last_run = created,
+            Some(Err(error)) => dir.fail_at_start(error)?,
             None => dir.health.fail("the directory was unreadable at startup"),
-        }
-        dir.was_online = dir.is_online();
-        if !dir.was_online {
-            // Try to read the run marker even though the directory is offline. The replicas in the other directories stay
-            // electable only if the last run of every directory is known.
-            dir.last_run = BrokerRun::read(disk, &dir.path).ok().flatten();
         }
         Ok(dir)
     }
 
-    fn read_last_run(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
-        BrokerRun::discard_stale(disk, &self.path)?;
-        self.created_in_last_run = created_logs::read(disk, &self.path)?;
-        self.closed_all_logs = CleanShutdown::has_closed_all_logs(disk, &self.path)?;
-        self.clean_shutdown = CleanShutdown::read(disk, &self.path)?;
-        self.machine_crashed = self.clean_shutdown.is_none() && machine_has_rebooted(disk, &self.path)?;
-        self.last_run = BrokerRun::read(disk, &self.path)?;
-        // A remounted volume or a restored copy can lack unsynced writes, just as after a reboot.
-        let may_lack_writes = self.last_intact_run().is_none() && has_run_marker(disk, &self.path)?;
-        self.has_power_loss = (may_lack_writes || has_earlier_power_loss(disk, &self.path)?).into();
-        BrokerRun::resume(disk, &self.path)?;
-        let Some(CleanShutdown { broker_epoch }) = self.clean_shutdown else { return Ok(()) };
-        if self.last_run != self.last_intact_run() {
-            // Copy the epoch to the run marker, because the clean shutdown marker is removed below. Otherwise, if this process
-            // ended before it registers, the next startup would assume a power loss.
-            let run = BrokerRun { broker_epoch, registers_as: None };
-            match run.write_as(disk, &self.path, self.has_power_loss()) {
-                Ok(_) => self.last_run = Some(run),
-                // A full directory must still open.
-                Err(error) if error.is_full() => {}
-                Err(error) => return Err(error),
-            }
+    /// Running out of file descriptors is not a fault of the directory, so it fails the start instead.
+    fn fail_at_start(&self, error: StorageError) -> Result<(), StorageError> {
+        if error.is_out_of_files() {
+            return Err(error);
         }
-        CleanShutdown::remove(disk, &self.path)
-    }
-
-    /// Returns the last run recorded in this directory, if none of its writes were lost.
-    fn last_intact_run(&self) -> Option<BrokerRun> {
-        let ended =
-            self.clean_shutdown.map(|end| BrokerRun { broker_epoch: end.broker_epoch, registers_as: None });
-        // The registration in the run marker has completed if the clean shutdown marker has a newer epoch. Do not repeat a
-        // completed registration, because the broker would keep the same epoch. A copy of the directory from the time of the
-        // shutdown could then be mistaken for the current directory.
-        let is_pending = |run: &BrokerRun| {
-            run.registers_as.is_some() && ended.is_none_or(|end| end.broker_epoch <= run.broker_epoch)
-        };
-        self.last_run.filter(is_pending).or(ended).or(self.last_run)
+        self.health.fail(&error.to_string());
+        Ok(())
     }
 
     /// Records which logs of the last run's checkpoint are not among the `found` logs.
     pub(super) fn record_missing_logs(&self, checkpointed: Option<&Offsets>, found: &[PartitionKey]) {
         let found: BTreeSet<&PartitionKey> = found.iter().collect();
-        let counts = |end: Offset| !self.machine_crashed || end > Offset::ZERO;
+        let counts = |end: Offset| !self.has_crashed() || end > Offset::ZERO;
         let missing = |checkpointed: &Offsets| {
             let checkpointed = checkpointed.iter().filter(|(key, end)| !found.contains(key) && counts(**end));
             checkpointed.map(|(key, _)| key.clone()).collect()
@@ -225,11 +176,18 @@ impl LogDir {
     /// For a log that startup did not find, returns whether it existed here in the last run. Returns `None` if that is unknown.
     pub(super) fn had_log(&self, key: &PartitionKey, id: &Key) -> Option<bool> {
         let is_checkpointed = self.missing.lock().as_ref().is_none_or(|missing| missing.contains(key));
-        match self.clean_shutdown.is_some() || self.last_run.is_some() {
-            true => Some(is_checkpointed || self.created_in_last_run.contains(id)),
-            false if is_checkpointed || self.machine_crashed => Some(is_checkpointed),
-            false => None,
+        match self.evidence.verdict().0 {
+            _ if self.has_crashed() => Some(is_checkpointed),
+            Verdict::Clean | Verdict::Killed => {
+                Some(is_checkpointed || self.created_in_last_run.contains(id))
+            }
+            _ => is_checkpointed.then_some(true),
         }
+    }
+
+    /// Returns true if writes were lost, and the broker has not registered since. Logs without records may then be missing.
+    fn has_crashed(&self) -> bool {
+        self.evidence.doubt() == Doubt::LostWrites && self.evidence.intact_run().is_none()
     }
 
     /// Returns true unless the directory has failed. A full or stalled directory is online.
@@ -237,14 +195,19 @@ impl LogDir {
         !self.health.has_failed()
     }
 
+    pub(super) fn doubt(&self) -> Doubt {
+        *self.doubt.lock()
+    }
+
+    /// Returns true while logs may need recovery from a power loss or a restore.
     pub(super) fn has_power_loss(&self) -> bool {
-        self.has_power_loss.load(Ordering::Relaxed)
+        self.doubt() >= Doubt::LostWrites
     }
 
     /// Returns true if a log should contain everything that the broker wrote to it. `was_recovered` is true if the log was
     /// recovered after the last power loss.
     pub(super) fn has_kept_writes(&self, was_recovered: bool) -> bool {
-        self.last_intact_run().is_some() && (was_recovered || !self.has_power_loss())
+        self.evidence.intact_run().is_some() && (was_recovered || !self.has_power_loss())
     }
 
     pub(super) fn found_future(&self, key: PartitionKey, path: PathBuf) {
@@ -270,8 +233,8 @@ impl LogDir {
 #[derive(Debug)]
 pub(super) struct LogDirs {
     all: Vec<Arc<LogDir>>,
-    /// The directory that also holds the metadata log, if any.
-    metadata_dir: Option<Arc<LogDir>>,
+    /// The directory of the metadata log. It need not be one of `all`.
+    metadata_dir: Arc<LogDir>,
     live: LiveProperties,
     /// Locked while run marker files are written or removed.
     markers: Mutex<run_markers::Markers>,
@@ -282,19 +245,48 @@ impl LogDirs {
     pub(super) fn open(
         config: &Config,
         directories: &[Directory],
+        examined: &Examined,
         disk: &dyn Disk,
         disk_io: &DiskIo,
         live: LiveProperties,
         metrics: &StorageMetrics,
     ) -> anyhow::Result<Self> {
-        let open = |directory| LogDir::open(directory, disk, disk_io, metrics.clone()).map(Arc::new);
-        let all: Vec<_> = directories.iter().map(open).collect::<Result<_, _>>()?;
-        let metadata_dir = all.iter().find(|dir| dir.path == config.metadata_dir).cloned();
-        ensure!(all.iter().any(|dir| dir.is_online()), "none of the log directories can be used");
-        if let Some(dir) = &metadata_dir {
-            ensure!(dir.is_online(), "log directory {} cannot be used", dir.path.display());
+        let mut opened = directories.to_vec();
+        let position = opened.iter().position(|it| it.path == config.metadata_dir).unwrap_or(opened.len());
+        opened.extend(
+            (position == opened.len())
+                .then(|| Directory { path: config.metadata_dir.clone(), id: Some(Uuid::nil()) }),
+        );
+        let open = |directory| LogDir::open(directory, examined, disk, disk_io, metrics.clone());
+        let mut all: Vec<_> = opened.iter().map(open).collect::<Result<_, _>>()?;
+        // No other directory may have a later run than that of the metadata log.
+        for index in [position].into_iter().chain((0..all.len()).filter(|it| *it != position)) {
+            let (dir, has_replicas) = (&mut all[index], config.roles.is_broker && index < directories.len());
+            if dir.is_online() {
+                dir.begin_run(disk, examined.last_number() + 1, has_replicas)
+                    .or_else(|error| dir.fail_at_start(error))?;
+            }
+            dir.was_online = dir.is_online();
+            ensure!(
+                dir.was_online || index != position,
+                "log directory {} cannot be used",
+                dir.path.display()
+            );
         }
+        let mut all: Vec<_> = all.into_iter().map(Arc::new).collect();
+        let metadata_dir = all[position].clone();
+        all.truncate(directories.len());
+        ensure!(all.iter().any(|dir| dir.is_online()), "none of the log directories can be used");
         Ok(Self { all, metadata_dir, live, markers: Mutex::default() })
+    }
+
+    /// Returns the directory of the metadata log, unless it is one of [`LogDirs::all`].
+    pub(super) fn metadata_only(&self) -> Option<&Arc<LogDir>> {
+        Some(&self.metadata_dir).filter(|own| !self.all.iter().any(|dir| Arc::ptr_eq(dir, own)))
+    }
+
+    pub(super) fn has_metadata_log(&self, dir: &LogDir) -> bool {
+        std::ptr::eq(dir, &*self.metadata_dir)
     }
 
     pub(super) fn all(&self) -> &[Arc<LogDir>] {
@@ -336,8 +328,7 @@ impl LogDirs {
     /// Waits until the metadata log directory or all directories have failed, and returns the reason.
     pub(super) async fn failed(&self) -> String {
         let all = join_all(self.all.iter().map(|dir| dir.health.failed())).map(|reasons| reasons.join(", "));
-        let Some(dir) = &self.metadata_dir else { return all.await };
-        let (reason, ..) = select_all([all.boxed(), dir.health.failed().boxed()]).await;
+        let (reason, ..) = select_all([all.boxed(), self.metadata_dir.health.failed().boxed()]).await;
         reason
     }
 }

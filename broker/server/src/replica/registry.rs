@@ -36,7 +36,7 @@ use tokio::sync::Notify;
 use crate::config::{Config, LiveProperties};
 use crate::disk_io::DiskIo;
 use crate::metrics::{StorageMetrics, TrafficByTopic};
-use crate::quorum::Directory;
+use crate::quorum::{Directory, Examined};
 use crate::replica::log_dir::{LogDir, LogDirs};
 use crate::replica::partition::Following;
 use crate::replica::partition::Partition;
@@ -52,7 +52,8 @@ mod damage;
 mod deletion;
 mod dir_failure;
 mod dir_job;
-mod history;
+mod doubt;
+pub(crate) mod history;
 mod hosting;
 mod lost;
 mod maintain;
@@ -101,6 +102,8 @@ struct Inner {
     traffic: TrafficByTopic,
     assignments: Assignments,
     lost: LostLogs,
+    /// See [`Examined::led_alone`].
+    led_alone: BTreeMap<Key, i32>,
     moves: Moves,
     changes: Mutex<()>,
     /// True once [`Partitions::watch_stalls`] was called.
@@ -133,12 +136,13 @@ impl Partitions {
     pub(crate) fn open(
         config: &Config,
         directories: &[Directory],
+        examined: &Examined,
         disk: Arc<dyn Disk>,
         disk_io: &DiskIo,
         live: LiveProperties,
         metrics: StorageMetrics,
     ) -> anyhow::Result<Self> {
-        let dirs = LogDirs::open(config, directories, &*disk, disk_io, live.clone(), &metrics)?;
+        let dirs = LogDirs::open(config, directories, examined, &*disk, disk_io, live.clone(), &metrics)?;
         let moves = Moves::new(Throttle::for_moves(&live));
         Ok(Self(Arc::new(Inner {
             node_id: config.node_id,
@@ -154,6 +158,7 @@ impl Partitions {
             traffic: TrafficByTopic::default(),
             assignments: Assignments::default(),
             lost: LostLogs::default(),
+            led_alone: examined.led_alone.clone(),
             moves,
             changes: Mutex::new(()),
             watches_stalls: AtomicBool::new(false),

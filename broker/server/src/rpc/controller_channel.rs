@@ -19,6 +19,7 @@ use milena_client::{ClientError, Connection, Dialer, Options, address};
 use milena_core::balance::messages::ReportLoadRequest;
 use milena_core::clamp;
 use milena_core::config::broker::quorum;
+use milena_core::controller::ReportLogEndsRequest;
 use milena_protocol::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 use milena_protocol::messages::alter_partition::AlterPartitionRequest;
 use milena_protocol::messages::assign_replicas_to_dirs::AssignReplicasToDirsRequest;
@@ -72,6 +73,7 @@ to_controller! {
     ControllerRegistrationRequest;
     EnvelopeRequest;
     ReportLoadRequest;
+    ReportLogEndsRequest;
 }
 
 /// For responses that have only results per item. An item that fails authorization can have another error than the rest.
@@ -166,7 +168,7 @@ impl ControllerChannel {
     ) -> Result<R::Response, ClientError> {
         let deadline = Instant::now() + timeout;
         let mut leader = self.leader.clone();
-        let mut failure = no_controller_error(timeout);
+        let mut failure = no_controller_error(format!("it has not responded within {timeout:?}"));
         loop {
             let target = leader.borrow_and_update().clone();
             let result = tokio::select! {
@@ -198,11 +200,10 @@ impl ControllerChannel {
     /// Sends a request to the quorum leader on another node, without retries. Fails if the leader changes first.
     pub(crate) async fn send_to_leader<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         let leader = self.leader.borrow().clone();
-        let started = Instant::now();
         tokio::select! {
             biased;
             response = async { self.connection(&leader).await?.send(request).await } => response,
-            () = leader_replaced(self.leader.clone(), &leader) => Err(no_controller_error(started.elapsed())),
+            () = leader_replaced(self.leader.clone(), &leader) => Err(no_controller_error("it has changed")),
         }
     }
 
@@ -223,7 +224,7 @@ impl ControllerChannel {
         let Some((host, port)) = leader.endpoint.as_ref().filter(|_| leader.id.is_some()) else {
             // The caller cancels this sleep when a leader becomes known.
             sleep(RETRY_PAUSE).await;
-            return Err(no_controller_error(RETRY_PAUSE));
+            return Err(no_controller_error("the metadata quorum has no leader that this node knows"));
         };
         let address = address(host, *port);
         let result = {
@@ -260,9 +261,8 @@ async fn leader_replaced(mut leader: watch::Receiver<QuorumLeader>, target: &Quo
     }
 }
 
-fn no_controller_error(timeout: Duration) -> ClientError {
-    let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-    ClientError::Timeout { address: "the active controller".to_owned(), timeout_ms }
+fn no_controller_error(reason: impl Into<String>) -> ClientError {
+    ClientError::Dial { address: "the active controller".to_owned(), reason: reason.into() }
 }
 
 #[cfg(test)]

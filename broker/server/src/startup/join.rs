@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use futures::future::join;
 use milena_core::clamp;
 use milena_core::config::broker::server;
 use milena_core::fetch_session::Sessions;
@@ -11,6 +12,7 @@ use milena_sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::{log_ends, waiting};
 use crate::balance::reporter::Reporter;
 use crate::broker::Broker;
 use crate::membership::controller_registration;
@@ -47,6 +49,12 @@ impl Broker {
         task::spawn_essential("certificates", async move {
             stopped.run_until_cancelled(security.watch_for_changes(live)).await;
         });
+        let (broker, stopped) = (self.clone(), stop.clone());
+        task::spawn_essential("run markers", async move {
+            stopped
+                .run_until_cancelled(join(broker.partitions.renew_markers(), waiting::report(&broker)))
+                .await;
+        });
         if self.config.roles.is_controller {
             self.start_controller_tasks(stop);
         }
@@ -73,6 +81,8 @@ impl Broker {
         }
         if self.config.roles.is_broker {
             self.start_controller_updates(tasks, stop);
+            let reports = stop.clone().run_until_cancelled_owned(log_ends::report(self.clone()));
+            task::spawn_essential("log ends", async { _ = reports.await });
             self.partitions.await_loss_reports(&self.quorum).await;
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
@@ -116,8 +126,7 @@ impl Broker {
         });
         let (broker, stopped) = (self.clone(), stop.clone());
         task::spawn_essential("missing coordinators", async move {
-            let both =
-                futures::future::join(broker.transactions.keep_running(), broker.coordinators.keep_running());
+            let both = join(broker.transactions.keep_running(), broker.coordinators.keep_running());
             stopped.run_until_cancelled(both).await;
         });
     }

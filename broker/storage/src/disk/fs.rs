@@ -67,7 +67,7 @@ impl Disk for FsDisk {
         let changed =
             Duration::new(metadata.ctime().try_into().ok()?, metadata.ctime_nsec().try_into().ok()?);
         Some(FileTimes {
-            created: metadata.created().ok()?,
+            created: metadata.created().ok(),
             modified: metadata.modified().ok()?,
             changed: UNIX_EPOCH + changed,
         })
@@ -110,7 +110,21 @@ impl Disk for FsDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        match fs::rename(from, to) {
+            // overlayfs cannot rename a directory of a lower layer, but its files. The topic id is last, so that a retry finds it.
+            Err(error)
+                if error.kind() == io::ErrorKind::CrossesDevices
+                    && from.is_dir()
+                    && from.parent() == to.parent() =>
+            {
+                let mut entries = self.list(from)?;
+                entries.sort_by_key(|it| it.name == "partition.metadata");
+                self.create_dir_all(to)?;
+                entries.iter().try_for_each(|it| fs::rename(from.join(&it.name), to.join(&it.name)))?;
+                self.sync_dir(to).and_then(|()| fs::remove_dir(from))
+            }
+            renamed => renamed,
+        }
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

@@ -17,12 +17,6 @@ pub(super) fn of(path: &Path) -> Option<String> {
     Some(format!("{fsid:x}.{}", superblock.unwrap_or_default()))
 }
 
-/// Returns whether `stored` names the mount with the id `current`. Earlier versions stored 0 for the superblock of btrfs.
-pub(crate) fn is_same(stored: &str, current: &str) -> bool {
-    stored == current
-        || current.split_once('.').is_some_and(|(fsid, _)| stored.strip_suffix(".0") == Some(fsid))
-}
-
 /// File systems that have a directory in `/sys/fs` for each mounted device.
 const LISTED_IN_SYSFS: [&str; 3] = ["ext4", "xfs", "f2fs"];
 
@@ -52,16 +46,4 @@ fn btrfs_superblock(fsid: u64) -> Option<u64> {
     let dir = known.or_else(search)?;
     FOUND.lock().insert(fsid, dir.clone());
     Some(fs::metadata(dir).ok()?.ino())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn id_of_an_earlier_version_matches_any_mount_of_its_file_system() {
-        for (stored, expected) in [("ab.7", true), ("ab.0", true), ("ab.10", false), ("cd.0", false)] {
-            assert_eq!(is_same(stored, "ab.7"), expected, "{stored}");
-        }
-    }
 }

@@ -16,7 +16,8 @@
 //! Compaction always retains:
 //!
 //! - records at or after the end of the cleaned range,
-//! - the last batch of each producer and of the cleaned range (possibly emptied), to preserve sequences and offsets,
+//! - the last batch of each producer (possibly emptied), to preserve its sequence,
+//! - the last batch of each new segment (possibly emptied), so that a gap between two segments shows a missing one,
 //! - the first batch of each leader epoch above 0 (possibly emptied), unlike Kafka,
 //! - all batches of those epochs below the log start offset (possibly emptied), because any of them may be the first,
 //! - markers of transactions that still have records,
@@ -38,6 +39,7 @@ use crate::segment::scan::take_checked;
 use crate::segment::{Checker, Segment};
 
 mod keys;
+mod lost_markers;
 mod output;
 mod rewrite;
 pub(super) mod swap;
@@ -94,8 +96,6 @@ pub struct Cleaning<'a> {
     rules: CleanRules,
     keys: KeyTable,
     transactions: Transactions,
-    /// The end of the cleanable range.
-    bound: Offset,
     /// The end of the range whose keys are in the table.
     end: Offset,
     groups: VecDeque<SegmentGroup>,
@@ -127,13 +127,13 @@ impl Log {
         let records = u64::try_from(dirty.end - dirty.start).unwrap_or(0);
         let keys = KeyTable::new(records, rules.table_bytes_max, rules.table_load_factor);
         let transactions = Transactions::default();
-        let (bound, end, groups) = (dirty.end, dirty.start, VecDeque::new());
+        let (end, groups) = (dirty.start, VecDeque::new());
         let (segments, truncations) = {
             let _writer = self.lock_to_change()?;
             (self.segments.load_full(), self.truncations.load(Ordering::Acquire))
         };
         let mut cleaning =
-            Cleaning { log: self, segments, truncations, rules, keys, transactions, bound, end, groups };
+            Cleaning { log: self, segments, truncations, rules, keys, transactions, end, groups };
         cleaning.collect_keys(dirty, throttle)?;
         cleaning.transactions = Transactions::default();
         cleaning.group_segments();
@@ -180,7 +180,7 @@ impl Cleaning<'_> {
                 |position, batch| {
                     let outcome = self.classify(segment, position, batch)?;
                     let retained = self
-                        .filter(batch, outcome)
+                        .filter(batch, outcome, group.end)
                         .map_err(|error| StorageError::corrupt(&segment.path, position, error))?;
                     debug_assert!(
                         retained.iter().all(|it| identity(it) == identity(batch)),
@@ -275,7 +275,12 @@ impl Cleaning<'_> {
     }
 
     /// Returns the retained part of a batch.
-    fn filter(&self, batch: &RecordBatch, outcome: TxnOutcome) -> Result<Option<RecordBatch>, BatchError> {
+    fn filter(
+        &self,
+        batch: &RecordBatch,
+        outcome: TxnOutcome,
+        group_end: Offset,
+    ) -> Result<Option<RecordBatch>, BatchError> {
         let header = *batch.header();
         let is_marker = header.attributes.is_control();
         let has_expired = !self.rules.keeps_tombstones
@@ -296,7 +301,7 @@ impl Cleaning<'_> {
         Ok(match filtered {
             Filtered::Same => Some(batch.clone()),
             Filtered::Changed(changed) => Some(changed),
-            Filtered::Empty => self.must_retain_empty(batch).then(|| batch.emptied()),
+            Filtered::Empty => self.must_retain_empty(batch, group_end).then(|| batch.emptied()),
         })
     }
 
@@ -311,7 +316,7 @@ impl Cleaning<'_> {
     }
 
     /// Returns whether an empty batch must be retained. The module's documentation lists the cases.
-    fn must_retain_empty(&self, batch: &RecordBatch) -> bool {
+    fn must_retain_empty(&self, batch: &RecordBatch, group_end: Offset) -> bool {
         let header = batch.header();
         let is_last_of_producer = match self.rules.producers.get(&header.producer_id) {
             _ if !header.has_producer_id() => false,
@@ -321,7 +326,7 @@ impl Cleaning<'_> {
             }
             None => false,
         };
-        is_last_of_producer || header.next_offset() == self.bound || self.may_begin_epoch(batch)
+        is_last_of_producer || header.next_offset() == group_end || self.may_begin_epoch(batch)
     }
 
     /// A new replica or a moved log derives its epochs from the batches. If one began too late there, that replica could become

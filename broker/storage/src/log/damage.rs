@@ -73,6 +73,11 @@ impl Log {
         })
     }
 
+    /// Makes reads check also the bytes that this process has written recently.
+    pub fn forget_recent(&self) {
+        self.segments.load().iter().for_each(|it| it.forget_recent());
+    }
+
     /// Returns whether a segment became suspect or damaged since the last call.
     pub fn take_report(&self) -> bool {
         self.has_report.load(Ordering::Relaxed) && self.has_report.swap(false, Ordering::AcqRel)

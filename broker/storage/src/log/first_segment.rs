@@ -4,6 +4,7 @@
 //! The extended attribute of `partition.metadata` has the base offset of the first segment. It rises before a deletion. The
 //! largest timestamp of the remote part can follow it, and is valid only with that offset.
 
+use std::ops::Range;
 use std::path::Path;
 
 use milena_protocol::{Offset, Timestamp, TopicId};
@@ -24,6 +25,12 @@ impl Log {
         write_topic_id(&*self.disk, &self.dir, topic_id)?;
         // With one segment, the next roll stores the attribute.
         if self.segment_count() == 1 { Ok(()) } else { self.store_first_base(self.first_base_offset()) }
+    }
+
+    /// Returns the offsets of the first segments if another program has removed them. Valid only just after the log is opened.
+    pub fn removed_start(&self) -> Result<Option<Range<Offset>>, StorageError> {
+        let fields = read_attribute(&*self.disk, &self.dir.join(FILE))?.unwrap_or_default();
+        Ok(fields.first().map(|it| Offset(*it)..self.first_base_offset()).filter(|it| !it.is_empty()))
     }
 
     /// The caller holds the writer lock.
@@ -60,17 +67,20 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path, options: &LogOpenOptions) -> Res
     let listing = Listing::read(disk, dir)?;
     let first = listing.segments.first().map_or(Offset::ZERO, |it| it.base_offset);
     // A new log has no stored start until the next checkpoint, and that file can be damaged.
-    if !options.has_other_replicas || options.start_offset.unwrap_or(Offset::ZERO) >= first {
+    if !options.has_other_replicas && !options.has_bucket
+        || options.start_offset.unwrap_or(Offset::ZERO) >= first
+    {
         return Ok(listing);
     }
     let epochs_start =
         || epochs::load(disk, dir).map(|all| Some(all?.first().map_or(first, |it| it.start_offset)));
-    let base_offset = match read_attribute(disk, &dir.join(FILE))? {
-        Some(fields) => fields.first().copied().map(Offset),
-        None if listing.has_remote_file => None,
-        // The file was removed too. The log start cannot be the base, because it may be inside a batch.
-        None => options.start_offset.or(epochs_start()?).filter(|it| *it < first).and(Some(Offset::ZERO)),
-    };
+    let base_offset =
+        match read_attribute(disk, &dir.join(FILE))?.filter(|it| !it.is_empty() || !options.is_restored) {
+            Some(fields) => fields.first().copied().map(Offset),
+            None if listing.has_remote_file => None,
+            // The file or its attribute was removed too. The log start cannot be the base, because it may be inside a batch.
+            None => options.start_offset.or(epochs_start()?).filter(|it| *it < first).and(Some(Offset::ZERO)),
+        };
     let Some(base_offset) = base_offset.filter(|it| (Offset::ZERO..first).contains(it)) else {
         return Ok(listing);
     };

@@ -1,73 +1,83 @@
 //! A copy that is written over a log leaves the segments that it does not have. Recovery finds those after a gap. This check
-//! rejects the ones that recovery would accept. It does not remove them, because they can be the only copy of their records.
+//! finds the ones that recovery would accept. The start does not remove them, because they can be the only copy of their records.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use milena_protocol::Offset;
+use milena_protocol::{Offset, Timestamp};
 
+use super::copy::read_end;
 use super::listing;
-use crate::dir::{CleanShutdown, PartitionKey, read_log_sizes, read_recovery_points};
+use super::side_files::SideFiles;
+use crate::dir::{PartitionKey, read_log_sizes, read_recovery_points};
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
-use crate::segment::{Indexer, ListedSegment, Segment, segment_path};
+use crate::run_marker::RunState;
+use crate::segment::{ListedSegment, Segment, segment_path};
+
+/// A segment that is not part of the copy in its directory.
+#[derive(Debug, derive_more::Display)]
+#[display("{} {problem}", segment_path(dir, listed.base_offset, "log").display())]
+pub struct Leftover {
+    dir: PathBuf,
+    listed: ListedSegment,
+    problem: &'static str,
+}
+
+impl Leftover {
+    /// Turns the segment into a side file.
+    pub fn set_aside(&self, disk: &dyn Disk, now: Timestamp) -> Result<(), StorageError> {
+        SideFiles::new(disk, &self.dir, now).take_segment(self.listed.base_offset, self.listed.log_bytes)?;
+        disk.sync_dir(&self.dir).context("sync directory", &self.dir)
+    }
+}
 
 /// Reads the last batches of each inactive segment in a log directory. Changes no file, and leaves corrupt segments to recovery.
-pub(crate) fn check(disk: &dyn Disk, dir: &Path, was_running: bool) -> Result<(), StorageError> {
-    let is_clean = !was_running && CleanShutdown::has_closed_all_logs(disk, dir)?;
+pub(crate) fn find(disk: &dyn Disk, dir: &Path, state: RunState) -> Result<Vec<Leftover>, StorageError> {
     let (ends, sizes) = (read_recovery_points(disk, dir)?.unwrap_or_default(), read_log_sizes(disk, dir)?);
+    let mut found = Vec::new();
     for entry in disk.list(dir).context("list", dir)? {
         let Some(key) = PartitionKey::from_dir_name(&entry.name) else { continue };
-        let shutdown = ends.get(&key).copied().zip(sizes.get(&key).copied()).filter(|_| is_clean);
-        check_log(disk, &dir.join(&entry.name), was_running, shutdown)?;
+        let shutdown =
+            ends.get(&key).copied().zip(sizes.get(&key).copied()).filter(|_| state == RunState::Closed);
+        found.extend(find_in_log(disk, &dir.join(&entry.name), state == RunState::Running, shutdown)?);
     }
-    Ok(())
+    Ok(found)
 }
 
 /// `shutdown` has the end and the size of the log when its broker stopped.
-fn check_log(
+fn find_in_log(
     disk: &dyn Disk,
     dir: &Path,
     was_running: bool,
     shutdown: Option<(Offset, u64)>,
-) -> Result<(), StorageError> {
+) -> Result<Option<Leftover>, StorageError> {
     let (segments, _) = match disk.list(dir) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(()),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
         entries => listing::segments(&entries.context("list", dir)?),
     };
     let path = |listed: &ListedSegment| segment_path(dir, listed.base_offset, "log");
     let mut bytes = 0;
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
         bytes += segment.log_bytes;
-        let Some(end) = read_end(disk, dir, segment)?.filter(|end| *end >= next.base_offset) else {
+        // A missing index would be created.
+        if segment.index_bytes.and(segment.time_index_bytes).is_none() {
             continue;
+        }
+        let problem = match read_end(&Segment::listed(disk, dir, segment)?, segment)?.map(|it| it.offset) {
+            Some(end) if end > next.base_offset => "overlaps the previous segment",
+            end if end != Some(next.base_offset) => continue,
+            _ if next.log_bytes > 0 && shutdown == Some((next.base_offset, bytes)) => {
+                "is newer than the last shutdown"
+            }
+            _ if was_running && is_end_of_copy(disk, &path(segment), &path(next)) => "is newer than the copy",
+            _ => continue,
         };
-        let problem = if end > next.base_offset {
-            "it overlaps the previous segment"
-        } else if next.log_bytes > 0 && shutdown == Some((end, bytes)) {
-            "it is newer than the last shutdown"
-        } else if was_running && is_end_of_copy(disk, &path(segment), &path(next)) {
-            "only the previous segment was restored"
-        } else {
-            continue;
-        };
-        let reason = format!(
-            "{problem}; if a copy was written over this directory, restore it into an empty directory instead; see \
-             docs/operations/recover-a-node.md"
-        );
-        return Err(StorageError::corrupt(&path(next), 0, reason));
+        return Ok(Some(Leftover { dir: dir.to_owned(), listed: *next, problem }));
     }
-    Ok(())
-}
-
-fn read_end(disk: &dyn Disk, dir: &Path, listed: &ListedSegment) -> Result<Option<Offset>, StorageError> {
-    // A missing index would be created.
-    let has_indexes = listed.index_bytes.and(listed.time_index_bytes).is_some();
-    let Some(size) = listed.log_bytes.try_into().ok().filter(|_| has_indexes) else { return Ok(None) };
-    match Segment::listed(disk, dir, listed).and_then(|segment| Indexer::at_end(&segment, size)) {
-        Err(StorageError::Corrupt { .. }) => Ok(None),
-        read => read.map(|(_, end)| Some(end.offset)),
-    }
+    Ok(None)
 }
 
 /// Returns true if `cp -a` has written over the log and `segment`, but not over `next`. A broker writes `partition.metadata` once.
@@ -92,9 +102,12 @@ mod tests {
     fn link_to_a_log_is_followed_and_a_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("orders-0"), "").unwrap();
-        check(&FsDisk, dir.path(), false).unwrap();
+        assert!(find(&FsDisk, dir.path(), RunState::Closed).unwrap().is_empty());
         std::os::unix::fs::symlink("orders-1", dir.path().join("orders-1")).unwrap();
-        assert!(matches!(check(&FsDisk, dir.path(), false), Err(StorageError::Io { action: "list", .. })));
+        assert!(matches!(
+            find(&FsDisk, dir.path(), RunState::Closed),
+            Err(StorageError::Io { action: "list", .. })
+        ));
     }
 
     #[test]
@@ -104,8 +117,8 @@ mod tests {
         for (offset, extension) in [(0, "log"), (0, "index"), (0, "timeindex"), (3, "log")] {
             disk.replace(&segment_path(dir, Offset(offset), extension), b"bad", false).unwrap();
         }
-        check_log(&disk, dir, false, None).unwrap();
+        assert!(find_in_log(&disk, dir, false, None).unwrap().is_none());
         disk.inject_error(Call::Open, Some(24));
-        assert!(check_log(&disk, dir, false, None).unwrap_err().is_out_of_files());
+        assert!(find_in_log(&disk, dir, false, None).unwrap_err().is_out_of_files());
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use milena_protocol::Offset;
 
 use super::clean::swap;
-use super::loss::{LOSS_MARKER, PREALLOCATION_MARKER};
+use super::loss::LOSS_MARKER;
 use super::open::REBUILD_MARKER;
 use super::remote::REMOTE_FILE;
 use crate::disk::{DirEntry, Disk, remove_if_exists};
@@ -23,7 +23,6 @@ pub(super) struct Listing {
     pub(super) snapshots: BTreeSet<Offset>,
     pub(super) has_rebuild_marker: bool,
     pub(super) has_loss_marker: bool,
-    pub(super) has_preallocation_marker: bool,
     pub(super) has_remote_file: bool,
 }
 
@@ -50,7 +49,6 @@ impl Listing {
                 .collect(),
             has_rebuild_marker: entries.iter().any(|entry| entry.name == REBUILD_MARKER),
             has_loss_marker: entries.iter().any(|entry| entry.name == LOSS_MARKER),
-            has_preallocation_marker: entries.iter().any(|entry| entry.name == PREALLOCATION_MARKER),
             has_remote_file: entries.iter().any(|entry| entry.name == REMOTE_FILE),
         })
     }

@@ -17,8 +17,6 @@ use crate::segment::scan::{BatchCheck, find_whole_batch};
 
 /// An empty marker file in the log's directory, which records that batches were lost.
 pub(super) const LOSS_MARKER: &str = ".milena_lost_batches";
-/// An empty marker file in the log's directory, with which an earlier version recorded that the last segment was preallocated.
-pub(super) const PREALLOCATION_MARKER: &str = ".milena_preallocated";
 /// A batch that ends with this many zeros in a preallocated file counts as partly written.
 const UNWRITTEN_BYTES_MIN: usize = 8;
 

@@ -14,11 +14,11 @@ use milena_sync::Mutex;
 
 use super::epochs::RecoveredEpochs;
 use super::listing::Listing;
-use super::loss::{PREALLOCATION_MARKER, create_marker};
+use super::loss::create_marker;
 use super::recover::Recovery;
 use super::remote::StoredStart;
 use super::replay::{index_of, next_base};
-use super::{EpochStart, Log, LogConfig, LogOpenOptions, Writer, epochs, first_segment};
+use super::{EpochStart, Log, LogConfig, LogOpenOptions, Writer, copy, epochs, first_segment};
 use crate::aborted;
 use crate::dir::EPOCHS_FILE;
 use crate::disk::{Disk, remove_if_exists};
@@ -26,7 +26,7 @@ use crate::error::{Context, StorageError};
 use crate::segment::ListedSegment;
 
 /// An empty file that exists while the aborted index is being rebuilt.
-pub(super) const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
+pub const REBUILD_MARKER: &str = ".milena_rebuild_txnindex";
 
 /// The segments, offsets and leader epochs of a log after recovery.
 struct Recovered<'a> {
@@ -49,7 +49,9 @@ pub(super) fn open(
     let padding_from = padding_from(&listing, &options);
     let options = check_later_segments(&listing, options);
     let options = if lacks_start { skip_missing(&*disk, dir, &listing, options)? } else { options };
+    let options = LogOpenOptions { is_restored: copy::needs_check(&listing, &options), ..options };
     let rebuilds = plan_rebuild(&*disk, dir, &listing, &options)?;
+    let options = if options.is_restored { copy::check(&*disk, dir, &listing, options)? } else { options };
     let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
     let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
         recover(&*disk, dir, config, options, &listing, &stored_start, padding_from)?;
@@ -108,7 +110,10 @@ pub(super) fn open(
     } else if checks_aborts {
         log.repair_aborted_index(recovery_point)?;
     }
-    if lacks_start || options.size_bytes.is_some_and(|bytes| options.clean && bytes != log.size_bytes()) {
+    if lacks_start
+        || options.is_restored
+        || options.size_bytes.is_some_and(|it| options.clean && it != log.size_bytes())
+    {
         log.report_incomplete()?;
     }
     Ok(log)
@@ -122,7 +127,7 @@ fn plan_rebuild(
     listing: &Listing,
     options: &LogOpenOptions,
 ) -> Result<bool, StorageError> {
-    let rebuilds = options.rebuilds_aborted_index || may_lack_aborts(listing, options);
+    let rebuilds = options.rebuilds_aborted_index || options.is_restored || may_lack_aborts(listing, options);
     if rebuilds {
         create_marker(disk, dir, REBUILD_MARKER)?;
     }
@@ -188,17 +193,14 @@ fn recover<'a>(
         Recovery::new(disk, dir, config, options, trusted_epochs(stored_epochs, listing, &options));
     recovery.padding_from = padding_from;
     recovery.load(listing)?;
-    if listing.has_preallocation_marker {
-        remove_if_exists(disk, &dir.join(PREALLOCATION_MARKER))?;
-    }
     let (local_start, end) = recovery.range();
     // A crash can undo an increase of the log start offset, although the epochs below the new start offset were already removed
     // from the checkpoint file. The first records then have no stored epoch, so read the epochs from the batches.
     let covers_start = recovery.epochs.starts.first().is_some_and(|first| first.start_offset <= local_start);
     // A copy that is written over the log brings back a file without the newest epochs. Followers would truncate those.
     let last_stored = stored_epochs.last().map_or(LeaderEpoch::NONE, |it| it.epoch);
-    let rebuilds =
-        loaded.is_none() || padding_from.is_some() && recovery.read_last_epoch()? > Some(last_stored);
+    let rebuilds = loaded.is_none()
+        || (padding_from.is_some() || options.is_restored) && recovery.read_last_epoch()? > Some(last_stored);
     if rebuilds {
         // Recovery may have skipped segments between those that it scanned.
         recovery.epochs.starts.clear();
@@ -289,7 +291,7 @@ fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
     log.repair_aborted_index(from.map_err(|mut error| {
         if let StorageError::Corrupt { reason, .. } = &mut error {
             *reason = format!(
-                "{reason}; the aborted index cannot be rebuilt (delete {REBUILD_MARKER} to skip the rebuild)"
+                "{reason}; the aborted index cannot be rebuilt (to keep the old one, stop the broker and run: milena recover current)"
             );
         }
         error

@@ -91,9 +91,8 @@ impl<'a> Recovery<'a> {
                 damage = self.check_sealed(&segment, listed, next, damage)?;
             }
             if let Some(reason) = damage {
-                // Apache Kafka and Milena 0.1.0 write no preallocation marker, so also check the file size.
-                let is_preallocated = listing.has_preallocation_marker
-                    || listed.log_bytes == u64::from(self.config.segment_bytes);
+                // Apache Kafka and earlier versions can preallocate a segment.
+                let is_preallocated = listed.log_bytes == u64::from(self.config.segment_bytes);
                 self.truncate(&segment, later, reason, is_preallocated)?;
             }
             // A file that was put in the place of a missing segment has only that segment's empty indexes.
@@ -429,11 +428,14 @@ impl<'a> Recovery<'a> {
             self.has_lost_batches = true;
         }
         let mut side_files = SideFiles::new(self.disk, self.dir, self.options.now);
-        later.iter().rev().try_for_each(|listed| side_files.take_segment(listed))?;
+        later
+            .iter()
+            .rev()
+            .try_for_each(|listed| side_files.take_segment(listed.base_offset, listed.log_bytes))?;
         // A power loss can remove any unsynced batch, so the other replicas do not depend on those after a gap.
         let LogOpenOptions { has_other_replicas, has_kept_writes, clean, recovery_point, .. } = self.options;
         let is_unsynced = !has_kept_writes && !clean && Some(segment.end().offset) >= recovery_point;
-        side_files.copy_tail(segment, !(has_other_replicas && is_unsynced))?;
+        side_files.copy_tail(segment, segment.end().position, !(has_other_replicas && is_unsynced))?;
         let side_files = side_files.finish()?;
         segment.truncate_to_end()?;
         // Sync the truncation. Otherwise another crash could undo it, and removed batches could reappear after new ones.

@@ -1,8 +1,9 @@
-//! Side files hold the bytes that recovery removes from a log, so that an administrator can examine them.
+//! Side files hold the bytes that recovery removes from a log, or committed ones that a follower truncates, so that an administrator can examine them.
 //!
 //! A side file is named `<time in ms>-<base offset>-<position>.truncated` and is in the log's directory. It holds the bytes of a
 //! segment from that position on. Neither Milena nor Apache Kafka reads it. If the side files exceed [`BYTES_MAX`] or
-//! [`FILES_MAX`], the files of the oldest recovery are removed first, starting with the highest offsets.
+//! [`FILES_MAX`], the oldest ones are removed first, starting with the highest offsets. The files of the present truncation
+//! always stay.
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use milena_protocol::{Offset, Timestamp};
 use crate::disk::{Disk, DiskFile, Open, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::segment::scan::find_whole_batch;
-use crate::segment::{self, ListedSegment, Segment, segment_path};
+use crate::segment::{self, Segment, segment_path};
 
 const EXTENSION: &str = "truncated";
 /// Maximum total size of the side files of one log. It is large enough for the largest segment.
@@ -37,22 +38,25 @@ impl<'a> SideFiles<'a> {
     }
 
     /// Turns a whole segment into a side file.
-    pub(super) fn take_segment(&mut self, listed: &ListedSegment) -> Result<(), StorageError> {
-        let (path, target) =
-            (segment_path(self.dir, listed.base_offset, "log"), self.path(listed.base_offset, 0));
-        if listed.log_bytes > 0 {
+    pub(super) fn take_segment(&mut self, base_offset: Offset, size_bytes: u64) -> Result<(), StorageError> {
+        let (path, target) = (segment_path(self.dir, base_offset, "log"), self.path(base_offset, 0));
+        if size_bytes > 0 {
             self.disk.rename(&path, &target).context("rename", &path)?;
             self.created.push(target);
         }
         segment::remove_files(self.disk, &path)
     }
 
-    /// Copies the bytes after the end of `segment` to a side file. On a full disk the copy is skipped, unless it `is_needed`
+    /// Copies the bytes of `segment` from `position` on to a side file. On a full disk the copy is skipped, unless it `is_needed`
     /// and has a valid batch.
-    pub(super) fn copy_tail(&mut self, segment: &Segment, is_needed: bool) -> Result<(), StorageError> {
-        let position = segment.end().position;
+    pub(super) fn copy_tail(
+        &mut self,
+        segment: &Segment,
+        position: u32,
+        is_needed: bool,
+    ) -> Result<(), StorageError> {
         let path = self.path(segment.base_offset, position);
-        match self.copy(segment, &path) {
+        match self.copy(segment, position.into(), &path) {
             Ok(has_file) => self.created.extend(has_file.then_some(path)),
             Err(error) => {
                 remove_if_exists(self.disk, &path)?;
@@ -64,9 +68,9 @@ impl<'a> SideFiles<'a> {
         Ok(())
     }
 
-    /// Removes the side files that exceed [`BYTES_MAX`] or [`FILES_MAX`], and syncs the directory. Returns the remaining files of
-    /// this recovery.
+    /// Removes the side files that exceed [`BYTES_MAX`] or [`FILES_MAX`], and syncs the directory. Returns the new files.
     pub(super) fn finish(mut self) -> Result<Vec<PathBuf>, StorageError> {
+        self.created.sort();
         let entries = self.disk.list(self.dir).context("list", self.dir)?;
         let side_files = entries.iter().filter_map(|entry| {
             let (time, location) = entry.name.strip_suffix(EXTENSION)?.split_once('-')?;
@@ -77,20 +81,18 @@ impl<'a> SideFiles<'a> {
         let mut bytes = 0;
         for (index, (.., entry)) in side_files.into_iter().enumerate() {
             bytes += entry.size_bytes;
-            if index >= FILES_MAX || bytes > BYTES_MAX {
-                let path = self.dir.join(&entry.name);
+            let path = self.dir.join(&entry.name);
+            if (index >= FILES_MAX || bytes > BYTES_MAX) && self.created.binary_search(&path).is_err() {
                 remove_if_exists(self.disk, &path)?;
-                self.created.retain(|created| *created != path);
             }
         }
         self.disk.sync_dir(self.dir).context("sync directory", self.dir)?;
-        self.created.sort();
         Ok(self.created)
     }
 
     /// Copies the segment's tail to `path`. Returns false if the tail has only zeros, as in a preallocated segment.
-    fn copy(&self, segment: &Segment, path: &Path) -> Result<bool, StorageError> {
-        let (start, mut chunk) = (u64::from(segment.end().position), vec![0; COPY_BYTES]);
+    fn copy(&self, segment: &Segment, start: u64, path: &Path) -> Result<bool, StorageError> {
+        let mut chunk = vec![0; COPY_BYTES];
         let mut file: Option<Arc<dyn DiskFile>> = None;
         for position in (start..segment.file_size()?).step_by(COPY_BYTES) {
             let read = segment.read_at(&mut chunk, position)?;

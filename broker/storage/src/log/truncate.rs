@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_protocol::Offset;
+use milena_protocol::{Offset, Timestamp};
 
 use super::append::OFFSET_MAX;
+use super::side_files::SideFiles;
 use super::{Log, Writer};
 use crate::error::{Context as _, StorageError};
 use crate::segment::{Indexer, Segment};
@@ -38,10 +39,31 @@ impl Log {
     /// # Errors
     /// Disk errors. The change is undone or the log is closed.
     pub fn truncate_to(&self, offset: Offset) -> Result<bool, StorageError> {
+        self.truncate(offset, None)
+    }
+
+    /// Like [`Log::truncate_to`], but keeps the removed bytes in side files of the time `now`.
+    ///
+    /// # Errors
+    /// The same as [`Log::truncate_to`].
+    pub fn truncate_to_side_files(&self, offset: Offset, now: Timestamp) -> Result<bool, StorageError> {
+        let mut side_files = SideFiles::new(&*self.disk, &self.dir, now);
+        let is_truncated = self.truncate(offset, Some(&mut side_files))?;
+        self.or_close(|| side_files.finish()).map(|_| is_truncated)
+    }
+
+    fn truncate(
+        &self,
+        offset: Offset,
+        mut side_files: Option<&mut SideFiles<'_>>,
+    ) -> Result<bool, StorageError> {
         if offset >= self.end_offset() {
             return Ok(false);
         }
         if offset < self.first_base_offset() {
+            if side_files.is_some() {
+                self.truncate(self.first_base_offset(), side_files)?;
+            }
             return self.truncate_fully(offset.min(self.start_offset())).map(|()| true);
         }
         let _syncs = self.lock_syncs();
@@ -54,7 +76,13 @@ impl Log {
         let end = self.close_unless_transient(|| last.end_before(offset))?;
         assert!(last.base_offset <= offset, "the last kept segment must not begin after the new end");
         debug_assert!(end.offset <= offset, "no batch at or after the offset remains");
-        self.close_unless_transient(|| self.leave_wal())?;
+        self.close_unless_transient(|| {
+            if let Some(side_files) = &mut side_files {
+                side_files.copy_tail(last, end.position, true)?;
+                self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
+            }
+            self.leave_wal()
+        })?;
         self.or_close(|| {
             let lowers_start = end.offset < self.start_offset();
             self.begin_truncation(&mut writer, end.offset);
@@ -62,7 +90,15 @@ impl Log {
             self.start_offset.fetch_min(end.offset.0, Ordering::AcqRel);
             self.remove_snapshots(end.offset + 1..)?;
             self.publish_segments(retained.to_vec());
-            self.remove_from_end(removed)?;
+            if let Some(side_files) = side_files {
+                for segment in removed.iter().rev() {
+                    segment.sync()?;
+                    side_files.take_segment(segment.base_offset, segment.end().position.into())?;
+                    self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
+                }
+            } else {
+                self.remove_from_end(removed)?;
+            }
             last.truncate(end)?;
             self.pending_start.store(0, Ordering::Release);
             writer.indexer = Some(Indexer::at_end(last, end.position)?.0);

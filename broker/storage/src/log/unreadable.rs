@@ -37,7 +37,7 @@ pub fn set_aside_unreadable(
             .iter()
             .rev()
             .take_while(|it| it.base_offset >= base_offset)
-            .try_for_each(|it| side_files.take_segment(it))?;
+            .try_for_each(|it| side_files.take_segment(it.base_offset, it.log_bytes))?;
         side_files.finish()?;
     } else if name.ends_with("index") {
         if name.ends_with(".txnindex") {

@@ -155,6 +155,12 @@ impl Segment {
         ))
     }
 
+    /// Returns true if the aborted index has all aborts below `end`. Those of a missing segment are lost with it.
+    pub(crate) fn has_all_aborts(&self, end: Offset) -> Result<bool, StorageError> {
+        self.check_aborted()?;
+        Ok(self.read_seal()?.is_some_and(|it| end <= it.next))
+    }
+
     /// Returns the number of entries that the seal covers.
     pub(super) fn check_aborted(&self) -> Result<u64, StorageError> {
         let (count, sealed) =

@@ -117,18 +117,6 @@ fn partial_write_of_binary_records_is_no_loss() {
 }
 
 #[test]
-fn zeros_are_no_loss_only_in_the_segment_that_an_earlier_version_has_preallocated() {
-    let disk = mk_disk(3);
-    resize(&disk, 900);
-    overwrite(&disk, &Path::new(LOG_DIR).join(".milena_preallocated"), 0, b"");
-    let log = open_large(&disk);
-    assert_eq!((log.end_offset(), log.has_lost_batches()), (Offset(3), false));
-    append(&log, &mk_batch(&[7; 32]), 0).unwrap();
-    change(&disk, 300, &[0; 100]);
-    assert!(open_large(&disk).has_lost_batches());
-}
-
-#[test]
 fn after_a_power_loss_the_unsynced_batches_decide_the_epochs() {
     // The file is from before a truncation, or from after one that was undone.
     for (stored, batch_epochs) in

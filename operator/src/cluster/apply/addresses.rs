@@ -1,4 +1,4 @@
-//! Makes brokers pick up changed external addresses and racks without delay.
+//! Makes brokers pick up changed external addresses, racks and stopped nodes without delay.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
@@ -7,7 +7,8 @@ use serde_json::json;
 
 use crate::cluster::objects::Kind;
 use crate::cluster::plan::{ClusterPlan, PlanInputs, racks};
-use crate::cluster::template::config::ADDRESSES;
+use crate::cluster::template::config::{ADDRESSES, STOPPED_NODES};
+use crate::crd;
 use crate::names::Role;
 use crate::report::error_message;
 
@@ -33,6 +34,12 @@ pub(crate) async fn refresh_pods(
     if let Some(view) = view.filter(|_| racks::stored(cluster, observed) == Some(&plan.racks)) {
         let zone = |pod| racks::zone_of(pod).unwrap_or_default().to_owned();
         changes.extend(racks::outdated(observed, view).map(|(_, pod)| (pod, RACK_ANNOTATION, zone(pod))));
+    }
+    for ((role, _), pod) in &observed.pods {
+        let map = observed.objects.get(&(Kind::ConfigMap, cluster.key.pods(*role)));
+        let stored = map.and_then(|map| map["data"][STOPPED_NODES].as_str());
+        let value = stored.or(pod.annotations().contains_key(crd::STOPPED_NODES).then_some("none"));
+        changes.extend(value.map(|it| (&**pod, crd::STOPPED_NODES, it.to_owned())));
     }
     changes.retain(|(pod, annotation, value)| {
         !value.is_empty() && pod.annotations().get(*annotation) != Some(value)

@@ -42,6 +42,7 @@ fn build_alone(cluster: &RunningSpec) -> Vec<Manifest> {
     let observed = ObservedCluster::default();
     let context = BuildContext {
         racks: "",
+        stopped_nodes: None,
         cluster_id: "cluster-id",
         first_voters: &observed.first_voters(cluster, None),
         templates: &templates::choose(cluster, &observed),
@@ -237,6 +238,7 @@ fn initial_voters_are_cleared_without_restarting_pods() {
     let grown = cluster("brokers: 3");
     let context = BuildContext {
         racks: "",
+        stopped_nodes: None,
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("1Gi"),
@@ -394,6 +396,7 @@ fn pvc_template_keeps_its_size() {
     let cluster = cluster("");
     let context = BuildContext {
         racks: "",
+        stopped_nodes: None,
         cluster_id: "cluster-id",
         first_voters: &[0],
         templates: &templates("512Mi"),

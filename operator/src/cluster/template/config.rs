@@ -20,6 +20,8 @@ pub(crate) const FILE: &str = "server.properties";
 pub(crate) const ADDRESSES: &str = "addresses";
 /// The same for the racks.
 pub(crate) const RACKS: &str = "racks";
+/// The same for the nodes that stay stopped. A node finds this file beside its properties.
+pub(crate) const STOPPED_NODES: &str = "stopped-nodes";
 /// Mount path of the first volume. Logs are in a subdirectory, because the root of a volume contains `lost+found`.
 const VOLUME: &str = "/var/lib/milena";
 /// The default replication factor that Kafka's documentation recommends. It is capped at the number of brokers.

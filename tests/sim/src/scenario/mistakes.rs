@@ -11,6 +11,7 @@
 //! | each replica has all records that were acknowledged or read, at their offsets, unless the mistake permits their loss | `records` |
 //! | a record always follows the same record, so no log mixes two histories | `records` |
 //! | if the backup is current and readable, the two above hold for its points, which have no later records | `audit` |
+//! | after an old copy, no key of a compacted topic is lost or returns, and no aborted record is delivered | `keys` |
 //! | a current backup is readable, unless the administrator has removed objects | `audit` |
 
 use clap::ValueEnum;
@@ -26,6 +27,8 @@ mod audit;
 mod clients;
 mod cluster;
 mod health;
+mod keys;
+mod old_copies;
 mod records;
 mod remedies;
 mod volumes;
@@ -54,6 +57,8 @@ pub(crate) enum Mistake {
     NewUrl,
     /// Sets clocks wrong for a while.
     WrongClock,
+    /// Puts old, incomplete or mixed copies back on one or two of three nodes. A run with this mistake has no other.
+    OldCopy,
 }
 
 impl Mistake {
@@ -66,8 +71,15 @@ impl Mistake {
 /// Runs `seed` with mistakes of these kinds, and returns its history. The run ends at the first violation.
 pub(super) async fn run(seed: u64, flaw: Option<Flaw>, kinds: &[Mistake], switches: &Switches) -> History {
     let history = History::default();
-    let mut administrator = Administrator::new(Cluster::plan(seed, flaw, switches, &history), seed);
-    if let Err(violation) = rounds(&mut administrator, kinds, Random::new(!seed)).await {
+    let has_old_copies =
+        kinds == [Mistake::OldCopy] || kinds.contains(&Mistake::OldCopy) && seed.is_multiple_of(4);
+    let mut administrator =
+        Administrator::new(Cluster::plan(seed, flaw, switches, &history, has_old_copies), seed);
+    let result = match has_old_copies {
+        true => old_copies::run(&mut administrator.cluster, Random::new(!seed)).await,
+        false => rounds(&mut administrator, kinds, Random::new(!seed)).await,
+    };
+    if let Err(violation) = result {
         history.violated(format!("{violation} | {}", administrator.cluster.steps));
     }
     history

@@ -3,6 +3,7 @@
 use milena_core::acl::{CLUSTER, Kind, Operation};
 use milena_core::balance::messages::{BalanceRequest, BalanceResponse, ReportLoadRequest};
 use milena_core::check_logs::{CheckLogsRequest, CheckLogsResponse};
+use milena_core::controller::ReportLogEndsRequest;
 use milena_core::group::FindUnreadRequest;
 use milena_core::health::DescribeHealthRequest;
 use milena_core::mirror::verify::{GROUPS, VerifyMirrorRequest, VerifyMirrorResponse};
@@ -70,7 +71,7 @@ whole_request! {
     ClusterAction: EnvelopeRequest, VoteRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest,
         UpdateRaftVoterRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, BrokerHeartbeatRequest,
         AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest, DescribeHistoryRequest, ReadReplicaRequest,
-        ReportLoadRequest, FindUnreadRequest;
+        ReportLoadRequest, ReportLogEndsRequest, FindUnreadRequest;
 }
 
 impl Guard for DescribeClusterRequest {

@@ -27,7 +27,7 @@ use milena_core::config::broker::tier::RESTORE_PARTIAL;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::topic_name::TRANSACTION_STATE;
-use milena_core::remote::{Plan, RESTORED_KEY, Timeline, awaits_first_leader, is_importing};
+use milena_core::remote::{Plan, Timeline, awaits_first_leader, is_importing};
 use milena_protocol::Timestamp;
 use milena_protocol::records::RecordBatch;
 
@@ -81,12 +81,11 @@ pub(crate) async fn seed(
 }
 
 async fn find_seeds(partitions: &Partitions, image: &Arc<MetadataImage>) -> anyhow::Result<Vec<Seed>> {
-    let is_restored =
-        || is_importing(image) || image.configs().any(|(_, values)| values.contains_key(RESTORED_KEY));
-    let first = Timeline::predecessors(image).pop().or_else(|| Timeline::of(image));
-    let Some(timeline) = first.filter(|_| is_restored()) else { return Ok(Vec::new()) };
+    if !is_importing(image) {
+        return Ok(Vec::new());
+    }
     let (partitions, image) = (partitions.clone(), image.clone());
-    task::spawn_blocking(move || partitions.prepare_seeds(&image, &timeline)).await?
+    task::spawn_blocking(move || partitions.prepare_seeds(&image)).await?
 }
 
 async fn attempt(

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use milena_core::config::broker::quorum;
 use milena_core::raft::{Raft, ReplicaKey, Settings, VoterHistory};
 use milena_protocol::{Offset, Timestamp, Uuid};
-use milena_storage::Disk;
+use milena_storage::{Disk, Verdict};
 
 use super::Node;
 use crate::config::Config;
-use crate::quorum::committed::{CommittedFile, check_end};
+use crate::quorum::committed::{self, CommittedFile};
 use crate::quorum::election_file::ElectionFile;
+use crate::quorum::examine::MIXED_COPY;
 use crate::quorum::format::LogDir;
 use crate::quorum::log::MetadataLog;
 use crate::quorum::{new_log, voters};
@@ -25,18 +26,33 @@ impl Node {
         seed: u128,
         now: Timestamp,
     ) -> anyhow::Result<Self> {
-        new_log::mark_if_new(&*disk, &config, &dir.metadata)?;
+        new_log::mark_if_new(&*disk, &dir)?;
+        if dir.evidence.is_copy() {
+            committed::check_snapshots(&*disk, &dir.metadata)?;
+        }
         let has_new_log = new_log::is_marked(&*disk, &dir.metadata)?;
-        let explain =
-            |error: anyhow::Error| if has_new_log { error.context(new_log::MIXED_COPY) } else { error };
+        let explain = |error: anyhow::Error| {
+            if has_new_log {
+                error.context(format!("cannot open the metadata log; {MIXED_COPY}"))
+            } else {
+                error
+            }
+        };
         let mut log =
             MetadataLog::open(disk.clone(), &dir.metadata, &config.properties, now).map_err(explain)?;
         let (mut loader, history) = log.open_state()?;
-        let (committed_file, committed) = CommittedFile::open(&*disk, &dir.metadata)?;
+        let (mut committed_file, committed) = CommittedFile::open(&*disk, &dir.metadata)?;
         committed.map_or(Ok(()), |committed| log.replay_stored(&mut loader, committed))?;
         let election_file = ElectionFile::new(disk.clone(), &dir.metadata);
         let election = election_file.read()?;
-        committed.map_or(Ok(()), |it| check_end(&dir.metadata, it, log.end()))?;
+        match committed.filter(|it| it.offset > log.end().offset) {
+            // A tool can copy the log before the file with its end.
+            Some(_) if dir.evidence.verdict().0 == Verdict::Restored => {
+                committed_file.write(log.replayed_end(&loader), None)?
+            }
+            Some(_) => return Err(committed::lacks_offsets(&dir.metadata, log.end()).into()),
+            None => {}
+        }
         let has_lost_vote = election.epoch < log.end().epoch;
         if has_lost_vote && !has_new_log {
             tracing::warn!(

@@ -21,11 +21,9 @@ use milena_storage::{Disk, Open, StorageError};
 use rustix::io::Errno;
 use tokio::sync::watch;
 
-use crate::disk_io::DirIo;
+use crate::disk_io::{DirIo, PROBE_FILE};
 use crate::metrics::StorageMetrics;
 
-/// The file that a probe writes and removes.
-const PROBE_FILE: &str = ".milena_probe";
 /// Size of the probe file. It matches the default maximum batch size.
 const PROBE_BYTES: usize = 1 << 20;
 

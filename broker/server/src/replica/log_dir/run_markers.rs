@@ -2,14 +2,12 @@
 //! registers with the previous broker epoch only if all directories name the same run. Registering with that epoch keeps the
 //! broker's replicas electable.
 
-use std::sync::atomic::Ordering;
-
-use milena_storage::{BrokerRun, Disk, StorageError, StoredIn};
+use milena_core::metadata::BrokerImage;
+use milena_storage::{BrokerRun, Disk, Doubt, Evidence, RunMarker, RunState, StorageError, StoredIn};
 
 use super::{LogDir, LogDirs};
 
-/// A placeholder broker epoch that matches no registration.
-const NO_EPOCH: i64 = -1;
+const NO_EPOCH: i64 = BrokerRun::NONE.broker_epoch;
 
 #[derive(Debug, Default)]
 pub(super) struct Markers {
@@ -24,7 +22,83 @@ pub(super) struct Markers {
     has_unrevoked: bool,
 }
 
+impl LogDir {
+    /// Logs the verdict, and replaces its evidence with the marker of this run.
+    pub(super) fn begin_run(
+        &self,
+        disk: &dyn Disk,
+        number: u64,
+        has_replicas: bool,
+    ) -> Result<(), StorageError> {
+        let (evidence, path) = (&self.evidence, self.path.display());
+        let ((verdict, reason), detects_copies) = (evidence.verdict(), evidence.has_file_ids);
+        tracing::info!(%path, verdict = verdict.to_string(), reason, detects_copies, "examined a log directory");
+        let doubt = if has_replicas { evidence.doubt() } else { Doubt::None };
+        let run = evidence.intact_run().unwrap_or(BrokerRun::NONE);
+        let marker = RunMarker { run, doubt, state: RunState::Running, number };
+        (*self.doubt.lock(), *self.marker.lock()) = (doubt, Some(marker));
+        evidence.replace(disk, &self.path, marker)
+    }
+
+    /// Writes the marker, unless the run has ended or is revoked. Before the end of a run, the caller must sync the data.
+    pub(crate) fn mark(
+        &self,
+        disk: &dyn Disk,
+        run: BrokerRun,
+        state: RunState,
+    ) -> Result<StoredIn, StorageError> {
+        let mut current = self.marker.lock();
+        let Some(marker) = current.as_mut().filter(|it| it.state == RunState::Running) else {
+            return Ok(StoredIn::Contents);
+        };
+        *marker = RunMarker { run, state, doubt: self.doubt(), ..*marker };
+        marker.write(disk, &self.path)
+    }
+
+    /// Gives the marker a new file, so that a start detects a copy from before this call. Also stores a lowered doubt.
+    pub(crate) fn renew_marker(&self, disk: &dyn Disk) {
+        let current = self.marker.lock();
+        if let Some(marker) = current.filter(|it| it.state == RunState::Running && self.health.check_write().is_ok())
+            && let Err(error) = (RunMarker { doubt: self.doubt(), ..marker }).renew(disk, &self.path)
+            // The previous marker is still right, and the next call repeats the write.
+            && !error.is_transient()
+            && !self.health.report(&error)
+            && self.io.error_lines.allows()
+        {
+            tracing::warn!(%error, "cannot renew the run marker; retrying");
+        }
+    }
+
+    pub(crate) fn lower_doubt(&self, to: Doubt) {
+        let mut doubt = self.doubt.lock();
+        *doubt = to.min(*doubt);
+    }
+}
+
 impl LogDirs {
+    /// Counts each directory as restored that has missed `registered`, the last registration of this broker.
+    pub(crate) fn compare_runs(&self, registered: Option<&BrokerImage>) {
+        for dir in self.online() {
+            let Some(run) = dir.evidence.intact_run() else { continue };
+            let doubt = match registered {
+                Some(it) if it.epoch == run.broker_epoch || Some(it.incarnation_id) == run.registers_as => {
+                    continue;
+                }
+                Some(it) if it.epoch > run.broker_epoch && run.broker_epoch != NO_EPOCH => {
+                    let (verdict, reason) = Evidence::of_missed_run().verdict();
+                    let (path, verdict, stored_epoch) =
+                        (dir.path.display(), verdict.to_string(), run.broker_epoch);
+                    tracing::warn!(%path, verdict, reason, stored_epoch, broker_epoch = it.epoch, "log directory is old");
+                    Doubt::Restored
+                }
+                _ if run.broker_epoch == NO_EPOCH => continue,
+                _ => Doubt::Unconfirmed,
+            };
+            let mut known = dir.doubt.lock();
+            *known = doubt.max(*known);
+        }
+    }
+
     /// Writes the run marker to every online directory, unless a marker with a newer broker epoch was already written.
     /// Returns false if a registration must wait, because it would invalidate a marker that cannot be updated.
     pub(crate) fn mark_run(&self, disk: &dyn Disk, run: BrokerRun) -> bool {
@@ -36,7 +110,7 @@ impl LogDirs {
                     true => "the broker does not register, unless it is the only one",
                     false => "a kill may be treated as a power loss",
                 };
-                tracing::warn!(%error, "cannot write .milena_run; until a retry succeeds, {effect}");
+                tracing::warn!(%error, "cannot write the run marker; until a retry succeeds, {effect}");
             }
         }
         !markers.has_previous
@@ -52,7 +126,7 @@ impl LogDirs {
 
     /// Records that every log of `dir` was recovered from a power loss.
     pub(crate) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
-        dir.has_power_loss.store(false, Ordering::Relaxed);
+        dir.lower_doubt(Doubt::Unconfirmed);
         self.write_markers(disk, &mut self.markers.lock());
     }
 
@@ -60,12 +134,12 @@ impl LogDirs {
     fn write_markers(&self, disk: &dyn Disk, markers: &mut Markers) -> Vec<StorageError> {
         let Some(mut run) = markers.run else { return Vec::new() };
         if markers.has_unrevoked {
-            run = BrokerRun { broker_epoch: NO_EPOCH, registers_as: None };
+            run = BrokerRun::NONE;
         }
         let mut errors = Vec::new();
         (markers.is_written, markers.has_previous) = (true, false);
         for dir in self.online() {
-            let stored = run.write_as(disk, &dir.path, dir.has_power_loss());
+            let stored = dir.mark(disk, run, RunState::Running);
             markers.is_written &= matches!(stored, Ok(StoredIn::Contents));
             let kept = stored.as_ref().err().and_then(|error| keep_or_revoke(disk, dir, run, error));
             markers.has_previous |= run.broker_epoch != NO_EPOCH && kept.is_some_and(|kept| kept != run);
@@ -80,7 +154,9 @@ impl LogDirs {
         // Without the lock, a concurrent write could recreate the marker.
         let mut markers = self.markers.lock();
         for dir in self.all.iter().filter(|dir| dir.was_online && !dir.is_online()) {
-            if let Err(error) = BrokerRun::revoke(disk, &dir.path) {
+            let mut marker = dir.marker.lock();
+            *marker = None;
+            if let Err(error) = RunMarker::revoke(disk, &dir.path) {
                 tracing::warn!(%error, "cannot remove the run marker from a failed directory; invalidating the other markers");
                 markers.has_unrevoked = true;
             }
@@ -91,24 +167,13 @@ impl LogDirs {
     }
 
     /// Returns the run to record in `dir` at a shutdown. `broker_epoch` is [`NO_EPOCH`] if this process is not registered.
-    pub(crate) fn ending_run(&self, dir: &LogDir, broker_epoch: i64) -> Option<BrokerRun> {
+    pub(crate) fn ending_run(&self, dir: &LogDir, broker_epoch: i64) -> BrokerRun {
         let markers = self.markers.lock();
         match broker_epoch {
-            _ if markers.has_unrevoked => Some(BrokerRun { broker_epoch: NO_EPOCH, registers_as: None }),
-            NO_EPOCH => markers.run.or_else(|| dir.last_intact_run()),
-            _ => Some(BrokerRun { broker_epoch, registers_as: None }),
+            _ if markers.has_unrevoked => BrokerRun::NONE,
+            NO_EPOCH => markers.run.or_else(|| dir.evidence.intact_run()).unwrap_or(BrokerRun::NONE),
+            _ => BrokerRun::registered(broker_epoch),
         }
-    }
-
-    /// Records in the run marker of `dir` that `run` has ended. The caller must have synced the data in `dir`.
-    pub(crate) fn mark_stopped(
-        &self,
-        disk: &dyn Disk,
-        dir: &LogDir,
-        run: BrokerRun,
-    ) -> Result<(), StorageError> {
-        let _markers = self.markers.lock();
-        run.write_stopped(disk, &dir.path, dir.has_power_loss())
     }
 
     /// Returns the previous run if all directories kept its writes. This is the case after a clean shutdown, and after a kill if
@@ -117,7 +182,8 @@ impl LogDirs {
     /// The markers can differ if the process was killed while it was registering. The controller may or may not have completed
     /// that registration, and the process may have updated the marker in only some directories.
     pub(crate) fn last_run(&self) -> Option<BrokerRun> {
-        let runs = self.all.iter().map(|dir| dir.last_intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
+        let runs =
+            self.all.iter().map(|dir| dir.evidence.intact_run()).collect::<Option<Vec<BrokerRun>>>()?;
         let newest = *runs.iter().max_by_key(|run| (run.broker_epoch, run.registers_as.is_some()))?;
         let precedes_newest = |run: &BrokerRun| match run.registers_as {
             // `NO_EPOCH` means that this directory or another directory may have lost writes of the newest run.
@@ -136,13 +202,13 @@ impl LogDirs {
 /// Keeps and returns a marker that has the same broker epoch: the controller assumes a power loss if it has assigned a newer one.
 fn keep_or_revoke(disk: &dyn Disk, dir: &LogDir, run: BrokerRun, error: &StorageError) -> Option<BrokerRun> {
     if error.is_transient()
-        && let Ok(Some(stored)) = BrokerRun::read(disk, &dir.path)
+        && let Ok(Some(stored)) = Evidence::read(disk, &dir.path).map(|it| it.intact_run())
         && [run, BrokerRun { registers_as: None, ..run }].contains(&stored)
     {
         return Some(stored);
     }
     // The next retry repeats a revocation that lacked a file descriptor.
-    if let Err(error) = BrokerRun::revoke(disk, &dir.path)
+    if let Err(error) = RunMarker::revoke(disk, &dir.path)
         && !error.is_out_of_files()
     {
         dir.health.fail(&error.to_string());

@@ -11,7 +11,7 @@ use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
 use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records};
-use milena_storage::log::Resume;
+use milena_storage::log::{Resume, gaps};
 use milena_storage::{AssignedBatch, Log, StorageError};
 use tokio::sync::oneshot;
 
@@ -44,6 +44,8 @@ pub(crate) enum TruncationTarget {
 pub(crate) struct Following {
     is_in_sync: AtomicBool,
     is_successor: AtomicBool,
+    /// True while the log may be older than the tombstones and markers that the leader has removed.
+    is_unconfirmed: AtomicBool,
 }
 
 impl Following {
@@ -55,6 +57,28 @@ impl Following {
     pub(crate) fn store(&self, is_in_sync: bool, is_successor: bool) {
         self.is_in_sync.store(is_in_sync, Ordering::Relaxed);
         self.is_successor.store(is_successor, Ordering::Relaxed);
+        self.is_unconfirmed.fetch_and(!is_in_sync, Ordering::Relaxed);
+    }
+
+    pub(crate) fn require_confirmation(&self) {
+        self.is_unconfirmed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the log must be copied again, because it may have records whose tombstones or markers `fetched` lacks. A log
+    /// that has reached the high watermark is confirmed, because the leader can add it to the ISR.
+    pub(crate) fn is_outdated_by(&self, fetched: &FetchedRecords) -> bool {
+        if !self.is_unconfirmed() {
+            return false;
+        }
+        let is_behind = fetched.offset < fetched.high_watermark;
+        self.is_unconfirmed.store(is_behind, Ordering::Relaxed);
+        let Records::Bytes(bytes) = &fetched.records else { return false };
+        let end = batches(bytes.clone()).map_while(Result::ok).last().map(|it| it.header().next_offset());
+        is_behind && end.is_some_and(|end| !gaps(bytes, fetched.offset..end).is_empty())
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {
@@ -298,11 +322,19 @@ impl Partition {
         let (from, offset) = (log.end_offset(), self.truncation_offset(&target, self.high_watermark()));
         let remote = || Some(remote_part(log)).filter(|part| !part.is_empty());
         let remote_before = remote();
+        let keeps_start = !matches!(target, TruncationTarget::All(_) | TruncationTarget::Resume(_));
+        let is_committed = keeps_start && offset.max(log.local_start_offset()) < self.high_watermark();
         let (end, truncated) = match target {
             TruncationTarget::All(_) => (offset, log.truncate_fully(offset).map(|()| true)),
             TruncationTarget::Resume(resume) => (offset, log.resume(&resume).map(|()| true)),
+            _ if is_committed => {
+                (log.end_after_truncation(offset)?, log.truncate_to_side_files(offset, now()))
+            }
             _ => (log.end_after_truncation(offset)?, log.truncate_to(offset)),
         };
+        if truncated.is_ok() && log.start_offset() == log.end_offset() {
+            self.following.is_unconfirmed.store(false, Ordering::Relaxed);
+        }
         if !matches!(truncated, Ok(true)) && !log.is_closed() {
             return truncated.map(drop);
         }
@@ -331,10 +363,13 @@ impl Partition {
             current.on_synced(log.durable_end(), now());
         }
         self.publish(&current);
-        tracing::info!(
-            topic = %self.topic, partition = self.index.0, epoch, from = from.0, to, high_watermark,
-            "truncated log to follow the leader"
-        );
+        let (topic, partition, from) = (&self.topic, self.index.0, from.0);
+        if is_committed {
+            let side_files = log.dir().join("*.truncated");
+            tracing::error!(%topic, partition, epoch, from, to, ?side_files, "truncated committed records that the leader lacks");
+        } else {
+            tracing::info!(%topic, partition, epoch, from, to, high_watermark, "truncated log to follow the leader");
+        }
         restored
     }
 

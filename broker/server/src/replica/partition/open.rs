@@ -72,6 +72,12 @@ impl Partition {
             let side_files = &repair.side_files;
             tracing::warn!(%topic, partition, %segment, position, bytes, reason, ?side_files, "recovery truncated the log");
         }
+        if opening.start_offset.is_some_and(|it| it < log.start_offset())
+            && let Some(offsets) = log.removed_start()?
+        {
+            let (topic, partition) = (&params.topic, params.index.0);
+            tracing::warn!(%topic, partition, ?offsets, "the first segments were removed while the broker was stopped");
+        }
         let rules = || replica_rules(&params.config, params.index, params.lag_ms_max);
         let new_replica = || Replica::new(params.node_id, log.end_offset(), rules());
         producers::repair_snapshots(&log, new_replica, now)?;

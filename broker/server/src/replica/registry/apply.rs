@@ -199,7 +199,14 @@ impl Inner {
             let Some((topic, _)) = self.assignment(image, id) else { continue };
             let config =
                 configs.entry(topic.id).or_insert_with(|| self.topic_config(image, &topic.name)).clone();
-            let log = LogToOpen { topic, index: id.1, config, dir: dir.clone(), recovery: None };
+            let log = LogToOpen {
+                topic,
+                index: id.1,
+                config,
+                dir: dir.clone(),
+                recovery: None,
+                trust: Default::default(),
+            };
             let opened = if self.is_opening(&log.key()) {
                 Err(anyhow!("cannot create the log: a deleted log still uses its name"))
             } else {

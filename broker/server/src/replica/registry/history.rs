@@ -3,17 +3,20 @@
 //! The metadata log can be on another volume, which is empty, old or not mounted. Recovery would then move logs aside, or use
 //! their leader epochs again. The file has one line: the end of the history, a space, and its activations.
 
-use std::io;
+use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use milena_core::metadata::MetadataImage;
+use milena_core::metadata::directory::UNASSIGNED;
 use milena_core::metadata::history::MetadataHistory;
+use milena_core::remote::is_importing;
 use milena_protocol::Offset;
-use milena_storage::StorageError;
+use milena_storage::dir::read_optional;
+use milena_storage::{Disk, PartitionKey, StorageError};
 
 use super::{Inner, LogDir, Partitions};
 
-const NAME: &str = ".milena_history";
+pub(crate) const NAME: &str = ".milena_history";
 /// Follows the line once a start has rejected the directory.
 const REJECTED: &str = "rejected";
 
@@ -22,9 +25,12 @@ impl Partitions {
     pub(crate) fn join_history(&self, image: &MetadataImage) -> anyhow::Result<()> {
         let (inner, history, mut unused) = (&self.0, MetadataHistory::of(image), Vec::new());
         for dir in inner.dirs.online() {
-            let Some((other, was_rejected)) = inner.or_fail(dir, inner.read_history(dir))?.flatten() else {
+            let Some(stored) = inner.or_fail(dir, read(&*inner.disk, &dir.path))? else { continue };
+            let Some(stored) = stored else {
+                inner.check_is_not_before_restore(dir, image)?;
                 continue;
             };
+            let Some((other, was_rejected)) = parse(&stored) else { continue };
             // Each start of the only voter adds an activation. A restart loop thus removes the one that shows the conflict.
             let is_still_rejected = was_rejected && !other.position().is_some_and(|it| history.contains(it));
             if !is_still_rejected && !other.conflicts_with(&history) {
@@ -36,8 +42,7 @@ impl Partitions {
                 bail!(
                     "{} has logs of another metadata history ({other}) than the cluster ({history}); if a volume is not mounted \
                      or is an old copy, correct that; if it has logs from before the restore or rollback that you intended, keep \
-                     a copy and empty it; only to copy its records to new topics, delete its file {NAME}; see \
-                     docs/operations/recover-a-node.md",
+                     a copy and empty it; only to copy its records to new topics, run: milena recover current",
                     dir.path.display()
                 );
             }
@@ -58,14 +63,24 @@ impl Partitions {
 }
 
 impl Inner {
-    /// Also returns whether a start has rejected the directory.
-    fn read_history(&self, dir: &LogDir) -> anyhow::Result<Option<(MetadataHistory, bool)>> {
-        let path = dir.path.join(NAME);
-        let bytes = match self.disk.read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|source| StorageError::Io { action: "read", path, source })?,
+    /// A restore keeps the topic ids and can keep the cluster id. Without a history, a log is from before the restore if the restore
+    /// still runs, or if this broker has not had the replica since.
+    fn check_is_not_before_restore(&self, dir: &LogDir, image: &MetadataImage) -> anyhow::Result<()> {
+        let is_old = |key: &PartitionKey| {
+            is_importing(image)
+                || image
+                    .partition(&key.topic, key.index)
+                    .is_some_and(|it| it.directory(self.node_id) == Some(UNASSIGNED))
+                    && self.topic_config(image, &key.topic).restored_at.is_some()
         };
-        Ok(parse(&bytes))
+        ensure!(
+            !self.or_fail(dir, self.logs_in(dir))?.is_some_and(|logs| logs.iter().any(is_old)),
+            "the cluster was restored from a backup, but {} has logs from before the restore; they can have records that the \
+             backup lacks, so keep a copy, and start this broker with empty log and metadata directories; if this broker has \
+             written them since the restore, run: milena recover current",
+            dir.path.display()
+        );
+        Ok(())
     }
 
     /// Writes the file if the partitions have changed. Without space or a file descriptor, leaves that to a later call.
@@ -97,6 +112,16 @@ impl Inner {
     }
 }
 
+fn read(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    Ok(read_optional(disk, &dir.join(NAME))?)
+}
+
+/// Returns true if a start has rejected the logs of `dir`.
+pub(crate) fn is_foreign(disk: &dyn Disk, dir: &Path) -> anyhow::Result<bool> {
+    Ok(read(disk, dir)?.and_then(|it| parse(&it)).is_some_and(|(_, was_rejected)| was_rejected))
+}
+
+/// Also returns whether a start has rejected the directory. An empty file matches any history.
 fn parse(bytes: &[u8]) -> Option<(MetadataHistory, bool)> {
     let (line, suffix) = str::from_utf8(bytes).ok()?.split_once('\n')?;
     let (end, activations) = line.split_once(' ')?;

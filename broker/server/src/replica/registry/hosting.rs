@@ -8,14 +8,15 @@ use milena_core::metadata::directory::{CLOSED, UNASSIGNED};
 use milena_core::metadata::topic_name::TRANSACTION_STATE;
 use milena_core::metadata::{MetadataImage, PartitionImage, TopicImage};
 use milena_protocol::{NodeId, Offset, PartitionIndex};
-use milena_storage::log::set_aside_unreadable;
+use milena_storage::log::{OnGap, set_aside_unreadable};
 use milena_storage::{LogOpenOptions, PartitionKey, StorageError, dir};
 
 use super::checkpoints::store_offsets;
+use super::doubt::Trust;
 use super::lost::{has_other_electable, is_electable};
 use super::{Inner, LogDir, key, live_replica};
 use crate::replica::log_dir::File;
-use crate::replica::partition::{Partition, PartitionParams};
+use crate::replica::partition::{Following, Partition, PartitionParams};
 use crate::runtime::clock::now;
 
 /// A log to open or to create.
@@ -26,6 +27,7 @@ pub(super) struct LogToOpen<'a> {
     pub(super) dir: Arc<LogDir>,
     /// `None` for a log that is new in the directory.
     pub(super) recovery: Option<Recovery>,
+    pub(super) trust: Trust,
 }
 
 /// A high watermark above any log end offset. Storing it marks a log as incomplete.
@@ -67,7 +69,7 @@ impl LogToOpen<'_> {
             || committed.into_iter().flatten().any(|offset| offset > partition.log_end_offset())
     }
 
-    fn opening(&self, key: &PartitionKey, recovery: Recovery) -> LogOpenOptions {
+    fn opening(&self, node: NodeId, key: &PartitionKey, recovery: Recovery) -> LogOpenOptions {
         let checkpoints = self.dir.checkpoints();
         let recovery_point =
             checkpoints.offset(File::RecoveryPoints, key).filter(|_| !recovery.checks_whole_log);
@@ -75,18 +77,31 @@ impl LogToOpen<'_> {
         // anywhere in a compacted log. A gap can also mean that the end of a segment was lost, but only after a power loss.
         let may_have_gaps = checkpoints.was_absent(File::RecoveryPoints)
             || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
+        let (evidence, assigned) = (&self.dir.evidence, self.assigned());
+        let cleaned_to = checkpoints.offset(File::CleanerOffsets, key);
+        // The cleaner of this version leaves no gap between segments.
+        let has_old_gaps = (self.config.cleanup_compact || cleaned_to.is_some())
+            && evidence.marker.is_none_or(|it| it.number == 0);
+        let on_gap = match assigned {
+            Some(it) if !is_electable(node, it) && has_other_electable(node, it) => OnGap::Truncate,
+            _ if has_old_gaps => OnGap::Accept,
+            _ => OnGap::Repair,
+        };
         LogOpenOptions {
+            is_copy: evidence.is_copy() && recovery.is_clean,
+            is_restored: self.trust.is_restored && self.recovery.is_some(),
+            on_gap,
             clean: recovery.is_clean,
             recovery_point,
             start_offset: checkpoints.offset(File::StartOffsets, key),
             high_watermark: checkpoints.offset(File::HighWatermarks, key),
             may_have_gaps,
-            cleaned_to: checkpoints.offset(File::CleanerOffsets, key),
+            cleaned_to,
             size_bytes: recovery.size_bytes,
-            has_other_replicas: self.assigned().is_some_and(|it| it.replicas.len() > 1),
+            has_other_replicas: assigned.is_some_and(|it| it.replicas.len() > 1),
             rebuilds_aborted_index: recovery.rebuilds_aborted_index,
             has_kept_writes: recovery.has_kept_writes,
-            leader_epoch_max: self.assigned().map(|assigned| assigned.leader_epoch),
+            leader_epoch_max: assigned.map(|it| it.leader_epoch),
             ..LogOpenOptions::default()
         }
     }
@@ -182,6 +197,10 @@ impl Inner {
             self.set_aside(log_dir, &key, &path)?;
         }
         let high_watermark = log_dir.checkpoints().offset(File::HighWatermarks, &key);
+        // A restore needs no records of `__transaction_state`.
+        let has_bucket = self.backs_up && &*topic.name != TRANSACTION_STATE;
+        let opening =
+            LogOpenOptions { has_bucket, ..log.opening(self.node_id, &key, recovery.unwrap_or_default()) };
         let partition = Partition::open(PartitionParams {
             disk: &self.disk,
             path: &path,
@@ -191,7 +210,7 @@ impl Inner {
             index: log.index,
             traffic: self.traffic.for_topic(topic.id),
             config: log.config.clone(),
-            opening: log.opening(&key, recovery.unwrap_or_default()),
+            opening,
             high_watermark,
             dir: log_dir.clone(),
             lag_ms_max: self.properties.long(&server::REPLICA_LAG_TIME_MAX_MS),
@@ -201,9 +220,11 @@ impl Inner {
             let may_truncate = log.assigned().is_some_and(|it| has_other_electable(self.node_id, it));
             set_aside_unreadable(disk, &error, may_truncate, now()).err().unwrap_or(error)
         })?;
-        // A restore needs no records of `__transaction_state`.
-        if self.backs_up && &*topic.name != TRANSACTION_STATE {
+        if has_bucket {
             partition.retention_limit().enable();
+        }
+        if log.trust.is_unconfirmed && partition.log_start_offset() < partition.log_end_offset() {
+            Following::of(&partition).require_confirmation();
         }
         // A power loss may have removed the `.milena_made` line of a log that is not in any checkpoint yet.
         let is_listed =

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_protocol::{ErrorCode, PartitionIndex, Uuid};
+use milena_storage::Doubt;
 use milena_storage::{PartitionKey, StorageError, dir};
 use milena_sync::Mutex;
 
@@ -255,7 +256,9 @@ impl Inner {
     }
 
     fn resume_move(&self, partition: &Arc<Partition>, dir: &Arc<LogDir>, found: PathBuf) {
-        let is_consistent = dir.closed_all_logs && partition.dir().closed_all_logs;
+        let is_consistent = [dir, &partition.dir()]
+            .iter()
+            .all(|it| it.evidence.has_closed_all_logs() && it.doubt() == Doubt::None);
         let mut path = found;
         if !is_consistent {
             // After a crash, the copy may no longer be a prefix of the log.

@@ -11,11 +11,8 @@
 //! may have changed and its pending ISR change is lost. An incomplete replica keeps its stored high watermark or its marker file
 //! until the metadata shows its report, so that the next startup also detects the loss.
 //!
-//! An incomplete replica also stays offline while the partition has no leader, in two cases:
-//!
-//! - Another replica was the last leader.
-//! - Another replica may have the lost records, and the cause was not a power loss. A power loss can remove unsynced records from
-//!   any replica, so the controller's unclean shutdown handling then chooses the leader.
+//! An incomplete replica also stays offline while the partition has no leader, unless no other replica has a log. The controller
+//! then compares the logs. A log that may be old counts as incomplete until that comparison; see [`super::doubt`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -48,6 +45,7 @@ pub(super) struct OfflineReplica {
     pub(super) is_opening: bool,
     /// True once the metadata has marked this incomplete replica as [`INCOMPLETE`] or [`LOST`].
     was_reported: bool,
+    pub(super) awaits_comparison: bool,
 }
 
 pub(super) enum State {
@@ -66,7 +64,17 @@ impl OfflineReplica {
         failures: u32,
     ) -> Self {
         let ticks_to_wait = 2_u32.saturating_pow(failures.saturating_sub(2)).min(RETRY_TICKS_MAX);
-        Self { key, dir, state, recovery, failures, ticks_to_wait, is_opening: false, was_reported: false }
+        Self {
+            key,
+            dir,
+            state,
+            recovery,
+            failures,
+            ticks_to_wait,
+            is_opening: false,
+            was_reported: false,
+            awaits_comparison: false,
+        }
     }
 }
 
@@ -80,6 +88,9 @@ impl Inner {
         let (id, key, mut recovery) = ((log.topic.id, log.index), log.key(), log.recovery);
         let failures = self.offline.lock().remove(&id).map_or(0, |before| before.failures);
         let state = match opened {
+            Ok(partition) if log.trust.awaits_comparison && !log.has_lost_records(&partition) => {
+                State::Incomplete(Arc::new(partition))
+            }
             Ok(partition) if !log.has_lost_records(&partition) => {
                 partition.failures().inherit(failures);
                 return Some(Arc::new(partition));
@@ -119,10 +130,10 @@ impl Inner {
                 if recovery.is_some() { State::Unopened } else { State::NotCreated }
             }
         };
-        self.offline.lock().insert(
-            id,
-            OfflineReplica::new(key, log.dir.clone(), state, recovery, failures.saturating_add(1)),
-        );
+        let replica = OfflineReplica::new(key, log.dir.clone(), state, recovery, failures.saturating_add(1));
+        self.offline
+            .lock()
+            .insert(id, OfflineReplica { awaits_comparison: log.trust.awaits_comparison, ..replica });
         None
     }
 
@@ -225,21 +236,10 @@ impl Inner {
 
     /// Whether the metadata allows an offline replica to serve again.
     pub(super) fn may_return(&self, assigned: &PartitionImage, replica: &OfflineReplica) -> bool {
-        let may_have_records = |node: &NodeId| {
-            *node != self.node_id && !matches!(assigned.directory(*node), Some(LOST | INCOMPLETE))
-        };
-        // The controller elects only the last leader, so the other incomplete replicas stay offline until that election. If one
-        // of them came back online first, the last leader would wait for that replica forever.
-        let led_last = |node: &NodeId| {
-            *node != self.node_id && (assigned.last_known_elr.contains(node) || assigned.isr.contains(node))
-        };
-        let has_kept_writes = replica.recovery.is_some_and(|it| it.has_kept_writes);
+        let may_have_log = |node: &NodeId| *node != self.node_id && assigned.directory(*node) != Some(LOST);
         let awaits_leader = || {
             assigned.leader == NodeId::NONE
-                && assigned
-                    .replicas
-                    .iter()
-                    .any(|node| led_last(node) || has_kept_writes && may_have_records(node))
+                && (replica.awaits_comparison || assigned.replicas.iter().any(may_have_log))
         };
         replica.dir.is_online()
             && match replica.state {

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use milena_core::config::broker::log;
-use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::{CLOSED, INCOMPLETE, is_reserved};
 use milena_core::metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
+use milena_core::metadata::{MetadataImage, PartitionImage};
 use milena_protocol::Uuid;
 use milena_storage::dir::{self, DELETED_SUFFIX};
-use milena_storage::{PartitionKey, StorageError, Wal};
+use milena_storage::{PartitionKey, StorageError, Verdict, Wal};
 use milena_sync::Mutex;
 use rustix::io::Errno;
 
@@ -141,7 +141,7 @@ impl Inner {
         self.hosted.load().partitions().for_each(|partition| partition.dir().activity.add(partition.id()));
         self.is_recovered.store(true, Ordering::Release);
         self.clear_power_losses();
-        let clean = self.dirs.all().iter().all(|dir| dir.clean_shutdown.is_some());
+        let clean = self.dirs.all().iter().all(|dir| dir.evidence.verdict().0 == Verdict::Clean);
         progress.ended(started, clean, self.offline.lock().len());
         Ok(())
     }
@@ -164,6 +164,7 @@ impl Inner {
                     topic,
                     index,
                     config: config.clone(),
+                    trust: self.trust(image, &dir, &(topic.id, index)),
                     dir,
                     recovery,
                 }));
@@ -243,7 +244,8 @@ impl Inner {
             dir.checkpoints().set(File::HighWatermarks, &key, BEYOND_ANY_END);
             dir.write_checkpoints(&*self.disk, &File::ALL)?;
             self.disk.rename(&path, &target).with_context(|| format!("rename {}", path.display()))?;
-            let has_kept_writes = dir.has_kept_writes(self.was_recovered(image, &key));
+            let has_kept_writes =
+                dir.has_kept_writes(self.was_recovered(image, image.partition(&key.topic, key.index)));
             all.insert(key, (dir.clone(), Recovery { has_kept_writes, ..Recovery::default() }));
         }
         Ok(())
@@ -331,12 +333,13 @@ impl Inner {
                 checkpoints.remove(&key);
             }
             let recovery = Recovery {
-                is_clean: dir.closed_all_logs,
+                is_clean: dir.evidence.has_closed_all_logs(),
                 size_bytes: sizes.get(&key).copied(),
                 has_topic_id,
                 checks_whole_log: false,
                 rebuilds_aborted_index: self.rebuilds_aborted_indexes,
-                has_kept_writes: dir.has_kept_writes(self.was_recovered(image, &key)),
+                has_kept_writes: dir
+                    .has_kept_writes(self.was_recovered(image, image.partition(&key.topic, key.index))),
             };
             (key, recovery)
         };
@@ -396,9 +399,9 @@ impl Inner {
 
     /// Returns true if the log was recovered after the last power loss. With eligible leader replicas (ELR) enabled, a power loss
     /// removes a replica from the ELR and the ISR until it has recovered. A replica in either set has therefore recovered.
-    fn was_recovered(&self, image: &MetadataImage, key: &PartitionKey) -> bool {
+    pub(super) fn was_recovered(&self, image: &MetadataImage, assigned: Option<&PartitionImage>) -> bool {
         image.features().get(ELIGIBLE_LEADER_REPLICAS_VERSION).is_some_and(|level| *level > 0)
-            && image.partition(&key.topic, key.index).is_some_and(|it| is_electable(self.node_id, it))
+            && assigned.is_some_and(|it| is_electable(self.node_id, it))
     }
 
     /// Like `set_aside`, but returns false on a full disk, because a full directory must still open. The rename is retried at the next

@@ -71,7 +71,14 @@ impl Inner {
         };
         drop(changes);
         let config = self.topic_config(&image, &topic.name);
-        let log = LogToOpen { topic, index: id.1, config, dir: dir.clone(), recovery };
+        let log = LogToOpen {
+            topic,
+            index: id.1,
+            config,
+            dir: dir.clone(),
+            recovery,
+            trust: self.trust(&image, dir, id),
+        };
         let opened = self.open_partition(&log);
         let _changes = dir.changes.lock();
         self.return_to_service(dir, || Vec::from_iter(self.serve_or_take_offline(&log, opened)));

@@ -2,13 +2,9 @@
 //!
 //! | step | after a crash |
 //! |---|---|
-//! | store the timeline's name in each directory that has no logs | the step is repeated |
 //! | write the logs in a staging directory, and sync the disk | that directory is removed, and the logs are written again |
 //! | store their offsets in the checkpoint files | the same; these replicas have no assigned directory, so no loss is reported |
 //! | move the logs out of the staging directory | each log is complete, or is written again |
-//!
-//! A restore keeps the topic ids and can keep the cluster id. The stored timeline distinguishes logs from before it, even
-//! if an earlier version wrote them without a metadata history.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,14 +12,14 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use milena_core::config::effective::TopicConfig;
 use milena_core::fetcher::Key;
 use milena_core::metadata::MetadataImage;
 use milena_core::metadata::directory::UNASSIGNED;
-use milena_core::remote::{PartitionCut, Timeline, awaits_first_leader, is_importing};
+use milena_core::remote::{PartitionCut, awaits_first_leader};
 use milena_protocol::{LeaderEpoch, Offset};
-use milena_storage::{PartitionKey, StorageError, stamp};
+use milena_storage::{PartitionKey, StorageError};
 
 use super::lost::{HAD_RECORDS, has_other_electable, is_electable};
 use super::recover::{METADATA_TOPIC, is_out_of_files};
@@ -31,7 +27,6 @@ use super::{Inner, LogDir, Partitions, key};
 use crate::replica::log_dir::{Checkpoints, File};
 use crate::replica::partition::StagedLog;
 
-const TIMELINE_FILE: &str = ".milena_timeline";
 /// The staging directory is named like a deleted log, so that recovery removes it.
 const STAGING_DIR: &str = "restore-0.00000000000000000000000000000000-delete";
 
@@ -59,32 +54,14 @@ impl Seed {
 }
 
 impl Partitions {
-    /// Prepares the log directories, and returns the replicas to seed. Fails without a change if there are logs from before the
-    /// restore.
-    pub(crate) fn prepare_seeds(
-        &self,
-        image: &MetadataImage,
-        timeline: &Timeline,
-    ) -> anyhow::Result<Vec<Seed>> {
-        let (inner, text) = (&self.0, format!("{timeline}\n"));
-        let (mut found, mut usable) = (BTreeSet::new(), Vec::new());
+    /// Prepares the log directories, and returns the replicas to seed.
+    pub(crate) fn prepare_seeds(&self, image: &MetadataImage) -> anyhow::Result<Vec<Seed>> {
+        let (inner, mut found) = (&self.0, BTreeSet::new());
         for dir in inner.dirs.online() {
-            let read = inner.logs_in(dir).and_then(|logs| Ok((logs, inner.has_timeline(dir, &text)?)));
-            let Some((logs, has_timeline)) = inner.or_fail(dir, read)? else { continue };
-            ensure!(
-                has_timeline || logs.is_empty(),
-                "the cluster was restored from a backup as timeline {timeline}, but {} has logs from before the restore; they \
-                 can have records that the backup lacks, so keep a copy, and start this broker with empty log and metadata \
-                 directories",
-                dir.path.display()
-            );
-            found.extend(logs);
-            usable.push((dir, has_timeline));
+            let logs = inner.remove_staging(&dir.path).and_then(|()| inner.logs_in(dir));
+            found.extend(inner.or_fail(dir, logs)?.into_iter().flatten());
         }
-        for (dir, has_timeline) in usable {
-            inner.or_fail(dir, inner.prepare_dir(dir, (!has_timeline).then_some(text.as_str())))?;
-        }
-        if is_importing(image) { inner.seeds(image, &found) } else { Ok(Vec::new()) }
+        inner.seeds(image, &found)
     }
 
     /// Returns the number of threads that may create logs.
@@ -112,8 +89,8 @@ impl Partitions {
                 continue;
             }
             disk.sync_all(&dir.path).with_context(|| format!("sync {}", dir.path.display()))?;
-            // The segments have the times of the backup, so they must be older than the stamp.
-            stamp::open(disk, &dir.path)?;
+            // The segments have the times of the backup, so they must be older than the run marker.
+            dir.renew_marker(disk);
             self.0.checkpoint_seeded(image, dir, &logs)?;
             for SeededLog { seed, .. } in logs {
                 let (from, to) = (seed.staging_path(), dir.path.join(seed.name.to_string()));
@@ -142,21 +119,6 @@ impl Inner {
         let logs =
             entries.iter().filter(|it| it.is_dir).filter_map(|it| PartitionKey::from_dir_name(&it.name));
         Ok(logs.filter(|log| log.topic != METADATA_TOPIC).collect())
-    }
-
-    fn has_timeline(&self, dir: &LogDir, text: &str) -> anyhow::Result<bool> {
-        let path = dir.path.join(TIMELINE_FILE);
-        match self.disk.read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            read => Ok(read.with_context(|| format!("read {}", path.display()))? == text.as_bytes()),
-        }
-    }
-
-    fn prepare_dir(&self, dir: &LogDir, new_timeline: Option<&str>) -> anyhow::Result<()> {
-        if let Some(text) = new_timeline {
-            self.disk.replace(&dir.path.join(TIMELINE_FILE), text.as_bytes(), true)?;
-        }
-        self.remove_staging(&dir.path)
     }
 
     /// Removes the staging directory. First syncs the moves out of it, including those of an earlier process that was killed.

@@ -2,16 +2,15 @@
 //!
 //! | directory | marker | next start |
 //! |---|---|---|
-//! | all logs are closed and all checkpoints are written | Kafka's | reads no batches |
-//! | unclosed log or unwritten checkpoint | Milena's | recovers from the recovery points; registers as after a clean shutdown |
-//! | no space for a marker file | `stopped` in the run marker | the same |
+//! | all logs are closed and all checkpoints are written | Kafka's file and the run marker | reads no batches |
+//! | unclosed log or unwritten checkpoint | only the run marker | recovers from the recovery points; registers as after a clean shutdown |
 //! | failed | none, and the run marker is revoked | registers as after a power loss |
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
-use milena_storage::{BrokerRun, CleanShutdown, StorageError, dir, stamp};
+use milena_storage::{BrokerRun, CleanShutdown, RunState, StorageError, dir};
 
 use super::{Inner, LogDir, Partitions};
 use crate::replica::log_dir::File;
@@ -46,7 +45,7 @@ impl Partitions {
         let close = |dir: &Arc<LogDir>| {
             // Log recovery starts after the broker registers, and it cannot be stopped, so it may still be changing the logs. The
             // logs are known to be unchanged since the last shutdown only if the broker has not registered.
-            let is_unchanged = dir.closed_all_logs && broker_epoch < 0;
+            let is_unchanged = dir.evidence.has_closed_all_logs() && broker_epoch < 0;
             if is_recovered { inner.store_state(dir, &logs) } else { Ok(is_unchanged) }
         };
         let closed: Vec<_> = inner
@@ -58,13 +57,15 @@ impl Partitions {
         // -1, so that the next startup assumes a power loss.
         inner.dirs.unmark_failed(&*inner.disk);
         let mark = |(dir, closed): (&Arc<LogDir>, Result<bool, StorageError>)| {
-            let marked = closed.and_then(|closed_all_logs| {
-                inner.mark_shutdown(dir, broker_epoch, is_recovered, closed_all_logs)
-            });
+            let marked =
+                closed.and_then(|closed_all_logs| inner.mark_shutdown(dir, broker_epoch, closed_all_logs));
             marked.inspect_err(|error| _ = dir.health.report(error))
         };
         let marked: Vec<_> = closed.into_iter().map(mark).collect();
         marked.into_iter().collect::<Result<(), _>>()?;
+        if let Some(dir) = inner.dirs.metadata_only() {
+            inner.mark_shutdown(dir, broker_epoch, false)?;
+        }
         inner.disk_sync_error.get().map_or(Ok(()), |error| Err(anyhow::Error::msg(error.clone())))
     }
 }
@@ -125,22 +126,22 @@ impl Inner {
         &self,
         dir: &LogDir,
         broker_epoch: i64,
-        is_recovered: bool,
         closed_all_logs: bool,
     ) -> Result<(), StorageError> {
-        stamp::close(&*self.disk, &dir.path)?;
-        let Some(run) = self.dirs.ending_run(dir, broker_epoch) else { return Ok(()) };
-        let mark_stopped = || self.dirs.mark_stopped(&*self.disk, dir, run);
-        if dir.clean_shutdown.is_none() && !is_recovered {
-            // Write no clean shutdown marker, because the next startup must see that the logs still need recovery from a power
-            // loss.
-            return mark_stopped();
-        }
-        let marker = CleanShutdown { broker_epoch: run.broker_epoch };
-        match marker.write_as(&*self.disk, &dir.path, closed_all_logs) {
-            Err(error) if error.is_full() || error.is_out_of_files() => mark_stopped(),
-            Ok(()) if closed_all_logs => BrokerRun::record_close(&*self.disk, &dir.path),
-            written => written,
+        let (disk, run) = (&*self.disk, self.dirs.ending_run(dir, broker_epoch));
+        let state = match closed_all_logs
+            .then(|| CleanShutdown { broker_epoch: run.broker_epoch }.write(disk, &dir.path))
+        {
+            Some(Ok(())) => RunState::Closed,
+            Some(Err(error)) if !error.is_transient() => return Err(error),
+            _ => RunState::Stopped,
+        };
+        match dir.mark(disk, run, state) {
+            // Kafka's file has the same effect, and a run without an epoch has nothing to keep.
+            Err(error) if error.is_transient() && (state == RunState::Closed || run == BrokerRun::NONE) => {
+                Ok(())
+            }
+            marked => marked.map(drop),
         }
     }
 }

@@ -11,7 +11,7 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
-use milena_storage::{Call, MemDisk, Survival};
+use milena_storage::{Call, Doubt, MemDisk, RunMarker, Survival};
 use rustix::io::Errno;
 
 use super::*;
@@ -36,6 +36,33 @@ mod stalls;
 mod topic_ids;
 
 const TOPIC: &str = "truck_gps";
+
+impl Partitions {
+    /// Like [`Partitions::open`] after the start of the quorum.
+    pub(crate) fn examine_and_open(
+        config: &Config,
+        directories: &[Directory],
+        disk: Arc<dyn Disk>,
+        disk_io: &DiskIo,
+        live: LiveProperties,
+        metrics: StorageMetrics,
+    ) -> anyhow::Result<Self> {
+        let mut directories = directories.to_vec();
+        disk.create_dir_all(&config.metadata_dir)?;
+        let examined = Examined::read(&*disk, &config.metadata_dir, &mut directories)?;
+        Self::open(config, &directories, &examined, disk, disk_io, live, metrics)
+    }
+}
+
+/// Returns the run that a start would find intact.
+fn stored_run(disk: &dyn Disk, dir: impl AsRef<Path>) -> Option<BrokerRun> {
+    milena_storage::Evidence::read(disk, dir.as_ref()).unwrap().intact_run()
+}
+
+/// Writes the marker of a running broker.
+fn store_run(disk: &dyn Disk, dir: impl AsRef<Path>, run: BrokerRun, doubt: Doubt) {
+    RunMarker { run, doubt, number: 1, ..RunMarker::NEW }.write(disk, dir.as_ref()).unwrap();
+}
 
 fn mk_image(topic_id: u128) -> MetadataImage {
     mk_image_of(TOPIC, topic_id)
@@ -82,8 +109,14 @@ async fn try_open(disk: &MemDisk, image: &MetadataImage) -> anyhow::Result<Parti
     let directory = Directory { path: "/memory/data".into(), id: Some(Uuid::from_u128(1)) };
     disk.create_dir_all(&directory.path)?;
     let disk = Arc::new(disk.clone());
-    let partitions =
-        Partitions::open(&config, &[directory], disk, &Default::default(), live, StorageMetrics::default())?;
+    let partitions = Partitions::examine_and_open(
+        &config,
+        &[directory],
+        disk,
+        &Default::default(),
+        live,
+        StorageMetrics::default(),
+    )?;
     partitions.recover(image).await?;
     Ok(partitions)
 }

@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use milena_protocol::messages::control_records::EndTxnMarker;
 use milena_protocol::records::{
-    self, BatchBuilder, BatchHeader, ControlRecordType, DeleteHorizon, Filtered, Record, RecordBatch,
+    self, BatchBuilder, BatchHeader, DeleteHorizon, Filtered, Record, RecordBatch,
 };
 use milena_protocol::{LeaderEpoch, Message as _, Offset, ProducerEpoch, Timestamp};
 
-use super::{CleanedSegment, SegmentGroup};
+use super::{CleanedSegment, SegmentGroup, lost_markers};
 use crate::error::StorageError;
 use crate::log::append::SEGMENT_OFFSETS_MAX;
 use crate::log::replay::{end_of, index_of};
@@ -163,31 +163,27 @@ impl Rewrite {
         self.append(log, retained.concat().into())
     }
 
-    /// Replaces lost offsets with empty batches, which keep the epochs and the end. Restores the abort markers among them from
-    /// the aborted index, if that is intact.
+    /// Replaces lost offsets with empty batches, which keep the epochs and the end, and with the markers that were among them.
     ///
     /// # Errors
     /// The same as [`Rewrite::append`].
     pub fn skip(&mut self, log: &Log, lost: Range<Offset>) -> Result<(), StorageError> {
-        let mut aborted = Vec::new();
-        match self.group.segments[index_of(&self.group.segments, lost.start)].aborted.collect(
-            lost.start,
-            lost.end,
-            &mut aborted,
-        ) {
-            Err(error) if !error.is_damage() => return Err(error),
-            _ => {}
-        }
         let epochs = log.epochs();
         let empty = epochs
             .iter()
             .map(|it| it.start_offset)
             .chain([lost.end + -1])
             .map(|it| (it, BatchBuilder::default()));
+        let open = match self.open.take() {
+            Some(open) => open,
+            None => log.open_transactions_at(self.start)?,
+        };
+        let segment = &self.group.segments[index_of(&self.group.segments, lost.start)];
+        let markers = lost_markers::find(log, segment, &lost, self.open.insert(open))?;
         let value = EndTxnMarker { coordinator_epoch: -1 }.to_versioned_bytes(0);
-        let markers = aborted.iter().map(|it| {
-            let marker = BatchBuilder::control(ControlRecordType::Abort, Timestamp::NONE, &value);
-            (it.last_offset, marker.producer(it.producer_id, ProducerEpoch(0), -1).transactional())
+        let markers = markers.into_iter().map(|(offset, (producer, kind))| {
+            let marker = BatchBuilder::control(kind, Timestamp::NONE, &value);
+            (offset, marker.producer(producer, ProducerEpoch(0), -1).transactional())
         });
         let batches: BTreeMap<_, _> = empty.chain(markers).filter(|(at, _)| lost.contains(at)).collect();
         batches.into_iter().try_for_each(|(offset, batch)| {

@@ -100,6 +100,7 @@ impl Administrator {
                 self.cluster.shape().tier.is_some()
             }
             Mistake::Rollback | Mistake::Wipe | Mistake::MissingMount | Mistake::WrongClock => true,
+            Mistake::OldCopy => false,
         }
     }
 
@@ -132,6 +133,7 @@ impl Administrator {
             Mistake::LostObjects => self.lose_objects().await.expect("the bucket has no faults"),
             Mistake::NewUrl => self.change_url().await,
             Mistake::WrongClock => self.set_clocks().await,
+            Mistake::OldCopy => unreachable!("it has its own rounds"),
         }
         self.start_in_any_order(true).await;
         self.recover().await?;
@@ -219,7 +221,10 @@ impl Administrator {
         self.cluster.record_step(&format!("{method:?} of {} on {id}", copy.name));
         for dir in dirs {
             self.cluster.restored.insert((id, dir), copy.volumes[&(id, *dir)].clone());
-            method.restore(&self.cluster.node(id).disk, Path::new(dir), &copy.volumes[&(id, *dir)]);
+            method.restore(&self.cluster.node(id).disk, Path::new(dir), &copy.volumes[&(id, *dir)], false);
+            if method == Method::Mount {
+                self.cluster.declare_snapshot(id, dir);
+            }
         }
     }
 

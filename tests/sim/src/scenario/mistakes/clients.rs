@@ -10,7 +10,7 @@ use milena_client::admin::{NewTopic, QuorumDescription};
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use milena_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use milena_protocol::messages::{FetchRequest, ProduceRequest};
-use milena_protocol::records::{BatchBuilder, NewRecord};
+use milena_protocol::records::{BatchBuilder, NewRecord, RecordBatch};
 use milena_protocol::{NodeId, TopicId};
 use tokio::time::sleep;
 
@@ -26,6 +26,8 @@ pub(super) const TOPICS: [&str; 2] = ["plain", "tiered"];
 pub(super) const TIERED_LANE: u32 = 1;
 const TIERED: [(&str, &str); 3] =
     [("remote.storage.enable", "true"), ("segment.ms", "700"), ("local.retention.ms", "500")];
+/// Several segments let a copy lack one of them.
+const PLAIN: [(&str, &str); 1] = [("segment.ms", "2000")];
 const PAUSE: Duration = Duration::from_millis(120);
 
 /// Writes one record at a time, and never retries one. Creates the topic whenever it is missing.
@@ -46,7 +48,7 @@ pub(super) async fn produce(client: Client, first: Value, records: Rc<RefCell<Re
 }
 
 async fn create(admin: &Admin, lane: u32, nodes: usize) {
-    let configs = TIERED.iter().filter(|_| lane == TIERED_LANE);
+    let configs = if lane == TIERED_LANE { &TIERED[..] } else { &PLAIN }.iter();
     let topic = NewTopic {
         name: TOPICS[lane as usize].to_owned(),
         partitions: Some(1),
@@ -89,7 +91,8 @@ pub(super) async fn await_voters(client: Client, count: usize) {
 pub(super) async fn read(client: Client, topic: TopicId, node: NodeId, mut offsets: Range<i64>) -> Log {
     let (admin, mut log) = (client.admin("auditor"), Log::new());
     while !offsets.is_empty() {
-        let fetched = fetch(&admin, topic, node, offsets.start).await.unwrap_or_default();
+        let batches = fetch(&admin, topic, node, offsets.start, false).await.unwrap_or_default();
+        let fetched: Log = values(&Vec::from_iter(batches.into_iter().map(|(batch, _)| batch))).collect();
         match fetched.last_key_value() {
             Some((last, _)) => offsets.start = last + 1,
             None => sleep(PAUSE).await,
@@ -99,7 +102,14 @@ pub(super) async fn read(client: Client, topic: TopicId, node: NodeId, mut offse
     log
 }
 
-async fn fetch(admin: &Admin, topic: TopicId, node: NodeId, fetch_offset: i64) -> Option<Log> {
+/// Returns each batch, and whether a consumer gets it.
+pub(super) async fn fetch(
+    admin: &Admin,
+    topic: TopicId,
+    node: NodeId,
+    fetch_offset: i64,
+    is_committed: bool,
+) -> Option<Vec<(RecordBatch, bool)>> {
     let partition = FetchPartition {
         current_leader_epoch: -1,
         fetch_offset,
@@ -107,9 +117,13 @@ async fn fetch(admin: &Admin, topic: TopicId, node: NodeId, fetch_offset: i64) -
         ..Default::default()
     };
     let topics = vec![FetchTopic { topic_id: topic.0, partitions: vec![partition], ..Default::default() }];
-    let response =
-        admin.broker(node).await.ok()?.send(&FetchRequest { topics, ..Default::default() }).await.ok()?;
+    let response = admin
+        .broker(node)
+        .await
+        .ok()?
+        .send(&FetchRequest { topics, isolation_level: is_committed.into(), ..Default::default() })
+        .await
+        .ok()?;
     let partition = response.responses.into_iter().next()?.partitions.into_iter().next()?;
-    let batches: Vec<_> = delivered_batches(partition).into_iter().map(|(batch, _)| batch).collect();
-    Some(values(&batches).collect())
+    Some(delivered_batches(partition))
 }

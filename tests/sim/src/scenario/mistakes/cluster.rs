@@ -8,6 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_broker::Config;
+use milena_broker::recover_tool::{Step, StoppedNode};
 use milena_core::metadata::MetadataImage;
 use milena_sim_runtime::{HostId, Random, task};
 use milena_storage::disk::Volume;
@@ -15,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::clients::{self, TIERED_LANE, TOPICS};
+use super::keys::{self, Keys};
 use super::records::Records;
 use crate::Flaw;
 use crate::clients::Client;
@@ -54,11 +57,20 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Creates the nodes of `seed` without starting them.
-    pub(super) fn plan(seed: u64, flaw: Option<Flaw>, switches: &Switches, history: &History) -> Self {
+    pub(super) fn plan(
+        seed: u64,
+        flaw: Option<Flaw>,
+        switches: &Switches,
+        history: &History,
+        has_old_copies: bool,
+    ) -> Self {
         let mut random = Random::new(seed ^ FEATURES);
         let features = [Feature::Tiering, Feature::Backup].into_iter();
         let features = features.filter(|it| switches.decide(*it, random.one_in(2))).collect();
         let mut shape = Shape::small(flaw, features, &mut random);
+        while has_old_copies && shape.nodes < 3 {
+            shape = Shape::small(flaw, features, &mut random);
+        }
         let tiered = features.has(Feature::Tiering).then(|| TOPICS[TIERED_LANE as usize].to_owned());
         shape.tier = Tier::new(tiered, features, &mut random);
         if let Some(Tier { backup: Some(backup), keys, .. }) = &mut shape.tier {
@@ -104,6 +116,26 @@ impl Cluster {
             let producer =
                 clients::produce(self.client.clone(), Value { lane, number }, self.records.clone());
             task::spawn_on(self.client_host, OneThread(Box::pin(producer)));
+        }
+    }
+
+    pub(super) fn start_writer(&self, keys: Rc<Keys>) {
+        task::spawn_on(self.client_host, OneThread(Box::pin(keys::write(self.client.clone(), keys))));
+    }
+
+    /// Runs `milena recover` on a stopped node.
+    pub(super) fn recover(&self, id: usize, action: impl Fn(&StoppedNode) -> anyhow::Result<Vec<Step<'_>>>) {
+        let node = self.node(id);
+        let config = Config::load(None, &node.shape.keys(id, node.process), std::iter::empty())
+            .expect("the configuration is valid");
+        let stopped = StoppedNode::on(config, Arc::new(node.disk.clone()));
+        stopped.and_then(|it| it.perform(action(&it)?)).expect("the disk has no faults");
+    }
+
+    /// The manual asks for this after the snapshot of a voter was mounted, because no file shows it.
+    pub(super) fn declare_snapshot(&self, id: usize, dir: &str) {
+        if dir == DATA && id <= self.shape().controllers {
+            self.recover(id, StoppedNode::declare_restored);
         }
     }
 

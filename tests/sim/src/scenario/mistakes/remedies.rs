@@ -5,17 +5,16 @@
 
 use std::path::Path;
 
+use milena_broker::recover_tool::StoppedNode;
 use milena_core::remote::Timeline;
-use milena_protocol::ids::from_base64;
+use milena_protocol::ids::{base64, from_base64};
 use milena_protocol::{NodeId, Offset, PartitionIndex, Uuid};
-use milena_storage::MetaProperties;
 
 use super::clients::TOPICS;
 use super::cluster::Cluster;
 use super::volumes::Method;
 use crate::clients::{UNCLEAN, elect};
 use crate::counters::count;
-use crate::disk::DATA;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remedy {
@@ -34,6 +33,7 @@ pub(super) enum Remedy {
     /// Restores the last copy of this node again, into empty directories.
     RestoreAgain(usize),
     RestoreAllAgain,
+    DeclareRestored(usize),
     /// Restarts this voter with its old directory id.
     SetDirectoryId(usize, Uuid),
     /// Deletes the records up to the end of a lost chunk.
@@ -141,6 +141,7 @@ impl Cluster {
             Remedy::DeleteRecords => return self.delete_records().await,
             Remedy::EmptyNode(id)
             | Remedy::RestoreAgain(id)
+            | Remedy::DeclareRestored(id)
             | Remedy::SetDirectoryId(id, _)
             | Remedy::EmptyDirectory(id, _) => vec![id],
             _ => self.ids(),
@@ -157,13 +158,12 @@ impl Cluster {
             }
             Remedy::RestoreAgain(_) | Remedy::RestoreAllAgain => {
                 for ((id, dir), volume) in self.restored.iter().filter(|((id, _), _)| ids.contains(id)) {
-                    Method::NewFiles.restore(&self.node(*id).disk, Path::new(dir), volume);
+                    Method::NewFiles.restore(&self.node(*id).disk, Path::new(dir), volume, false);
                 }
             }
+            Remedy::DeclareRestored(id) => self.recover(id, StoppedNode::declare_restored),
             Remedy::SetDirectoryId(id, directory_id) => {
-                let (disk, dir) = (self.node(id).disk.clone(), Path::new(DATA));
-                let known = MetaProperties::read(&disk, dir).ok().flatten().expect("the node has run");
-                MetaProperties { directory_id, ..known }.write(&disk, dir).expect("the disk has no faults");
+                self.recover(id, |it| it.set_identity(&base64(directory_id)))
             }
             Remedy::EmptyDirectory(_, dir) => self.wipe(&ids, &[dir]),
             Remedy::RestartAll => {}
@@ -177,6 +177,6 @@ fn directory_remedy(message: &str) -> Option<Remedy> {
     let word_after = |part| message.split_once(part)?.1.split(' ').next();
     Some(Remedy::SetDirectoryId(
         word_after("voter ")?.parse().ok()?,
-        from_base64(word_after("directory.id=")?)?,
+        from_base64(word_after("recover identity ").and_then(|it| it.get(..22))?)?,
     ))
 }

@@ -3,39 +3,42 @@
 use std::io;
 use std::path::Path;
 
+use milena_sim_runtime::Random;
 use milena_storage::disk::Volume;
 use milena_storage::{Disk as _, MemDisk, Open};
 
-/// `recover-a-node.md` asks for this file in a volume that is mounted again, because a voter cannot detect that case.
-const NEW_LOG_MARKER: &str = "__cluster_metadata-0/.milena_new_log";
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
-    /// Mounts a snapshot or an old disk. Its files keep their ids. Always adds [`NEW_LOG_MARKER`].
+    /// Mounts a snapshot or an old disk. Its files keep their ids.
     Mount,
     /// Copies the files into an empty directory.
     NewFiles,
-    /// `cp -a` overwrites the existing files, and leaves the others.
+    /// `cp` overwrites the existing files, and leaves the others.
     Cp,
-    /// `rsync -a --delete` replaces the files that differ, and deletes those that the copy lacks.
+    /// `rsync --delete` replaces the files that differ, and deletes those that the copy lacks.
     Rsync,
 }
 
 impl Method {
     pub(super) const ALL: [Self; 4] = [Self::Mount, Self::NewFiles, Self::Cp, Self::Rsync];
 
-    pub(super) fn restore(self, disk: &MemDisk, dir: &Path, volume: &Volume) {
+    /// `has_attributes` is false for a tool that omits extended attributes.
+    pub(super) fn restore(self, disk: &MemDisk, dir: &Path, volume: &Volume, has_attributes: bool) {
         let source = MemDisk::new();
         source.mount(dir, Some(volume));
+        let copy = || self.copy(&source, disk, dir, has_attributes);
         let restored = match self {
-            Self::Mount => mount(disk, dir, volume),
-            Self::NewFiles => disk.remove_dir_all(dir).and_then(|()| self.copy(&source, disk, dir)),
-            Self::Cp | Self::Rsync => remove_stamp(disk, dir).and_then(|()| self.copy(&source, disk, dir)),
+            Self::Mount => {
+                disk.mount(dir, Some(volume));
+                Ok(())
+            }
+            Self::NewFiles => disk.remove_dir_all(dir).and_then(|()| copy()),
+            Self::Cp | Self::Rsync => remove_same_marker(&source, disk, dir).and_then(|()| copy()),
         };
         restored.and_then(|()| disk.sync_all(dir)).expect("the disk has no faults");
     }
 
-    fn copy(self, source: &MemDisk, target: &MemDisk, dir: &Path) -> io::Result<()> {
+    fn copy(self, source: &MemDisk, target: &MemDisk, dir: &Path, has_attributes: bool) -> io::Result<()> {
         target.create_dir_all(dir)?;
         let entries = source.list(dir)?;
         for old in target.list(dir)? {
@@ -47,38 +50,46 @@ impl Method {
         entries.into_iter().try_for_each(|entry| {
             let path = dir.join(entry.name);
             if entry.is_dir {
-                self.copy(source, target, &path)
+                return self.copy(source, target, &path, has_attributes);
+            }
+            let contents = source.read(&path)?;
+            if self == Self::Rsync && target.read(&path).is_ok_and(|old| old != contents) {
+                target.remove_file(&path)?;
+            }
+            let file = target.open(&path, Open::Create)?;
+            file.set_len(0)?;
+            file.write_all_at(&[&contents], 0)?;
+            if has_attributes {
+                file.set_attribute(&source.open(&path, Open::Existing)?.attribute()?)
             } else {
-                self.write(target, &path, &source.read(&path)?)
+                Ok(())
             }
         })
     }
-
-    fn write(self, disk: &MemDisk, path: &Path, contents: &[u8]) -> io::Result<()> {
-        if self == Self::Rsync && disk.read(path).is_ok_and(|old| old != contents) {
-            disk.remove_file(path)?;
-        }
-        let file = disk.open(path, Open::Create)?;
-        file.set_len(0)?;
-        file.write_all_at(&[contents], 0)
-    }
 }
 
-fn mount(disk: &MemDisk, dir: &Path, volume: &Volume) -> io::Result<()> {
+/// Returns the copy without some files of its partitions: a whole segment, or one file of a segment.
+pub(super) fn incomplete(volume: &Volume, dir: &Path, random: &mut Random) -> Volume {
+    let disk = MemDisk::new();
     disk.mount(dir, Some(volume));
-    match disk.open(&dir.join(NEW_LOG_MARKER), Open::Create) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        created => created.map(drop),
+    let list = |dir: &Path| disk.list(dir).expect("the disk has no faults");
+    for log in list(dir).iter().filter(|it| it.is_dir && !it.name.starts_with("__cluster_metadata")) {
+        let path = dir.join(&log.name);
+        let names =
+            Vec::from_iter(list(&path).into_iter().map(|it| it.name).filter(|it| it.starts_with('0')));
+        let Some(name) = random.pick(&names).filter(|_| !random.one_in(3)) else { continue };
+        let prefix = if random.one_in(2) { &name[..20] } else { name };
+        names.iter().filter(|it| it.starts_with(prefix)).for_each(|it| _ = disk.remove_file(&path.join(it)));
     }
+    disk.volume(dir)
 }
 
-/// After a kill, only file times show a restore from the same run, and `MemDisk` has none. A new file for the stamp has the same
-/// effect. `tests/cluster/histories.rs` covers the times.
-fn remove_stamp(disk: &MemDisk, dir: &Path) -> io::Result<()> {
-    let path = dir.join(".milena_stamp");
-    if disk.read(&path).is_ok_and(|stamp| stamp.ends_with(b"open")) {
-        disk.remove_file(&path)
-    } else {
-        Ok(())
+/// Only file times show a copy from the last seconds before a kill, and `MemDisk` has none. A new file for the run marker has the
+/// same effect. `tests/cluster/histories.rs` covers the times.
+fn remove_same_marker(source: &MemDisk, target: &MemDisk, dir: &Path) -> io::Result<()> {
+    let path = dir.join(".milena_run");
+    match (source.read(&path), target.read(&path)) {
+        (Ok(copied), Ok(present)) if copied == present => target.remove_file(&path),
+        _ => Ok(()),
     }
 }

@@ -62,7 +62,7 @@ fn mk_image(timeline: u64, directory: Uuid) -> Arc<MetadataImage> {
             directories: vec![if name == "plain" { directory } else { UNASSIGNED }, UNASSIGNED],
             ..PartitionRecord::default()
         }));
-        records.push(config(ResourceType::Topic, name, RESTORED_KEY, "2000000"));
+        records.push(config(ResourceType::Topic, name, milena_core::remote::RESTORED_KEY, "2000000"));
     }
     let mut image = MetadataImage::default();
     for record in &records {
@@ -132,7 +132,7 @@ fn open(disk: &MemDisk, image: &MetadataImage) -> anyhow::Result<Partitions> {
     let (live, directory) =
         (LiveProperties::new(&config, image), Directory { path: DIR.into(), id: Some(DIR_ID) });
     disk.create_dir_all(&directory.path)?;
-    Partitions::open(
+    Partitions::examine_and_open(
         &config,
         &[directory],
         Arc::new(disk.clone()),

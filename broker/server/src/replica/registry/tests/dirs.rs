@@ -62,7 +62,14 @@ pub(super) fn unrecovered_on(
     let directory = |(path, id): (&str, Option<Uuid>)| Directory { path: path.into(), id };
     let directories: Vec<_> = DIR_PATHS.into_iter().zip(ids).map(directory).collect();
     directories.iter().try_for_each(|directory| disk.create_dir_all(&directory.path))?;
-    Partitions::open(&config, &directories, disk, &Default::default(), live, StorageMetrics::default())
+    Partitions::examine_and_open(
+        &config,
+        &directories,
+        disk,
+        &Default::default(),
+        live,
+        StorageMetrics::default(),
+    )
 }
 
 pub(super) fn partition_at(partitions: &Partitions, index: i32) -> Result<Arc<Partition>, ErrorCode> {
@@ -142,13 +149,13 @@ async fn a_run_is_known_whenever_its_process_is_killed() {
         ([registered, registered], registered),
     ] {
         for (marker, path) in markers.iter().zip(DIR_PATHS) {
-            marker.write(&disk, Path::new(path)).unwrap();
+            store_run(&disk, path, *marker, Doubt::None);
         }
         assert_eq!(open(&disk).await.last_run(), Some(known), "{markers:?}");
     }
     let stale = [run(3, None), registers];
     for (marker, path) in stale.iter().zip(DIR_PATHS) {
-        marker.write(&disk, Path::new(path)).unwrap();
+        store_run(&disk, path, *marker, Doubt::None);
     }
     assert_eq!(open(&disk).await.last_run(), None, "one of the directories was not there in the last run");
     assert_eq!(open(&disk.crash(Survival::None)).await.last_run(), None, "the machine has crashed");
@@ -162,14 +169,14 @@ async fn a_late_run_marker_does_not_replace_a_newer_one() {
     for epoch in [7, 12, 7] {
         partitions.mark_run(run(epoch)).await;
     }
-    assert!(DIR_PATHS.iter().all(|path| BrokerRun::read(&disk, Path::new(path)).unwrap() == Some(run(12))));
+    assert!(DIR_PATHS.iter().all(|path| stored_run(&disk, Path::new(path)) == Some(run(12))));
 }
 
 #[tokio::test]
 async fn a_rejected_run_marker_is_written_when_the_disk_has_space_again() {
     let disk = MemDisk::new();
     let partitions = open(&disk, &mk_image(&IDS), &[]).await;
-    let markers = || DIR_PATHS.map(|path| BrokerRun::read(&disk, Path::new(path)).unwrap());
+    let markers = || DIR_PATHS.map(|path| stored_run(&disk, Path::new(path)));
     partitions.mark_run(BrokerRun { broker_epoch: 7, registers_as: Some(Uuid::max()) }).await;
     disk.inject_error(Call::Write, Some(Errno::NOSPC.raw_os_error()));
     let registered = BrokerRun { broker_epoch: 12, registers_as: None };

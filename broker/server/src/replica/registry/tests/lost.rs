@@ -116,7 +116,7 @@ async fn log_that_was_made_a_moment_ago_is_lost_unless_the_machine_has_ended_sin
         let (disk, image) = (MemDisk::new(), mk_image(&IDS));
         drop(open(&disk, &image, &[]).await);
         for path in DIR_PATHS {
-            BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(path)).unwrap();
+            store_run(&disk, Path::new(path), BrokerRun { broker_epoch: 7, registers_as: None }, Doubt::None);
         }
         disk.remove_dir_all(&Path::new(DIR_PATHS[1]).join(format!("{TOPIC}-1"))).unwrap();
         let image = with_leader(&with_leader(&image, 0, NO_LEADER, IDS[0]), 1, NO_LEADER, IDS[1]);
@@ -132,7 +132,7 @@ async fn log_whose_line_was_partially_written_in_a_power_loss_is_listed_again() 
     disk.open(&second.join(".milena_made"), milena_storage::Open::Create).unwrap().set_len(9).unwrap();
     drop(open(&disk, &image, &[]).await);
     for path in DIR_PATHS {
-        BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(path)).unwrap();
+        store_run(&disk, Path::new(path), BrokerRun { broker_epoch: 7, registers_as: None }, Doubt::None);
     }
     disk.remove_dir_all(&second.join(format!("{TOPIC}-1"))).unwrap();
     let image = with_leader(&with_leader(&image, 0, NO_LEADER, IDS[0]), 1, NO_LEADER, IDS[1]);

@@ -69,7 +69,12 @@ async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
     produce(&partition_at(&open(&disk, &image, &[]).await, 0).unwrap(), crate::runtime::clock::now());
     let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
     disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
-    BrokerRun { broker_epoch: 7, registers_as: None }.write_as(&disk, Path::new(DIR_PATHS[0]), true).unwrap();
+    store_run(
+        &disk,
+        Path::new(DIR_PATHS[0]),
+        BrokerRun { broker_epoch: 7, registers_as: None },
+        Doubt::LostWrites,
+    );
     for (feature_level, leader, report) in
         [(1, NO_LEADER, vec![(0, INCOMPLETE)]), (1, 2, vec![]), (0, NO_LEADER, vec![])]
     {
@@ -102,7 +107,12 @@ async fn batches_after_damage_are_a_loss_also_above_the_stored_high_watermark() 
         let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
         disk.open(&segment, Open::Existing).unwrap().write_all_at(&[b"?"], 65).unwrap();
         if is_killed {
-            BrokerRun { broker_epoch: 7, registers_as: None }.write(&disk, Path::new(DIR_PATHS[0])).unwrap();
+            store_run(
+                &disk,
+                Path::new(DIR_PATHS[0]),
+                BrokerRun { broker_epoch: 7, registers_as: None },
+                Doubt::None,
+            );
             partitions =
                 open(&disk.crash(Survival::All), &with_leader(&image, 0, NO_LEADER, IDS[0]), &[]).await;
         } else {

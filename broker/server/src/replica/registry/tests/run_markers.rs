@@ -70,7 +70,7 @@ async fn shutdown_before_the_end_of_recovery_stores_the_latest_epoch() {
         let next = start(&disk.crash(survival));
         assert_eq!(next.last_run(), Some(run(registered.unwrap_or(7))), "{survival:?}");
         assert_eq!(
-            next.dirs()[0].closed_all_logs,
+            next.dirs()[0].evidence.has_closed_all_logs(),
             registered.is_none(),
             "recovery may have changed the logs"
         );
@@ -93,7 +93,7 @@ async fn failed_directory_that_keeps_its_marker_counts_as_a_power_loss() {
             false => Ok(()),
         };
         disk::with_hook(hook, || partitions.take_dir_offline(&partitions.dirs()[1].clone()));
-        assert_eq!(BrokerRun::read(&memory, &partitions.dirs()[1].path).unwrap(), Some(run(9)));
+        assert_eq!(stored_run(&memory, &partitions.dirs()[1].path), Some(run(9)));
         if is_clean {
             partitions.close(9).await.unwrap();
         }
@@ -194,7 +194,7 @@ async fn pending_registration_is_compared_with_the_other_directories() {
     ] {
         let disk = MemDisk::new();
         for (dir, marker) in mk_running(&disk).await.dirs().iter().zip(markers) {
-            marker.write(&disk, &dir.path).unwrap();
+            store_run(&disk, &dir.path, marker, Doubt::None);
         }
         assert_eq!(start(&disk).last_run(), expected, "{markers:?}");
     }
@@ -215,7 +215,7 @@ async fn failed_sync_counts_for_every_directory() {
         let mut error = Some(Errno::IO);
         let hook = move |call: disk::Call| error.take_if(|it| call.can_fail_with(*it)).map_or(Ok(()), Err);
         disk::with_hook(hook, || drop(partitions.close_blocking(7).unwrap_err()));
-        assert!(!start(&memory.crash(Survival::All)).dirs()[1].closed_all_logs);
+        assert!(!start(&memory.crash(Survival::All)).dirs()[1].evidence.has_closed_all_logs());
     }
 }
 
@@ -279,7 +279,7 @@ async fn marker_of_a_killed_run_does_not_truncate_the_logs_of_kafka() {
             crashes::append(&only_partition(&partitions), 1).unwrap();
         }
         let disk = disk.crash(Survival::All);
-        run(7).write_as(&disk, dir, has_power_loss).unwrap();
+        store_run(&disk, dir, run(7), if has_power_loss { Doubt::LostWrites } else { Doubt::None });
         // Kafka registers with epoch 9, and its cleaner leaves a gap.
         disk.replace(&dir.join(format!("{TOPIC}-0/{:020}.log", 1)), b"", true).unwrap();
         if is_clean {
@@ -322,7 +322,7 @@ async fn registration_waits_and_a_kill_is_clean_while_the_marker_cannot_be_chang
     assert!(!partitions.mark_run(pending).await);
     assert_eq!(start(&disk.crash(Survival::All)).last_run(), Some(run(7)));
     reject_writes_and_renames(&disk, None);
-    pending.write(&disk, &partitions.dirs()[1].path).unwrap();
+    store_run(&disk, &partitions.dirs()[1].path, pending, Doubt::None);
     reject_writes_and_renames(&disk, Some(Errno::NOSPC));
     assert!(!partitions.mark_run(pending).await, "the first directory still has the old marker");
     disk.inject_error(Call::Rename, None);

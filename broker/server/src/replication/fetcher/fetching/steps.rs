@@ -10,7 +10,7 @@ use milena_core::fetcher::{Action, Step, StepError};
 
 use super::{FetcherTask, follows_in};
 use crate::replica::log_dir::LogDir;
-use crate::replica::partition::TruncationTarget;
+use crate::replica::partition::{Following, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::runtime::task;
 use crate::runtime::turn::Turn;
@@ -31,6 +31,10 @@ impl FetcherTask {
                 Action::Diverged(leader) => TruncationTarget::Diverged(leader),
                 Action::Truncate(offset) => TruncationTarget::At(offset),
                 Action::Restart(offset) => TruncationTarget::All(offset),
+                Action::Append(fetched) if Following::of(&partition).is_outdated_by(&fetched) => {
+                    tracing::info!(partition = %partition.name(), "the log may have missed tombstones; copying it again");
+                    TruncationTarget::All(fetched.log_start)
+                }
                 Action::Append(fetched) => {
                     if partition.is_throttled_follower() {
                         self.state.lock().targets.throttle.record(fetched.records.len());

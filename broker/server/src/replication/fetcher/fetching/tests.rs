@@ -135,9 +135,15 @@ async fn others_run_while_a_follower_waits_for_its_disk() {
     disk.create_dir_all(Path::new(DATA)).unwrap();
     let directory = Directory { path: DATA.into(), id: Some(Uuid::from_u128(1)) };
     let throttle = Throttles::new(&live).follower;
-    let partitions =
-        Partitions::open(&config, &[directory], disk, &Default::default(), live, StorageMetrics::default())
-            .unwrap();
+    let partitions = Partitions::examine_and_open(
+        &config,
+        &[directory],
+        disk,
+        &Default::default(),
+        live,
+        StorageMetrics::default(),
+    )
+    .unwrap();
     partitions.recover(&none).await.unwrap();
     partitions.apply(&image);
     let partition = partitions.by_id(KEY.topic_id, KEY.partition).unwrap();

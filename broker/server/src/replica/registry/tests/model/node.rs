@@ -83,7 +83,7 @@ impl Node {
         let directories: Vec<_> = DIR_PATHS.into_iter().zip(IDS).map(directory).collect();
         let config = &CONFIGS[usize::from(self.topic.is_backed_up)][usize::from(self.topic.commits_appends)];
         let (disk, live) = (disk::hooked(&self.memory), LiveProperties::new(config, &self.image));
-        let opened = Partitions::open(
+        let opened = Partitions::examine_and_open(
             config,
             &directories,
             disk,

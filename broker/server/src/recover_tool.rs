@@ -1,0 +1,332 @@
+//! `milena recover`, which shows and changes the verdicts of a stopped node. An action is a list of [`Step`]s, so that the same code
+//! describes and performs it. A replaced file stays beside its successor, as `<name>.<time in ms>.replaced`.
+
+use std::io::{Read, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use milena_core::metadata::directory::is_reserved;
+use milena_protocol::Uuid;
+use milena_protocol::ids::{base64, from_base64};
+use milena_storage::dir::read_optional;
+use milena_storage::log::REBUILD_MARKER;
+use milena_storage::{
+    BrokerRun, Disk, Doubt, Evidence, FsDisk, LogDirLock, MetaProperties, PartitionKey, RunMarker, RunState,
+};
+
+use crate::config::Config;
+use crate::quorum::recover::{ImportedLog, StoredLog};
+use crate::quorum::{Directory, Examined};
+use crate::replica::registry::history;
+use crate::runtime::clock::now;
+
+/// One change. It is described as an order, with the loss that it can cause.
+pub struct Step<'a> {
+    /// The description.
+    pub text: String,
+    run: Box<dyn FnOnce() -> anyhow::Result<()> + 'a>,
+}
+
+impl<'a> Step<'a> {
+    fn new(text: String, run: impl FnOnce() -> anyhow::Result<()> + 'a) -> Self {
+        Self { text, run: Box::new(run) }
+    }
+}
+
+/// The state of one directory.
+pub struct Finding {
+    /// The directory.
+    pub path: PathBuf,
+    /// The verdict, in a word or two.
+    pub verdict: String,
+    /// Sentences without a full stop.
+    pub evidence: Vec<String>,
+}
+
+/// A node whose directories are locked.
+pub struct StoppedNode {
+    config: Config,
+    disk: Arc<dyn Disk>,
+    examined: Examined,
+    /// The directories that the actions change.
+    selected: Vec<PathBuf>,
+    locks: Vec<LogDirLock>,
+}
+
+impl StoppedNode {
+    /// Locks and examines the directories. `only` selects one of them.
+    pub fn open(config: Config, only: Option<&Path>) -> anyhow::Result<Self> {
+        let mut locks = Vec::new();
+        for dir in config.all_dirs() {
+            ensure!(
+                dir.is_dir(),
+                "{} does not exist; mount or create it, or name the node's file with --config",
+                dir.display()
+            );
+            let lock = LogDirLock::acquire(&dir)?;
+            locks.push(lock.with_context(|| format!("{} is in use; stop the node first", dir.display()))?);
+        }
+        let mut node = Self::on(config, Arc::new(FsDisk))?;
+        node.locks = locks;
+        node.selected.retain(|it| only.is_none_or(|only| it.canonicalize().ok() == only.canonicalize().ok()));
+        ensure!(!node.selected.is_empty(), "--dir names no directory of this node");
+        Ok(node)
+    }
+
+    /// Like [`StoppedNode::open`], for a disk that no other process uses.
+    pub fn on(config: Config, disk: Arc<dyn Disk>) -> anyhow::Result<Self> {
+        let selected = config.all_dirs();
+        let mut dirs: Vec<_> =
+            selected.iter().map(|path| Directory { path: path.clone(), id: Some(Uuid::nil()) }).collect();
+        let examined = Examined::read(&*disk, &config.metadata_dir, &mut dirs)?;
+        if let Some(dir) = dirs.iter().find(|it| it.id.is_none()) {
+            Evidence::read(&*disk, &dir.path)?;
+        }
+        Ok(Self { config, disk, examined, selected, locks: Vec::new() })
+    }
+
+    fn dirs(&self) -> impl Iterator<Item = (&PathBuf, &Evidence)> {
+        self.examined.evidence.iter().filter(|(path, _)| self.selected.contains(path))
+    }
+
+    fn metadata_log(&self, dir: &Path) -> Option<StoredLog> {
+        (dir == self.config.metadata_dir).then(|| StoredLog::of(&self.config))
+    }
+
+    /// Returns the verdict of each directory.
+    pub fn findings(&self) -> anyhow::Result<Vec<Finding>> {
+        let disk = &*self.disk;
+        let finding = |(path, evidence): (&PathBuf, &Evidence)| {
+            let ((verdict, reason), log) = (evidence.verdict(), self.metadata_log(path));
+            let (leftovers, is_foreign) = (evidence.leftovers(disk, path)?, history::is_foreign(disk, path)?);
+            let mut lines = vec![reason.to_owned()];
+            lines.extend(leftovers.iter().map(ToString::to_string));
+            let is_mixed = !leftovers.is_empty()
+                || evidence.is_copy() && log.as_ref().is_some_and(|it| it.outdated_end(disk).is_some());
+            let is_restricted =
+                log.as_ref().is_some_and(|it| evidence.may_be_old() || it.vote_restriction(disk).is_some());
+            let facts = [
+                (is_mixed, "it has files from two times, so the node does not start"),
+                (is_foreign, "its logs belong to another metadata history, so the node does not start"),
+                (
+                    evidence.doubt() > Doubt::None,
+                    "its replicas lead only if no other replica has a longer log",
+                ),
+                (
+                    is_restricted && self.config.roles.is_controller,
+                    "as a voter, it elects a leader only while all other voters run",
+                ),
+                (
+                    !evidence.has_file_ids,
+                    "the file system has no creation times, so a copy cannot be detected",
+                ),
+            ];
+            lines.extend(facts.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()));
+            lines.extend(
+                log.and_then(|it| it.committed(disk))
+                    .map(|it| format!("its metadata is committed up to offset {}", it.offset)),
+            );
+            let verdict = match (is_mixed, is_foreign) {
+                (true, _) => "mixed".to_owned(),
+                (_, true) => "foreign".to_owned(),
+                _ => verdict.to_string(),
+            };
+            Ok(Finding { path: path.clone(), verdict, evidence: lines })
+        };
+        self.dirs().map(finding).collect()
+    }
+
+    /// Plans to declare the directories old.
+    pub fn declare_restored(&self) -> anyhow::Result<Vec<Step<'_>>> {
+        let (disk, mut steps) = (&*self.disk, Vec::new());
+        for (dir, evidence) in self.dirs() {
+            let leftovers = evidence.leftovers(disk, dir)?;
+            if !leftovers.is_empty() {
+                let text = format!(
+                    "turn the segments in {} that are not part of the copy into .truncated files; their records are no longer served",
+                    dir.display()
+                );
+                steps.push(Step::new(text, move || {
+                    while let leftovers @ [_, ..] = &evidence.leftovers(disk, dir)?[..] {
+                        leftovers.iter().try_for_each(|it| it.set_aside(disk, now()))?;
+                    }
+                    Ok(())
+                }));
+            }
+            let outdated = self.metadata_log(dir).and_then(|it| it.outdated_end(disk));
+            steps.extend(
+                outdated.map(|path| self.remove("accept the newest metadata snapshot".to_owned(), path)),
+            );
+            let text = format!(
+                "declare {} restored; it catches up from the other nodes, and nothing is lost",
+                dir.display()
+            );
+            steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored));
+        }
+        Ok(steps)
+    }
+
+    /// Plans to declare that the directories have all data of their node.
+    pub fn declare_current(&self) -> anyhow::Result<Vec<Step<'_>>> {
+        let (disk, mut steps) = (&*self.disk, Vec::new());
+        for (dir, evidence) in self.dirs() {
+            let entries = disk.list(dir).with_context(|| format!("list {}", dir.display()))?;
+            let logs: Vec<_> =
+                entries.iter().filter_map(|it| PartitionKey::from_dir_name(&it.name)).collect();
+            let (path, is_foreign) = (dir.join(history::NAME), history::is_foreign(disk, dir)?);
+            if is_foreign || self.has_partitions(dir)? && disk.check_exists(&path).is_err() {
+                let loss = "; logs of unknown topics are renamed to -stray, and the replicas of the others can diverge if you write to them";
+                let text = format!(
+                    "accept the logs in {} for this cluster{}",
+                    dir.display(),
+                    if is_foreign { loss } else { "" }
+                );
+                steps.push(Step::new(text, move || {
+                    self.keep(&path).and_then(|()| Ok(disk.replace(&path, b"", true)?))
+                }));
+            }
+            for (log, path) in logs.iter().map(|it| (it, dir.join(it.to_string()).join(REBUILD_MARKER))) {
+                let text = format!(
+                    "keep the aborted index of {log}; if it lacks entries, consumers get aborted records"
+                );
+                steps.extend(disk.check_exists(&path).is_ok().then(|| self.remove(text, path)));
+            }
+            let restriction = self.metadata_log(dir).and_then(|it| it.vote_restriction(disk));
+            steps.extend(
+                restriction
+                    .map(|path| self.remove("let this node vote without the other voters".to_owned(), path)),
+            );
+            let text = format!(
+                "declare {} current; if it is old, the other nodes can lose newer metadata and records",
+                dir.display()
+            );
+            steps.push(self.declare(text, dir, evidence.last_registration(), Doubt::None));
+        }
+        Ok(steps)
+    }
+
+    fn declare<'a>(&'a self, text: String, dir: &'a Path, run: BrokerRun, doubt: Doubt) -> Step<'a> {
+        let marker =
+            RunMarker { run, doubt, state: RunState::Stopped, number: self.examined.last_number().max(1) };
+        Step::new(text, move || {
+            Evidence::FILES.iter().try_for_each(|name| self.keep(&dir.join(name)))?;
+            self.disk.sync_all(dir).with_context(|| format!("sync {}", dir.display()))?;
+            Ok(self.examined.evidence[dir].replace(&*self.disk, dir, marker)?)
+        })
+    }
+
+    /// Writes the metadata log as a tar file.
+    pub fn export(&self, out: &mut dyn Write) -> anyhow::Result<()> {
+        StoredLog::of(&self.config).export(out)
+    }
+
+    /// Plans to replace the metadata log with the output of [`StoppedNode::export`] on another node.
+    pub fn import(&self, input: &mut dyn Read) -> anyhow::Result<Vec<Step<'_>>> {
+        let (disk, own) = (&*self.disk, StoredLog::of(&self.config));
+        let (imported, source, voter_id) = ImportedLog::read(&self.config, input)?;
+        let known = MetaProperties::read(disk, &self.config.metadata_dir)?;
+        self.config.check_cluster_id(Path::new("standard input"), &source.cluster_id)?;
+        ensure!(
+            known.as_ref().is_none_or(|it| it.cluster_id == source.cluster_id)
+                || !self.has_partitions(&self.config.metadata_dir)?,
+            "the metadata log belongs to cluster {}, but this node has partitions of another cluster",
+            source.cluster_id
+        );
+        let [before, after] = [&own, &imported.log].map(|it| it.committed(disk).unwrap_or_default().offset);
+        let text = format!(
+            "replace the metadata log, committed up to offset {before}, with that of node {}, committed up to offset {after}; \
+             the old one is renamed to -stray",
+            source.node_id
+        );
+        let replace = Step::new(text, move || {
+            if own.0.exists() {
+                disk.rename(
+                    &own.0,
+                    &own.0.with_added_extension(format!("{}-stray", Uuid::new_v4().simple())),
+                )?;
+            }
+            disk.sync_dir(&imported.log.0).and_then(|()| disk.rename(&imported.log.0, &own.0))?;
+            Ok(disk.sync_dir(&self.config.metadata_dir)?)
+        });
+        let directory_id = voter_id
+            .or(known.as_ref().map(|it| it.directory_id))
+            .unwrap_or_else(crate::quorum::random_directory_id);
+        let identity =
+            MetaProperties { cluster_id: source.cluster_id, node_id: self.config.node_id, directory_id };
+        let identity = (known.as_ref() != Some(&identity)).then(|| self.store_identity(identity));
+        Ok([replace].into_iter().chain(identity).collect())
+    }
+
+    /// Plans to give a voter the directory id that the quorum knows.
+    pub fn set_identity(&self, directory_id: &str) -> anyhow::Result<Vec<Step<'_>>> {
+        let parsed = from_base64(directory_id).filter(|it| !is_reserved(*it));
+        let directory_id = parsed.with_context(|| {
+            format!("{directory_id} is not a directory id; /readyz of the voters names it")
+        })?;
+        let known = MetaProperties::read(&*self.disk, &self.config.metadata_dir)?;
+        let known = known.context("the metadata directory is not formatted; start the node once")?;
+        Ok(vec![self.store_identity(MetaProperties { directory_id, ..known })])
+    }
+
+    fn store_identity(&self, identity: MetaProperties) -> Step<'_> {
+        let (dir, id) = (&self.config.metadata_dir, base64(identity.directory_id));
+        Step::new(
+            format!(
+                "give node {} the directory id {id} in cluster {}",
+                identity.node_id, identity.cluster_id
+            ),
+            move || {
+                self.keep(&dir.join("meta.properties"))?;
+                Ok(identity.write(&*self.disk, dir)?)
+            },
+        )
+    }
+
+    /// Performs the steps in order. After an error, the action can be repeated.
+    pub fn perform(&self, steps: Vec<Step<'_>>) -> anyhow::Result<()> {
+        steps.into_iter().try_for_each(|it| (it.run)().context(it.text))
+    }
+
+    fn has_partitions(&self, dir: &Path) -> anyhow::Result<bool> {
+        let is_partition = |name: &str| {
+            PartitionKey::from_dir_name(name).is_some() && dir.join(name) != StoredLog::of(&self.config).0
+        };
+        Ok(self.disk.list(dir)?.iter().any(|it| is_partition(&it.name)))
+    }
+
+    fn remove(&self, text: String, path: PathBuf) -> Step<'_> {
+        Step::new(text, move || {
+            self.keep(&path)?;
+            self.disk.remove_file(&path)?;
+            Ok(self.disk.sync_dir(path.parent().unwrap_or(&path))?)
+        })
+    }
+
+    fn keep(&self, path: &Path) -> anyhow::Result<()> {
+        let Some(contents) = read_optional(&*self.disk, path)? else { return Ok(()) };
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let kept = path.with_file_name(format!("{}.{}.replaced", name.trim_start_matches('.'), now().0));
+        Ok(self.disk.replace(&kept, &contents, true)?)
+    }
+
+    /// Gives the files that root has created to the owner of their directory, as which the node runs.
+    pub fn restore_owners(&self) -> anyhow::Result<()> {
+        for dir in self.config.all_dirs().iter().filter(|_| rustix::process::geteuid().is_root()) {
+            let owner = dir.metadata()?;
+            for entry in [Some(dir.clone()), self.metadata_log(dir).map(|it| it.0)]
+                .iter()
+                .flatten()
+                .flat_map(std::fs::read_dir)
+                .flatten()
+            {
+                let entry = entry?;
+                if entry.metadata()?.uid() == 0 && owner.uid() != 0 {
+                    std::os::unix::fs::lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

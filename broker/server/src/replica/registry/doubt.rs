@@ -1,0 +1,138 @@
+//! The rules for a log that may be old or may have lost writes ([`Doubt`]). They apply until the replica is in sync again.
+//!
+//! | the partition | the log |
+//! |---|---|
+//! | has another leader | follows; it is copied again if the leader has compacted the records after its end |
+//! | has no leader, and this replica led last | is offline until the controller has compared it with the other logs |
+//! | the same, but only writes were lost after the ISR had shrunk to this replica | leads, because a single in-sync replica syncs its records |
+//!
+//! A log that has lost writes can be a snapshot of any age, so it gets the same rules as a restored one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_core::controller::ReportedLog;
+use milena_core::metadata::{BrokerImage, MetadataImage, PartitionImage};
+use milena_core::remote::awaits_first_leader;
+use milena_protocol::{NodeId, Offset};
+use milena_storage::{Doubt, Verdict};
+
+use super::lost::is_electable;
+use super::offline::State;
+use super::{Inner, LogDir, Partitions};
+use crate::replica::partition::Following;
+use crate::rpc::update_queue::Key;
+use crate::runtime::task;
+
+/// A start can miss a copy that was made this long before a kill, and was written over its directory.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// The fencing and the next registration of a leader change its partition. A follower that joins and leaves adds two changes.
+const CHANGES_OF_A_RESTART: i32 = 2;
+
+/// How far one log is trusted when it is opened.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Trust {
+    pub(super) is_unconfirmed: bool,
+    pub(super) is_restored: bool,
+    pub(super) awaits_comparison: bool,
+}
+
+impl Partitions {
+    /// Returns true if a directory has all writes of the run that it knows.
+    pub(crate) fn has_intact_dir(&self) -> bool {
+        self.dirs().iter().any(|dir| dir.evidence.intact_run().is_some())
+    }
+
+    /// Compares the directories with the last registration of this broker. Call it before the next one.
+    pub(crate) fn compare_runs(&self, registered: Option<&BrokerImage>) {
+        self.0.dirs.compare_runs(registered);
+    }
+
+    /// Renews the run marker of each directory periodically. Never completes.
+    pub(crate) async fn renew_markers(&self) {
+        let renew = async |dir: &Arc<LogDir>| loop {
+            tokio::time::sleep(RENEWAL_INTERVAL).await;
+            let (partitions, dir) = (self.clone(), dir.clone());
+            task::spawn_blocking(task::report_panic("run markers", move || partitions.0.renew_marker(&dir)))
+                .await
+                .ok();
+        };
+        futures::future::join_all(self.dirs().iter().chain(self.0.dirs.metadata_only()).map(renew)).await;
+    }
+
+    /// Returns the ends of this broker's logs that only an unclean election can choose. Also returns the other brokers of those
+    /// partitions for which this one awaits a comparison.
+    pub(crate) fn log_ends(&self) -> (Vec<ReportedLog>, BTreeSet<NodeId>) {
+        let (hosted, node) = (self.0.hosted.load_full(), self.0.node_id);
+        let (mut logs, mut awaited) = (Vec::new(), BTreeSet::new());
+        for topic in hosted.image.topics() {
+            let is_leaderless =
+                |it: &PartitionImage| it.leader == NodeId::NONE && it.replicas.contains(&node);
+            for (partition, assigned) in topic.partitions().filter(|(_, it)| is_leaderless(it)) {
+                let (id, is_missing) = ((topic.id, partition), self.0.is_missing(&(topic.id, partition)));
+                let offline = self.0.offline.lock();
+                let (log, is_damaged) = match (hosted.get(&id), offline.get(&id)) {
+                    (Some(open), _) if !is_electable(node, assigned) => (Some(open), false),
+                    (None, Some(replica)) if let State::Incomplete(open) = &replica.state => {
+                        awaited.extend(
+                            assigned.replicas.iter().filter(|it| **it != node && replica.awaits_comparison),
+                        );
+                        (
+                            Some(open),
+                            !replica.awaits_comparison
+                                && replica.recovery.is_some_and(|it| it.has_kept_writes),
+                        )
+                    }
+                    (None, None) if is_missing => (None, false),
+                    _ => continue,
+                };
+                logs.push(ReportedLog {
+                    topic_id: topic.id.0,
+                    partition,
+                    leader_epoch: assigned.leader_epoch.0,
+                    last_epoch: log.and_then(|it| it.log().last_epoch()).map_or(-1, |it| it.0),
+                    end: log.map_or(Offset::NONE, |it| it.log_end_offset()),
+                    is_damaged,
+                });
+            }
+        }
+        (logs, awaited)
+    }
+}
+
+impl Inner {
+    pub(super) fn trust(&self, image: &MetadataImage, dir: &LogDir, id: &Key) -> Trust {
+        let Some((_, assigned)) = self.assignment(image, id).filter(|_| dir.doubt() > Doubt::None) else {
+            return Trust::default();
+        };
+        if self.was_recovered(image, Some(assigned)) {
+            return Trust::default();
+        }
+        // Only in the directory of the metadata log does the stored metadata show the time of a snapshot.
+        let led_alone = dir.evidence.verdict().0 == Verdict::LostWrites
+            && dir.doubt() < Doubt::Restored
+            && self.dirs.has_metadata_log(dir)
+            && self.led_alone.get(id).is_some_and(|it| assigned.partition_epoch <= it + CHANGES_OF_A_RESTART);
+        Trust {
+            is_unconfirmed: true,
+            is_restored: dir.doubt() == Doubt::Restored,
+            awaits_comparison: assigned.last_leader() == Some(self.node_id)
+                && assigned.replicas.len() > 1
+                && !led_alone
+                && !awaits_first_leader(image, assigned),
+        }
+    }
+
+    fn renew_marker(&self, dir: &Arc<LogDir>) {
+        if dir.doubt() == Doubt::Unconfirmed && self.is_recovered.load(std::sync::atomic::Ordering::Acquire) {
+            let _changes = self.changes.lock();
+            let hosted = self.hosted.load_full();
+            if !self.has_offline_in(dir) && !hosted.partitions().any(|it| Following::of(it).is_unconfirmed())
+            {
+                dir.lower_doubt(Doubt::None);
+            }
+        }
+        dir.renew_marker(&*self.disk);
+    }
+}

@@ -1,0 +1,61 @@
+//! Checks a log that a tool has copied. The copy can lack files and their seals, so only the batches prove that it is complete.
+
+use std::path::Path;
+
+use super::listing::Listing;
+use super::{LogOpenOptions, OnGap};
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd};
+
+/// Returns true unless the log is known to have all its files.
+pub(super) fn needs_check(listing: &Listing, options: &LogOpenOptions) -> bool {
+    let size_bytes = || listing.segments.iter().map(|it| it.log_bytes).sum();
+    options.is_restored || options.is_copy && options.size_bytes.is_some_and(|it| it != size_bytes())
+}
+
+/// Seals the inactive segments, so that each gap between them counts as damage. With [`OnGap::Truncate`], instead returns options
+/// with which recovery ends the log at its first gap.
+pub(super) fn check(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: &Listing,
+    options: LogOpenOptions,
+) -> Result<LogOpenOptions, StorageError> {
+    for (listed, next) in listing.segments.iter().zip(listing.segments.iter().skip(1)) {
+        let segment = Segment::listed(disk, dir, listed)?;
+        let Ok(position) = listed.log_bytes.try_into() else { continue };
+        let whole = SegmentEnd { position, offset: next.base_offset };
+        if segment.is_sealed_at(whole)? {
+            continue;
+        }
+        let end = read_end(&segment, listed)?.map_or(listed.base_offset, |it| it.offset);
+        if end != whole.offset && options.on_gap == OnGap::Truncate {
+            let recovery_point = options.recovery_point.min(Some(listed.base_offset));
+            return Ok(LogOpenOptions {
+                clean: false,
+                recovery_point,
+                may_have_gaps: false,
+                cleaned_to: None,
+                ..options
+            });
+        }
+        segment.set_end(whole);
+        if !segment.is_sealed()? && Some(whole.offset) <= options.recovery_point {
+            segment.seal(Some(if options.on_gap == OnGap::Accept { whole.offset } else { end }))?;
+        }
+    }
+    Ok(options)
+}
+
+/// Reads the last batches of a segment. Returns `None` if they are corrupt.
+pub(super) fn read_end(
+    segment: &Segment,
+    listed: &ListedSegment,
+) -> Result<Option<SegmentEnd>, StorageError> {
+    let Ok(size) = listed.log_bytes.try_into() else { return Ok(None) };
+    match Indexer::at_end(segment, size) {
+        Err(StorageError::Corrupt { .. }) => Ok(None),
+        read => read.map(|(_, end)| Some(end)),
+    }
+}

@@ -1,0 +1,328 @@
+//! An old copy overrides no newer data, and a copy of the current data causes no false alarm.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use milena_protocol::records::BatchBuilder;
+use milena_tests::{Node, Role, TestCluster, eventually};
+
+use crate::TIMEOUT;
+use crate::backup::fixture::{self as backup, directory, produce_request};
+use crate::damage::{remove_segment, segment};
+use crate::histories::await_isr;
+use crate::mirror::data::{append, await_committed, commit, create_topic, read};
+use crate::recovery::{await_output, run};
+use crate::retried::retry;
+use crate::volumes::{CP, RSYNC, await_not_ready, put_back, save, wipe};
+
+const PARTITION: (&str, i32) = ("orders", 0);
+/// An index of this size is always full, so each append rolls a segment.
+const COMPACTED: [(&str, &str); 4] = [
+    ("segment.index.bytes", "12"),
+    ("cleanup.policy", "compact"),
+    ("delete.retention.ms", "0"),
+    ("min.cleanable.dirty.ratio", "0"),
+];
+const REPLICATED: [(&str, &str); 4] = [
+    ("default.replication.factor", "3"),
+    ("offsets.topic.replication.factor", "3"),
+    ("offsets.topic.num.partitions", "1"),
+    ("log.retention.ms", "-1"),
+];
+/// Commands that leave the current data in `data`.
+const MOVES: [&str; 8] = [
+    "mv data old; mkdir data; mv old/* old/.[!.]* data",
+    "mv data old; mkdir data; mv old/* data",
+    "mv data old; cp -a old data",
+    "mv data old; cp -r old data",
+    "tar -cf old data; rm -r data; tar -xf old",
+    "mv data old; rsync -a old/ data/",
+    "mv data old; rsync -aX old/ data/",
+    r#"chown -R "$(id -u):$(id -g)" data"#,
+];
+
+fn produce(cluster: &TestCluster, key: &str, value: Option<&str>) {
+    retry("produce", async || {
+        let request = produce_request(PARTITION, BatchBuilder::default(), key, value);
+        let response = cluster.leader(PARTITION).context("no leader")?.send(9, &request)?;
+        ensure!(response.responses[0].partition_responses[0].error_code == 0, "{response:?}");
+        Ok(())
+    });
+}
+
+/// Returns the keys that have a value.
+fn keys(cluster: &TestCluster) -> BTreeSet<String> {
+    let mut keys = BTreeSet::new();
+    for record in read(cluster, PARTITION) {
+        let key = record.key.unwrap();
+        _ = if record.value.is_some() { keys.insert(key) } else { keys.remove(&key) };
+    }
+    keys
+}
+
+fn has_text(node: &Node, text: &str) -> bool {
+    let found = Command::new("grep")
+        .args(["-rqs", "--include=*.log", text])
+        .arg(node.dir().join("data/orders-0"))
+        .status();
+    found.unwrap().success()
+}
+
+fn shell(node: &Node, command: &str) {
+    let status = Command::new("bash")
+        .args(["-euc", &format!("{command}; rm -rf old")])
+        .current_dir(node.dir())
+        .status();
+    assert!(status.unwrap().success(), "{command}");
+}
+
+fn warnings(node: &Node) -> Vec<String> {
+    node.lines().into_iter().filter(|it| it.contains(" WARN ") || it.contains(" ERROR ")).collect()
+}
+
+fn start_brokers(settings: &[(&str, &str)]) -> TestCluster {
+    let roles = [Role::Broker, Role::Broker, Role::Broker, Role::Controller];
+    let mut cluster = TestCluster::prepare_dynamic(&roles, &[&REPLICATED, settings].concat()).unwrap();
+    cluster.start_all().unwrap();
+    cluster
+}
+
+/// Makes broker 3 the leader, once all replicas are in sync.
+fn leave_third(cluster: &mut TestCluster) {
+    await_isr(cluster, 3);
+    [1, 2].into_iter().for_each(|id| cluster.stop(id));
+}
+
+#[test]
+fn copy_older_than_the_delete_retention_brings_no_key_back() {
+    for is_hot in [false, true] {
+        let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
+        create_topic(&cluster, PARTITION.0, &COMPACTED);
+        produce(&cluster, "deleted", Some("value"));
+        if !is_hot {
+            cluster.stop(3);
+        }
+        save(cluster.node(3));
+        cluster.start_all().unwrap();
+        produce(&cluster, "deleted", None);
+        eventually("the end of the tombstone", TIMEOUT, || {
+            produce(&cluster, "other", Some("value"));
+            (1..=3).all(|id| !has_text(cluster.node(id), "deleted")).then_some(())
+        });
+        cluster.stop(3);
+        put_back(RSYNC, cluster.node(3));
+        cluster.start_all().unwrap();
+        leave_third(&mut cluster);
+        assert_eq!(keys(&cluster), ["other".to_owned()].into(), "hot: {is_hot}");
+    }
+}
+
+#[test]
+fn last_leader_from_an_old_copy_waits_for_the_longer_logs() {
+    let mut cluster = start_brokers(&[("min.insync.replicas", "1")]);
+    create_topic(&cluster, PARTITION.0, &[]);
+    append(&cluster, PARTITION, 0..10);
+    commit(&cluster, 10);
+    save(cluster.node(3));
+    append(&cluster, PARTITION, 10..100);
+    commit(&cluster, 100);
+    leave_third(&mut cluster);
+    cluster.stop(3);
+    put_back(RSYNC, cluster.node(3));
+    cluster.restart(3).unwrap();
+    eventually("a leader or a reason", TIMEOUT, || {
+        let is_explained = warnings(cluster.node(3)).iter().any(|it| it.contains("kafka-leader-election"));
+        (is_explained || cluster.leader(PARTITION).is_some()).then_some(())
+    });
+    cluster.start_all().unwrap();
+    await_isr(&cluster, 3);
+    assert_eq!(read(&cluster, PARTITION).len(), 100);
+    await_committed(&cluster, 100);
+}
+
+#[test]
+fn forced_election_takes_the_longest_log_and_followers_keep_what_they_truncate() {
+    let mut cluster = start_brokers(&[("min.insync.replicas", "1")]);
+    create_topic(&cluster, PARTITION.0, &[]);
+    for id in 1..=3 {
+        cluster.append(PARTITION, &[format!("written-before-{id}")]);
+        cluster.stop(id);
+    }
+    [1, 2].into_iter().for_each(|id| cluster.restart(id).unwrap());
+    let elect = r#"kafka-leader-election --bootstrap-server "$server" --election-type unclean --topic orders --partition 0"#;
+    await_output(cluster.node(1), elect, |_| cluster.leader(PARTITION));
+    assert_eq!(read(&cluster, PARTITION).len(), 2);
+    cluster.restart(3).unwrap();
+    await_isr(&cluster, 3);
+    run(cluster.node(3), "grep -q written-before-3 data/orders-0/*.truncated", &[]).unwrap();
+    eventually("an error", TIMEOUT, || {
+        warnings(cluster.node(3)).into_iter().find(|it| it.contains("truncated committed records"))
+    });
+}
+
+/// Writes five keys in five segments, and restores a copy of the running node that has no seals and lacks one segment.
+fn restore_without_a_segment(cluster: &mut TestCluster, id: i32) {
+    create_topic(cluster, PARTITION.0, &COMPACTED);
+    (0..5).for_each(|key| produce(cluster, &key.to_string(), Some("value")));
+    // The recovery point is then above the missing segment.
+    cluster.stop(id);
+    cluster.start_all().unwrap();
+    cluster.kill(id);
+    save(cluster.node(id));
+    wipe(cluster.node(id));
+    put_back(RSYNC, cluster.node(id));
+    remove_segment(&segment(cluster.node(id), 2));
+    cluster.start_all().unwrap();
+}
+
+#[test]
+fn copy_without_seals_gets_its_missing_segment() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "3600000"), ("min.insync.replicas", "1")]);
+    restore_without_a_segment(&mut cluster, 3);
+    leave_third(&mut cluster);
+    assert_eq!(keys(&cluster).len(), 5);
+}
+
+#[test]
+fn only_replica_without_seals_names_its_missing_segment() {
+    let mut cluster = TestCluster::start(1, &[("log.cleaner.backoff.ms", "3600000")]).unwrap();
+    restore_without_a_segment(&mut cluster, 1);
+    let error = run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap_err().to_string();
+    assert!(error.contains("offsets 2 have no usable copy") || error.contains("offsets 2-2 have"), "{error}");
+}
+
+#[test]
+fn only_node_starts_without_a_warning_after_each_tool() {
+    let mut cluster = TestCluster::start(1, &[("log.cleaner.backoff.ms", "50")]).unwrap();
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    let known = warnings(cluster.node(1)).len();
+    for (round, (command, is_killed)) in
+        MOVES.into_iter().flat_map(|it| [(it, false), (it, true)]).enumerate()
+    {
+        ["same", "same", &round.to_string()]
+            .into_iter()
+            .for_each(|key| produce(&cluster, key, Some("value")));
+        if is_killed {
+            cluster.kill(1)
+        } else {
+            cluster.stop(1)
+        }
+        shell(cluster.node(1), command);
+        cluster.restart(1).unwrap();
+        assert_eq!(keys(&cluster).len(), round + 2, "{command}, killed: {is_killed}");
+        assert_eq!(warnings(cluster.node(1))[known..], [""; 0], "{command}, killed: {is_killed}");
+    }
+}
+
+#[test]
+fn whole_cluster_keeps_its_records_after_each_tool() {
+    let mut cluster = TestCluster::start(3, &REPLICATED).unwrap();
+    create_topic(&cluster, PARTITION.0, &[]);
+    for (round, (command, is_killed)) in (0..).zip(MOVES.into_iter().flat_map(|it| [(it, false), (it, true)]))
+    {
+        await_isr(&cluster, 3);
+        assert_eq!(
+            append(&cluster, PARTITION, round..round + 1),
+            i64::from(round),
+            "before {command}, killed: {is_killed}"
+        );
+        if is_killed {
+            cluster.kill_all()
+        } else {
+            cluster.stop_all()
+        }
+        cluster.nodes().iter().for_each(|node| shell(node, command));
+        cluster.start_all().unwrap();
+    }
+    assert_eq!(read(&cluster, PARTITION).len(), 2 * MOVES.len());
+}
+
+/// Returns three voters, of which 1 runs and 2 was killed after 3 had stopped.
+fn one_of_three_voters() -> TestCluster {
+    let mut cluster = TestCluster::start(3, &REPLICATED).unwrap();
+    create_topic(&cluster, PARTITION.0, &[]);
+    cluster.stop(3);
+    append(&cluster, PARTITION, 0..3);
+    cluster.kill(2);
+    cluster
+}
+
+#[test]
+fn killed_voter_with_a_new_owner_forms_a_majority() {
+    let mut cluster = one_of_three_voters();
+    shell(cluster.node(2), MOVES[7]);
+    cluster.launch(2).unwrap();
+    assert_eq!(append(&cluster, PARTITION, 3..6), 3);
+}
+
+#[test]
+fn copied_voter_names_the_command_that_ends_its_wait() {
+    let mut cluster = one_of_three_voters();
+    save(cluster.node(2));
+    wipe(cluster.node(2));
+    put_back(CP, cluster.node(2));
+    cluster.launch(2).unwrap();
+    await_not_ready(cluster.node(2), "it is a copy of a node that was running or killed");
+    eventually("the reason in the log", TIMEOUT, || {
+        warnings(cluster.node(2)).into_iter().find(|it| it.contains("milena recover current"))
+    });
+    cluster.stop(2);
+    run(cluster.node(2), r#"milena recover current --config "$config" --yes"#, &[]).unwrap();
+    cluster.launch(2).unwrap();
+    assert_eq!(append(&cluster, PARTITION, 3..6), 3);
+}
+
+#[test]
+fn restored_cluster_keeps_its_logs_without_the_hidden_files() {
+    let mut tiered = backup::start(directory(), 1, &[]);
+    tiered.create_with(PARTITION.0, 1, &[]);
+    tiered.append(PARTITION, 0..10, crate::tiered::fixture::recent);
+    tiered.await_backup();
+    tiered.lose_disks();
+    tiered.start_all();
+    tiered.await_imported();
+    tiered.cluster.stop_all();
+    shell(tiered.cluster.node(1), MOVES[1]);
+    tiered.start_all();
+    tiered.assert_reads(PARTITION, 0..10);
+}
+
+#[test]
+fn journals_without_their_timeline_name_the_remedy() {
+    let mut tiered = backup::start(directory(), 1, &[]);
+    tiered.create_with(PARTITION.0, 1, &[]);
+    tiered.await_backup();
+    tiered.lose_disks();
+    let status = Command::new("find")
+        .arg(tiered.storage.path())
+        .args(["-type", "f", "-not", "-path", "*/journals/*", "-delete"])
+        .status();
+    assert!(status.unwrap().success());
+    tiered.cluster.launch(1).unwrap();
+    let reason = eventually("a reason", TIMEOUT, || {
+        warnings(tiered.cluster.node(1)).into_iter().find(|it| it.contains("cannot restore"))
+    });
+    assert!(reason.contains("restore.enable=false"), "{reason}");
+    tiered.cluster.kill(1);
+    tiered.cluster.configure(1, &[("restore.enable", "false")]).unwrap();
+    tiered.start_all();
+    create_topic(&tiered.cluster, PARTITION.0, &[]);
+}
+
+#[test]
+fn messages_of_an_ordinary_restart_name_its_real_causes() {
+    let mut cluster = start_brokers(&[]);
+    cluster.kill(1);
+    cluster.kill(4);
+    shell(cluster.node(1), MOVES[2]);
+    cluster.launch(1).unwrap();
+    await_not_ready(cluster.node(1), "the metadata quorum has no leader");
+    cluster.start_all().unwrap();
+    for misleading in
+        ["may require a login", "within 50 ms", "DUPLICATE_BROKER", "DuplicateBroker", "other voters"]
+    {
+        let lines = cluster.nodes().iter().flat_map(Node::lines);
+        assert_eq!(lines.filter(|it| it.contains(misleading)).collect::<Vec<_>>(), [""; 0]);
+    }
+}
