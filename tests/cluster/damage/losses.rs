@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use anyhow::{Context as _, ensure};
 use milena_protocol::records::batches;
 use milena_protocol::{ProducerEpoch, ProducerId};
-use milena_tests::{TestCluster, eventually, transactional};
+use milena_tests::{TestCluster, eventually, request, transactional};
 
 use super::{END, PARTITION, ROLLS, assert_reads, remove_segment, segment, stopped};
 use crate::TIMEOUT;
@@ -49,7 +49,7 @@ fn lost_commit_marker_hides_no_committed_record() {
     create_topic(&cluster, PARTITION.0, &[]);
     let node = cluster.node(1);
     let producer = retry("begin a session", async || {
-        cluster.admin().describe_transactions(&["writer".to_owned()]).await.ok();
+        node.send(4, &request::find_coordinator(1, "writer"))?;
         let response = node.send(4, &transactional::init("writer", 60_000))?;
         ensure!(response.error_code == 0, "{response:?}");
         Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))

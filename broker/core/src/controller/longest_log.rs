@@ -5,7 +5,7 @@
 //!
 //! | case | leader |
 //! |---|---|
-//! | all replicas have reported | the longest log; among equal ones, the last leader |
+//! | all replicas have reported | the longest log; among equal ones, one that is not suspect, then the last leader |
 //! | the last leader has no log, or damage has removed records that another replica may lack | none, because its files may return |
 //! | an admin requests an unclean election | the longest log on a live broker |
 //!
@@ -43,6 +43,8 @@ pub struct ReportedLog {
     pub last_epoch: i32,
     /// -1 if the log is lost.
     pub end: Offset,
+    /// True if the log may have damage or deleted keys.
+    pub is_suspect: bool,
     /// True if recovery has moved committed records to side files.
     pub is_damaged: bool,
 }
@@ -60,8 +62,11 @@ impl ReportedLog {
     /// A log that retention has emptied can lack epochs.
     fn is_longer_than(&self, other: &Self) -> bool {
         match self.last_epoch.min(other.last_epoch) {
-            ..0 => self.end > other.end,
-            _ => (self.last_epoch, self.end) > (other.last_epoch, other.end),
+            ..0 => (self.end, !self.is_suspect) > (other.end, !other.is_suspect),
+            _ => {
+                (self.last_epoch, self.end, !self.is_suspect)
+                    > (other.last_epoch, other.end, !other.is_suspect)
+            }
         }
     }
 }

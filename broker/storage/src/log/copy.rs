@@ -2,11 +2,30 @@
 
 use std::path::Path;
 
+use milena_protocol::Offset;
+
+use super::damage::has_all_records;
 use super::listing::Listing;
-use super::{LogOpenOptions, OnGap};
+use super::{Log, LogOpenOptions, OnGap};
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd};
+
+impl Log {
+    /// Returns the start of the first batch or gap at or after `from` from which compaction has removed a record.
+    ///
+    /// # Errors
+    /// Disk errors and `Corrupt`.
+    pub fn first_compacted(&self, from: Offset) -> Result<Option<Offset>, StorageError> {
+        let (mut first, mut next) = (None, from.max(self.first_base_offset()));
+        self.headers_from(next, |header| {
+            let is_partial = header.base_offset == next && !has_all_records(header);
+            first = first.or((header.base_offset > next || is_partial).then_some(next));
+            next = header.next_offset();
+        })?;
+        Ok(first)
+    }
+}
 
 /// Returns true unless the log is known to have all its files.
 pub(super) fn needs_check(listing: &Listing, options: &LogOpenOptions) -> bool {

@@ -178,6 +178,6 @@ pub fn gaps(mut batches: &[u8], offsets: Range<Offset>) -> Vec<Range<Offset>> {
     gaps.into_iter().chain(Some(next..offsets.end)).filter(|it| !it.is_empty()).collect()
 }
 
-fn has_all_records(header: &BatchHeader) -> bool {
+pub(super) fn has_all_records(header: &BatchHeader) -> bool {
     i64::from(header.count) == i64::from(header.last_offset_delta) + 1
 }

@@ -277,7 +277,7 @@ fn entries_beyond_the_end_of_a_shortened_log_do_not_hide_later_commits() {
 }
 
 #[test]
-fn rebuild_error_names_the_marker_file_to_delete() {
+fn rebuild_error_names_the_way_out() {
     let disk = MemDisk::new();
     let log = mk_large_log(&disk, LogOpenOptions::default());
     let aborted = transact(&log, 2);
@@ -286,7 +286,7 @@ fn rebuild_error_names_the_marker_file_to_delete() {
     let rebuilding = LogOpenOptions { rebuilds_aborted_index: true, ..options };
     let error =
         Log::open(Arc::new(disk.clone()), LOG_DIR.as_ref(), LogConfig::default(), rebuilding).unwrap_err();
-    assert!(error.to_string().contains(REBUILD_MARKER), "{error}");
+    assert!(error.to_string().contains("milena recover current"), "{error}");
     disk.remove_file(&std::path::Path::new(LOG_DIR).join(REBUILD_MARKER)).unwrap();
     assert_eq!(all_aborted(&mk_large_log(&disk, options)), aborted);
 }

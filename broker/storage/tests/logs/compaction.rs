@@ -245,6 +245,9 @@ fn markers_are_removed_after_their_records_and_their_horizon() {
         last_stable_offset: Offset(1),
     };
     assert_eq!(log.aborted_transactions(Offset(0), Offset(8)).unwrap(), [aborted]);
+    // The cleaner merges the segments, each of which would otherwise keep its last batch.
+    let log = Log::open(Arc::new(disk), support::LOG_DIR.as_ref(), LogConfig::default(), support::stop(&log))
+        .unwrap();
     let end = log.active_base_offset();
     let once = |now| clean(&log, Offset(0)..end, mk_rules(now)).unwrap();
 

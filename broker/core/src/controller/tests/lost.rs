@@ -3,7 +3,7 @@
 
 use super::brokers::Cluster;
 use super::*;
-use crate::controller::ProcessGone;
+use crate::controller::{ProcessGone, ReportLogEndsRequest, ReportedLog};
 use crate::metadata::directory::{CLOSED, INCOMPLETE, LOST, UNASSIGNED};
 
 /// The second directory of a broker.
@@ -49,6 +49,60 @@ impl Cluster {
         }
         self.register(request).unwrap();
     }
+}
+
+/// Returns a cluster whose brokers have all lost writes. Broker 3 has led last.
+fn without_candidates() -> Cluster {
+    let mut cluster = Cluster::with_two_directories();
+    (1..=3).for_each(|id| cluster.register_with(id, false, &[directory(id), second(id)]));
+    cluster.assign(3, INCOMPLETE, None, 0).unwrap();
+    (1..=3).for_each(|id| _ = cluster.unfence(id));
+    assert_eq!((cluster.state(0).0, cluster.partition(0).last_leader()), (-1, Some(NodeId(3))));
+    cluster
+}
+
+fn report(cluster: &mut Cluster, broker_id: i32, (last_epoch, end): (i32, i64), is_damaged: bool) {
+    let log = ReportedLog {
+        topic_id: cluster.image().topic("t").unwrap().id.0,
+        leader_epoch: cluster.partition(0).leader_epoch.0,
+        last_epoch,
+        end: Offset(end),
+        is_damaged,
+        ..Default::default()
+    };
+    let request = ReportLogEndsRequest { broker_id, broker_epoch: cluster.epoch(broker_id), logs: vec![log] };
+    cluster.send(ControllerRequest::ReportLogEnds(request));
+}
+
+#[test]
+fn longest_log_leads_once_all_replicas_have_reported() {
+    for (ends, is_damaged, leader) in [
+        ([(0, 100), (0, 90), (0, 10)], false, 1),
+        ([(0, 100), (1, 90), (0, 10)], false, 2),
+        ([(0, 10), (0, 10), (0, 10)], false, 3),
+        ([(-1, -1), (-1, 100), (1, 10)], false, 2),
+        ([(0, 100), (0, 90), (-1, -1)], false, -1),
+        ([(0, 100), (0, 90), (0, 10)], true, -1),
+    ] {
+        let mut cluster = without_candidates();
+        for (id, end) in (1..).zip(ends) {
+            assert_eq!(cluster.state(0).0, -1, "{ends:?}");
+            report(&mut cluster, id, end, is_damaged && id == 3);
+        }
+        assert_eq!(cluster.state(0).0, leader, "{ends:?}");
+    }
+}
+
+#[test]
+fn report_of_an_earlier_process_does_not_count_and_an_admin_gets_the_longest_known_log() {
+    let mut cluster = without_candidates();
+    report(&mut cluster, 1, (0, 100), false);
+    cluster.start_with(1, true, &[directory(1), second(1)]);
+    report(&mut cluster, 2, (0, 90), false);
+    report(&mut cluster, 3, (0, 10), false);
+    assert_eq!(cluster.state(0).0, -1);
+    cluster.elect(1, 0).unwrap();
+    assert_eq!(cluster.state(0), (2, vec![2], vec![]));
 }
 
 #[test]

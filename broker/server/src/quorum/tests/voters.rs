@@ -3,6 +3,7 @@
 use milena_core::machine::CallId;
 use milena_core::raft::{Input, VoteRequest, Voter};
 use milena_protocol::{LeaderEpoch, Timestamp};
+use milena_storage::{Evidence, RunMarker};
 
 use super::*;
 use crate::quorum::format::LogDir;
@@ -13,7 +14,9 @@ const NOW: Timestamp = Timestamp(1);
 fn start_node(overrides: &[&str], disk: &Arc<dyn Disk>) -> Node {
     let config = config(overrides);
     let dir = LogDir::open(&config, disk, NOW).unwrap();
-    let mut node = Node::open(config, disk.clone(), dir, 1, NOW).unwrap();
+    let evidence = Evidence::read(&**disk, &config.metadata_dir).unwrap();
+    let mut node = Node::open(config.clone(), disk.clone(), LogDir { evidence, ..dir }, 1, NOW).unwrap();
+    evidence.replace(&**disk, &config.metadata_dir, RunMarker { number: 1, ..RunMarker::NEW }).unwrap();
     node.step(NOW, Input::Start).unwrap();
     node
 }

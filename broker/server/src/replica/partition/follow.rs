@@ -4,8 +4,8 @@
 //! nothing if the replica has since become the leader or follows in another epoch.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
@@ -46,6 +46,8 @@ pub(crate) struct Following {
     is_successor: AtomicBool,
     /// True while the log may be older than the tombstones and markers that the leader has removed.
     is_unconfirmed: AtomicBool,
+    /// Set if an old copy may have been written over segments without tombstones. The log is consistent up to this offset.
+    mixed_after: OnceLock<Offset>,
 }
 
 impl Following {
@@ -66,6 +68,15 @@ impl Following {
 
     pub(crate) fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    /// Returns an offset if the log must be copied again before it follows a leader.
+    pub(crate) fn mixed_after(&self) -> Option<Offset> {
+        self.mixed_after.get().copied().filter(|_| self.is_unconfirmed())
+    }
+
+    pub(crate) fn set_mixed(&self, after: Offset) {
+        self.mixed_after.get_or_init(|| after);
     }
 
     /// Returns true if the log must be copied again, because it may have records whose tombstones or markers `fetched` lacks. A log

@@ -6,6 +6,9 @@
 //! | has no leader, and this replica led last | is offline until the controller has compared it with the other logs |
 //! | the same, but only writes were lost after the ISR had shrunk to this replica | leads, because a single in-sync replica syncs its records |
 //!
+//! An old copy that is written over a compacted log leaves later segments, from which tombstones may have been removed. Such a mixed
+//! log has gaps above the copy's checkpoints. A comparison counts only its records before them, and it is copied again to follow.
+//!
 //! A log that has lost writes can be a snapshot of any age, so it gets the same rules as a restored one.
 
 use std::collections::BTreeSet;
@@ -21,7 +24,7 @@ use milena_storage::{Doubt, Verdict};
 use super::lost::is_electable;
 use super::offline::State;
 use super::{Inner, LogDir, Partitions};
-use crate::replica::partition::Following;
+use crate::replica::partition::{Following, Partition};
 use crate::rpc::update_queue::Key;
 use crate::runtime::task;
 
@@ -36,6 +39,33 @@ pub(super) struct Trust {
     pub(super) is_unconfirmed: bool,
     pub(super) is_restored: bool,
     pub(super) awaits_comparison: bool,
+}
+
+impl Trust {
+    /// Marks an opened log, given its checkpointed offsets.
+    pub(super) fn apply(
+        self,
+        partition: &Partition,
+        cleaned_to: Option<Offset>,
+        high_watermark: Option<Offset>,
+    ) {
+        if !self.is_unconfirmed || partition.log_start_offset() == partition.log_end_offset() {
+            return;
+        }
+        let (following, log) = (Following::of(partition), partition.log());
+        following.require_confirmation();
+        if !partition.config().cleanup_compact && cleaned_to.is_none() {
+            return;
+        }
+        // Damage is left to the repair.
+        let compacted = |from: Option<Offset>| log.first_compacted(from.unwrap_or_default()).ok().flatten();
+        if compacted(cleaned_to.min(high_watermark)).is_some() {
+            // One checkpoint can lag behind the log, but a gap above both is from a later state.
+            let is_certain = self.is_restored && high_watermark.is_some();
+            let later = is_certain.then(|| compacted(cleaned_to.max(high_watermark))).flatten();
+            following.set_mixed(later.unwrap_or(log.end_offset()));
+        }
+    }
 }
 
 impl Partitions {
@@ -87,12 +117,16 @@ impl Partitions {
                     (None, None) if is_missing => (None, false),
                     _ => continue,
                 };
+                let mixed_after = log.and_then(|it| Following::of(it).mixed_after());
+                let end = log.map_or(Offset::NONE, |it| mixed_after.unwrap_or(it.log_end_offset()));
                 logs.push(ReportedLog {
                     topic_id: topic.id.0,
                     partition,
                     leader_epoch: assigned.leader_epoch.0,
-                    last_epoch: log.and_then(|it| it.log().last_epoch()).map_or(-1, |it| it.0),
-                    end: log.map_or(Offset::NONE, |it| it.log_end_offset()),
+                    last_epoch: log.and_then(|it| it.log().epoch_of(end - 1)).map_or(-1, |it| it.0),
+                    end,
+                    is_suspect: mixed_after.is_some()
+                        || log.is_some_and(|it| !it.log().suspects(true).is_empty()),
                     is_damaged,
                 });
             }

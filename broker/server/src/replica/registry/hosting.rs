@@ -16,7 +16,7 @@ use super::doubt::Trust;
 use super::lost::{has_other_electable, is_electable};
 use super::{Inner, LogDir, key, live_replica};
 use crate::replica::log_dir::File;
-use crate::replica::partition::{Following, Partition, PartitionParams};
+use crate::replica::partition::{Partition, PartitionParams};
 use crate::runtime::clock::now;
 
 /// A log to open or to create.
@@ -223,9 +223,6 @@ impl Inner {
         if has_bucket {
             partition.retention_limit().enable();
         }
-        if log.trust.is_unconfirmed && partition.log_start_offset() < partition.log_end_offset() {
-            Following::of(&partition).require_confirmation();
-        }
         // A power loss may have removed the `.milena_made` line of a log that is not in any checkpoint yet.
         let is_listed =
             high_watermark.is_some() || log_dir.created_in_last_run.contains(&(topic.id, log.index));
@@ -237,6 +234,7 @@ impl Inner {
             log_dir.created.add(disk, &log_dir.path, (topic.id, log.index))?;
         }
         let cleaned_to = log_dir.checkpoints().offset(File::CleanerOffsets, &key);
+        log.trust.apply(&partition, cleaned_to, high_watermark);
         partition
             .cleaner()
             .resume(cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())));

@@ -144,8 +144,13 @@ impl FetcherTask {
         state.targets.partitions.insert(key, partition.clone());
         // Uncommitted records without a leader epoch cannot be compared with the leader's.
         let committed = partition.high_watermark().max(partition.local_start_offset());
-        if position.is_some_and(|it| it.last_epoch == LeaderEpoch::NONE && it.log_end > committed) {
-            let target = TruncationTarget::ToHighWatermarkIfNoEpochs;
+        let lacks_epochs =
+            position.is_some_and(|it| it.last_epoch == LeaderEpoch::NONE && it.log_end > committed);
+        let target = match position.is_some() && Following::of(&partition).mixed_after().is_some() {
+            true => Some(TruncationTarget::All(partition.log_start_offset())),
+            false => lacks_epochs.then_some(TruncationTarget::ToHighWatermarkIfNoEpochs),
+        };
+        if let Some(target) = target {
             state.queue_truncation(key, Truncation { partition, leader_epoch: epoch, target });
         }
         self.changed.notify_one();

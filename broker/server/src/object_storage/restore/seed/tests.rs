@@ -246,7 +246,7 @@ async fn logs_from_before_the_restore_stop_the_start_and_stay_unchanged() {
     for disk in [original, restored.crash(Survival::All)] {
         let partitions = open(&disk, &image).unwrap();
         let changes = disk.changes();
-        let error = find_seeds(&partitions, &image).await.unwrap_err().to_string();
+        let error = partitions.join_history(&image).unwrap_err().to_string();
         assert!(error.contains("has logs from before the restore"), "{error}");
         assert_eq!(disk.changes(), changes);
     }

@@ -1,5 +1,6 @@
 //! Tests of logs that are missing at startup: which are reported as lost, and when they are recreated.
 
+use milena_core::metadata::directory::INCOMPLETE;
 use milena_core::metadata::directory::{LOST, UNASSIGNED};
 use milena_protocol::messages::metadata_records::PartitionChangeRecord;
 use milena_storage::BrokerRun;
@@ -112,7 +113,10 @@ async fn log_that_was_never_made_is_not_lost() {
 
 #[tokio::test]
 async fn log_that_was_made_a_moment_ago_is_lost_unless_the_machine_has_ended_since() {
-    for (survival, expected) in [(Survival::All, vec![(1, LOST)]), (Survival::None, vec![])] {
+    // After a power loss, both logs await a comparison.
+    for (survival, expected) in
+        [(Survival::All, vec![(1, LOST)]), (Survival::None, vec![(0, INCOMPLETE), (1, INCOMPLETE)])]
+    {
         let (disk, image) = (MemDisk::new(), mk_image(&IDS));
         drop(open(&disk, &image, &[]).await);
         for path in DIR_PATHS {

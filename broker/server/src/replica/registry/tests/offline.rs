@@ -75,13 +75,15 @@ async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
         BrokerRun { broker_epoch: 7, registers_as: None },
         Doubt::LostWrites,
     );
-    for (feature_level, leader, report) in
-        [(1, NO_LEADER, vec![(0, INCOMPLETE)]), (1, 2, vec![]), (0, NO_LEADER, vec![])]
+    for (feature_level, leader, damaged) in
+        [(1, NO_LEADER, vec![true]), (1, 2, vec![]), (0, NO_LEADER, vec![false])]
     {
         let mut image = with_leader(&image, 0, leader, IDS[0]);
         let level = FeatureLevelRecord { name: ELIGIBLE_LEADER_REPLICAS_VERSION.into(), feature_level };
         image.replay(image.next_offset(), &level.into()).unwrap();
-        assert_eq!(reported(&open(&disk.crash(Survival::All), &image, &[]).await), report);
+        let partitions = open(&disk.crash(Survival::All), &image, &[]).await;
+        assert_eq!(Vec::from_iter(partitions.log_ends().0.iter().map(|it| it.is_damaged)), damaged);
+        assert_eq!(reported(&partitions), Vec::from_iter(damaged.iter().map(|_| (0, INCOMPLETE))));
     }
 }
 
@@ -139,13 +141,12 @@ async fn log_in_a_failed_directory_is_not_replaced_in_the_target_of_its_move() {
 }
 
 #[tokio::test]
-async fn only_the_last_leader_returns_when_every_replica_is_incomplete() {
+async fn every_incomplete_replica_reports_its_end_and_waits_for_the_election() {
     let (disk, image) = mk_written().await;
     let segment = Path::new(DIR_PATHS[0]).join(format!("{TOPIC}-0/{:020}.log", 0));
     disk.open(&segment, Open::Existing).unwrap().set_len(0).unwrap();
     // Without eligible leader replicas, the last leader stays in the ISR.
-    for (isr, last_known_elr, returns) in
-        [(vec![], vec![1], true), (vec![], vec![2], false), (vec![1], vec![], true), (vec![2], vec![], false)]
+    for (isr, last_known_elr) in [(vec![], vec![1]), (vec![], vec![2]), (vec![1], vec![]), (vec![2], vec![])]
     {
         let mut image = image.clone();
         let change = PartitionChangeRecord {
@@ -162,7 +163,9 @@ async fn only_the_last_leader_returns_when_every_replica_is_incomplete() {
             if has_lost_power {
                 disk.remove_file(&Path::new(DIR_PATHS[0]).join(".kafka_cleanshutdown")).unwrap();
             }
-            assert_eq!(run_round(&open(&disk, &image, &[]).await), returns, "{change:?} {has_lost_power}");
+            let partitions = open(&disk, &image, &[]).await;
+            assert!(!run_round(&partitions), "{change:?} {has_lost_power}");
+            assert_eq!(partitions.log_ends().0[0].end, Offset(0));
         }
     }
 }

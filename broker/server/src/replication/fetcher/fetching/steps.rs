@@ -69,11 +69,12 @@ impl FetcherTask {
                 for (truncation, mut position) in truncations.iter().zip(partitions.truncate(&truncations)) {
                     let Truncation { partition, leader_epoch, target } = truncation;
                     // The leader requests any other truncation again.
-                    if *target == TruncationTarget::ToHighWatermarkIfNoEpochs
+                    if (*target == TruncationTarget::ToHighWatermarkIfNoEpochs
+                        || Following::of(partition).mixed_after().is_some())
                         && position.is_err()
                         && follows_in(partition, *leader_epoch)
                     {
-                        partition.close_for("cannot truncate records without a leader epoch");
+                        partition.close_for("cannot truncate records that the leader cannot compare");
                         position = Err(StepError::Failed);
                     }
                     state.lock().on_position(partition, *leader_epoch, position);
