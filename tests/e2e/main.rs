@@ -13,6 +13,7 @@ mod load;
 mod mirror;
 mod object_storage;
 mod operator;
+mod recover;
 mod replicated;
 mod scaling;
 mod security;

@@ -13,7 +13,6 @@
 //! writes the bootstrap records of a new cluster and registers its controller. If the new cluster may have a backup, both
 //! happen later (see `restore`).
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -38,7 +37,7 @@ use crate::config::Config;
 use crate::disk_io::DirIo;
 use crate::metrics::ObjectStorageMetrics;
 use crate::runtime::{mailbox, task};
-pub(crate) use format::{Directory, random_id as random_directory_id};
+pub(crate) use format::{Directory, may_use_reserve, random_id as random_directory_id};
 use history::LocalHistory;
 use open::open;
 use peer_reader::{PeerReader, ReplicaState};
@@ -228,14 +227,6 @@ pub(crate) fn format(
     format::write_bootstrap(&**disk, &dir, levels, credentials, now)
 }
 
-/// Returns true if the file may use the reserved disk space. This applies to the metadata log's files, because the process exits
-/// if it cannot write them. A snapshot that this node creates is excluded, because a failure to write it is not fatal.
-pub(crate) fn may_use_reserve(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.parent().is_some_and(|parent| parent.ends_with(format::METADATA_PARTITION_DIR))
-        && (!name.ends_with(".part") || name.ends_with(download::EXTENSION))
-}
-
 /// Returns the end offset and the file metadata of the latest metadata snapshot on disk.
 pub(crate) fn newest_snapshot(config: &Config) -> Option<(Offset, std::fs::Metadata)> {
     let (id, file) = snapshot::newest_in(&config.metadata_dir.join(format::METADATA_PARTITION_DIR))?;
@@ -273,24 +264,6 @@ impl QuorumHandle {
     /// Returns the reason why this node neither joins nor forms a quorum, with the remedies.
     pub(crate) fn blocked_reason(&self) -> Option<String> {
         self.0.blocked.borrow().clone()
-    }
-
-    /// Returns the reason why this node's vote cannot give the quorum a leader, with the remedies.
-    pub(crate) fn restricted_vote(&self) -> Option<String> {
-        let (replica, node) = (self.0.replica.borrow(), self.0.identity.node_id);
-        let others = Vec::from_iter(replica.voters.keys().map(|key| key.id.0).filter(|id| *id != node.0));
-        let is_restricted = replica.is_recovering
-            && replica.log_end.offset > Offset::ZERO
-            && replica.voters.by_id(node).is_some();
-        (is_restricted && !others.is_empty() && self.0.leader.borrow().id.is_none()).then(|| {
-            let mut evidence = self.0.identity.examined.evidence.values();
-            let reason = evidence.find(|it| it.may_be_old()).map(|it| it.verdict().1);
-            format!(
-                "this voter's metadata log may be old ({}), so an election waits for all of the voters {others:?}; start them; if \
-                 the log is current, or one of them was removed, stop this node and run: milena recover current",
-                reason.unwrap_or("it has not caught up since it was restored or damaged")
-            )
-        })
     }
 
     /// Returns the reason why a new cluster waits for its backup. After an election, only the leader knows it.

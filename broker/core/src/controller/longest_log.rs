@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use milena_protocol::messages::metadata_records::MetadataRecord;
-use milena_protocol::{LeaderEpoch, Message, NodeId, Offset, PartitionIndex, TopicId, Uuid};
+use milena_protocol::{ByteString, LeaderEpoch, Message, NodeId, Offset, PartitionIndex, TopicId, Uuid};
 
 use super::change::{Change, Election};
 use super::{Controller, ControllerReply, Decision};
@@ -53,6 +53,8 @@ pub struct ReportedLog {
 #[message(versions = "0")]
 pub struct ReportLogEndsResponse {
     pub error_code: i16,
+    #[field(nullable, default = null)]
+    pub error_message: Option<ByteString>,
 }
 
 /// The last report of each broker, with its broker epoch.

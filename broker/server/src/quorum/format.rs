@@ -342,3 +342,11 @@ pub(super) fn derived_id(cluster_id: &str, node_id: i32) -> Uuid {
         |n: u32| Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{cluster_id}/{node_id}/{n}").as_bytes());
     (0..).map(attempt).find(|id| !base64(*id).starts_with('-')).expect("the iterator is infinite")
 }
+
+/// Returns true if the file may use the reserved disk space. This applies to the metadata log's files, because the process exits
+/// if it cannot write them. A snapshot that this node creates is excluded, because a failure to write it is not fatal.
+pub(crate) fn may_use_reserve(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.parent().is_some_and(|parent| parent.ends_with(METADATA_PARTITION_DIR))
+        && (!name.ends_with(".part") || name.ends_with(super::download::EXTENSION))
+}

@@ -49,15 +49,8 @@ impl Broker {
         let quorum = quorum::start(config.clone(), disk.clone(), disk_io.dir(&config.metadata_dir)).await?;
         let live = LiveProperties::new(&config, &quorum.committed());
         let quorum::Identity { cluster_id, directories: dirs, examined, .. } = quorum.identity().clone();
-        let partitions = Partitions::open(
-            &config,
-            &dirs,
-            &examined,
-            disk,
-            &disk_io,
-            live.clone(),
-            metrics.storage.clone(),
-        )?;
+        let storage = metrics.storage.clone();
+        let partitions = Partitions::open(&config, &dirs, &examined, disk, &disk_io, live.clone(), storage)?;
         let new_remote = |it| RemoteStorage::new(it, &live, cluster_id.clone(), quorum.bucket_metrics());
         let remote = bucket.map(new_remote).inspect(|remote| remote.enable_import(&config, &quorum));
         Ok(Arc::new_cyclic(|broker: &Weak<Self>| {

@@ -47,11 +47,7 @@ pub(super) fn open(
     let listing = first_segment::list(&*disk, dir, &options)?;
     let lacks_start = first_segment::is_missing(&*disk, dir, &listing)?;
     let padding_from = padding_from(&listing, &options);
-    let options = check_later_segments(&listing, options);
-    let options = if lacks_start { skip_missing(&*disk, dir, &listing, options)? } else { options };
-    let options = LogOpenOptions { is_restored: copy::needs_check(&listing, &options), ..options };
-    let rebuilds = plan_rebuild(&*disk, dir, &listing, &options)?;
-    let options = if options.is_restored { copy::check(&*disk, dir, &listing, options)? } else { options };
+    let (options, rebuilds) = plan(&*disk, dir, &listing, options, lacks_start)?;
     let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
     let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
         recover(&*disk, dir, config, options, &listing, &stored_start, padding_from)?;
@@ -119,19 +115,25 @@ pub(super) fn open(
     Ok(log)
 }
 
-/// Records the need for a rebuild before recovery runs. A missing offset index or time index may be the only sign that the aborted
-/// index has lost entries, and recovery recreates those missing files.
-fn plan_rebuild(
+/// Returns the options for recovery, and whether the aborted index must be rebuilt.
+fn plan(
     disk: &dyn Disk,
     dir: &Path,
     listing: &Listing,
-    options: &LogOpenOptions,
-) -> Result<bool, StorageError> {
-    let rebuilds = options.rebuilds_aborted_index || options.is_restored || may_lack_aborts(listing, options);
+    options: LogOpenOptions,
+    lacks_start: bool,
+) -> Result<(LogOpenOptions, bool), StorageError> {
+    let options = check_later_segments(listing, options);
+    let mut options = if lacks_start { skip_missing(disk, dir, listing, options)? } else { options };
+    options.is_restored = copy::needs_check(listing, &options);
+    // Record the need for a rebuild first. A missing offset index or time index may be the only sign that the aborted index has
+    // lost entries, and recovery recreates those missing files.
+    let rebuilds =
+        options.rebuilds_aborted_index || options.is_restored || may_lack_aborts(listing, &options);
     if rebuilds {
         create_marker(disk, dir, REBUILD_MARKER)?;
     }
-    Ok(rebuilds)
+    Ok((if options.is_restored { copy::check(disk, dir, listing, options)? } else { options }, rebuilds))
 }
 
 fn padding_from(listing: &Listing, options: &LogOpenOptions) -> Option<Offset> {

@@ -56,7 +56,7 @@ fn without_candidates() -> Cluster {
     let mut cluster = Cluster::with_two_directories();
     (1..=3).for_each(|id| cluster.register_with(id, false, &[directory(id), second(id)]));
     cluster.assign(3, INCOMPLETE, None, 0).unwrap();
-    (1..=3).for_each(|id| _ = cluster.unfence(id));
+    (1..=3).for_each(|id| cluster.unfence(id));
     assert_eq!((cluster.state(0).0, cluster.partition(0).last_leader()), (-1, Some(NodeId(3))));
     cluster
 }

@@ -40,7 +40,8 @@ macro_rules! whole_request {
         $(whole_request! { @each $operation [$($message)?] $($request)* })*
     };
     (@each $operation:ident $message:tt $($request:ident)*) => {
-        $(impl Guard for $request {
+        $(#[allow(clippy::needless_update, reason = "a response may have no other fields")]
+        impl Guard for $request {
             fn guard(&mut self, access: &Access) -> GuardOutcome<Self::Response> {
                 match access.authorize_cluster(Operation::$operation) {
                     true => GuardOutcome::Proceed(None),
@@ -71,7 +72,8 @@ whole_request! {
     ClusterAction: EnvelopeRequest, VoteRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchSnapshotRequest,
         UpdateRaftVoterRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, BrokerHeartbeatRequest,
         AlterPartitionRequest, AllocateProducerIdsRequest, AssignReplicasToDirsRequest, DescribeHistoryRequest, ReadReplicaRequest,
-        ReportLoadRequest, ReportLogEndsRequest, FindUnreadRequest;
+        ReportLoadRequest, FindUnreadRequest;
+    ClusterAction error_message: ReportLogEndsRequest;
 }
 
 impl Guard for DescribeClusterRequest {

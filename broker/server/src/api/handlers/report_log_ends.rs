@@ -13,6 +13,9 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: ReportLogEndsRequest,
 ) -> ReportLogEndsResponse {
-    let result = broker.quorum.submit_for_peer(request).await.flatten();
-    ReportLogEndsResponse { error_code: result.err().map_or(0, |it| it.code.code()) }
+    let rejection = broker.quorum.submit_for_peer(request).await.flatten().err();
+    rejection.map_or_default(|it| ReportLogEndsResponse {
+        error_code: it.code.code(),
+        error_message: it.message.map(Into::into),
+    })
 }

@@ -65,19 +65,7 @@ impl Partition {
         if !params.has_topic_id {
             log.write_topic_id(params.topic_id)?;
         }
-        if let Some(repair) = log.repair() {
-            let (topic, partition) = (&params.topic, params.index.0);
-            let (segment, position, bytes, reason) =
-                (repair.path.display(), repair.position, repair.bytes, &repair.reason);
-            let side_files = &repair.side_files;
-            tracing::warn!(%topic, partition, %segment, position, bytes, reason, ?side_files, "recovery truncated the log");
-        }
-        if opening.start_offset.is_some_and(|it| it < log.start_offset())
-            && let Some(offsets) = log.removed_start()?
-        {
-            let (topic, partition) = (&params.topic, params.index.0);
-            tracing::warn!(%topic, partition, ?offsets, "the first segments were removed while the broker was stopped");
-        }
+        report_losses(&log, &params)?;
         let rules = || replica_rules(&params.config, params.index, params.lag_ms_max);
         let new_replica = || Replica::new(params.node_id, log.end_offset(), rules());
         producers::repair_snapshots(&log, new_replica, now)?;
@@ -208,4 +196,21 @@ impl Partition {
     pub(crate) fn recovery_point(&self) -> Offset {
         self.log().recovery_point()
     }
+}
+
+/// Logs the records that a log has lost since it was last open.
+fn report_losses(log: &Log, params: &PartitionParams<'_>) -> Result<(), StorageError> {
+    let (topic, partition) = (&params.topic, params.index.0);
+    if let Some(repair) = log.repair() {
+        let (segment, position, bytes, reason) =
+            (repair.path.display(), repair.position, repair.bytes, &repair.reason);
+        let side_files = &repair.side_files;
+        tracing::warn!(%topic, partition, %segment, position, bytes, reason, ?side_files, "recovery truncated the log");
+    }
+    if params.opening.start_offset.is_some_and(|it| it < log.start_offset())
+        && let Some(offsets) = log.removed_start()?
+    {
+        tracing::warn!(%topic, partition, ?offsets, "the first segments were removed while the broker was stopped");
+    }
+    Ok(())
 }

@@ -123,7 +123,7 @@ impl Partitions {
                     topic_id: topic.id.0,
                     partition,
                     leader_epoch: assigned.leader_epoch.0,
-                    last_epoch: log.and_then(|it| it.log().epoch_of(end - 1)).map_or(-1, |it| it.0),
+                    last_epoch: log.and_then(|it| it.log().epoch_of(Offset(end.0 - 1))).map_or(-1, |it| it.0),
                     end,
                     is_suspect: mixed_after.is_some()
                         || log.is_some_and(|it| !it.log().suspects(true).is_empty()),
