@@ -96,7 +96,7 @@ fn leave_third(cluster: &mut TestCluster) {
 
 #[test]
 fn copy_older_than_the_delete_retention_brings_no_key_back() {
-    for is_hot in [false, true] {
+    for (is_hot, path) in [(false, ""), (true, ""), (false, "orders-0/")] {
         let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
         create_topic(&cluster, PARTITION.0, &COMPACTED);
         produce(&cluster, "deleted", Some("value"));
@@ -111,15 +111,30 @@ fn copy_older_than_the_delete_retention_brings_no_key_back() {
             (1..=3).all(|id| !has_text(cluster.node(id), "deleted")).then_some(())
         });
         cluster.stop(3);
-        put_back(RSYNC, cluster.node(3));
+        shell(cluster.node(3), &format!("rsync -a --delete --modify-window=-1 copy/{path} data/{path}"));
         cluster.start_all().unwrap();
         leave_third(&mut cluster);
-        assert_eq!(keys(&cluster), ["other".to_owned()].into(), "hot: {is_hot}");
+        assert_eq!(keys(&cluster), ["other".to_owned()].into(), "hot: {is_hot}, {path}");
     }
 }
 
 #[test]
 fn last_leader_from_an_old_copy_waits_for_the_longer_logs() {
+    restore_last_leader("rsync -a --delete copy/ data/");
+}
+
+#[test]
+fn old_copy_that_is_declared_current_waits_for_the_longer_logs() {
+    restore_last_leader(r#"rsync -a --delete copy/ data/; milena recover current --config "$config" --yes"#);
+}
+
+#[test]
+fn old_copy_beside_the_current_hidden_files_waits_for_the_longer_logs() {
+    restore_last_leader("rm -r data/*; cp -a copy/* data");
+    restore_last_leader("cp -a copy/* data");
+}
+
+fn restore_last_leader(command: &str) {
     let mut cluster = start_brokers(&[("min.insync.replicas", "1")]);
     create_topic(&cluster, PARTITION.0, &[]);
     append(&cluster, PARTITION, 0..10);
@@ -129,7 +144,7 @@ fn last_leader_from_an_old_copy_waits_for_the_longer_logs() {
     commit(&cluster, 100);
     leave_third(&mut cluster);
     cluster.stop(3);
-    put_back(RSYNC, cluster.node(3));
+    run(cluster.node(3), command, &[]).unwrap();
     cluster.restart(3).unwrap();
     eventually("a leader or a reason", TIMEOUT, || {
         let is_explained = warnings(cluster.node(3)).iter().any(|it| it.contains("kafka-leader-election"));
@@ -162,32 +177,33 @@ fn forced_election_takes_the_longest_log_and_followers_keep_what_they_truncate()
 }
 
 /// Writes five keys in five segments, and restores a copy of the running node that has no seals and lacks one segment.
-fn restore_without_a_segment(cluster: &mut TestCluster, id: i32) {
+fn restore_without_a_segment(cluster: &mut TestCluster, id: i32, command: &str) {
     create_topic(cluster, PARTITION.0, &COMPACTED);
     (0..5).for_each(|key| produce(cluster, &key.to_string(), Some("value")));
     // The recovery point is then above the missing segment.
     cluster.stop(id);
     cluster.start_all().unwrap();
     cluster.kill(id);
-    save(cluster.node(id));
-    wipe(cluster.node(id));
-    put_back(RSYNC, cluster.node(id));
+    shell(cluster.node(id), command);
     remove_segment(&segment(cluster.node(id), 2));
     cluster.start_all().unwrap();
 }
 
 #[test]
 fn copy_without_seals_gets_its_missing_segment() {
-    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "3600000"), ("min.insync.replicas", "1")]);
-    restore_without_a_segment(&mut cluster, 3);
-    leave_third(&mut cluster);
-    assert_eq!(keys(&cluster).len(), 5);
+    for command in [MOVES[5], "mv data old; mkdir data; cp -r old/* data"] {
+        let mut cluster =
+            start_brokers(&[("log.cleaner.backoff.ms", "3600000"), ("min.insync.replicas", "1")]);
+        restore_without_a_segment(&mut cluster, 3, command);
+        leave_third(&mut cluster);
+        assert_eq!(keys(&cluster).len(), 5, "{command}");
+    }
 }
 
 #[test]
 fn only_replica_without_seals_names_its_missing_segment() {
     let mut cluster = TestCluster::start(1, &[("log.cleaner.backoff.ms", "3600000")]).unwrap();
-    restore_without_a_segment(&mut cluster, 1);
+    restore_without_a_segment(&mut cluster, 1, MOVES[5]);
     let error = run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap_err().to_string();
     assert!(error.contains("offsets 2 have no usable copy") || error.contains("offsets 2-2 have"), "{error}");
 }
@@ -244,7 +260,9 @@ fn one_of_three_voters() -> TestCluster {
     create_topic(&cluster, PARTITION.0, &[]);
     cluster.stop(3);
     append(&cluster, PARTITION, 0..3);
-    cluster.kill(2);
+    // A leader would keep its role for a moment.
+    [2, 1].into_iter().for_each(|id| cluster.kill(id));
+    cluster.launch(1).unwrap();
     cluster
 }
 
@@ -296,7 +314,7 @@ fn journals_without_their_timeline_name_the_remedy() {
     tiered.lose_disks();
     let status = Command::new("find")
         .arg(tiered.storage.path())
-        .args(["-type", "f", "-not", "-path", "*/journals/*", "-delete"])
+        .args(["-type", "f", "-not", "-path", "*/journal/*", "-delete"])
         .status();
     assert!(status.unwrap().success());
     tiered.cluster.launch(1).unwrap();
@@ -317,7 +335,7 @@ fn messages_of_an_ordinary_restart_name_its_real_causes() {
     cluster.kill(4);
     shell(cluster.node(1), MOVES[2]);
     cluster.launch(1).unwrap();
-    await_not_ready(cluster.node(1), "the metadata quorum has no leader");
+    await_not_ready(cluster.node(1), "check that a majority of the voters runs");
     cluster.start_all().unwrap();
     for misleading in
         ["may require a login", "within 50 ms", "DUPLICATE_BROKER", "DuplicateBroker", "other voters"]

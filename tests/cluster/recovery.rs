@@ -172,7 +172,10 @@ fn unlisted_majority_votes_with_its_old_directory_ids() {
             Some((id, other, named_directory_id(output.split_once(&format!("voter {id} "))?.1)?))
         })
     });
-    cluster.stop(id);
+    [3, id].into_iter().for_each(|id| cluster.stop(id));
+    let error = run(cluster.node(3), &enter, &[("old_id", &old_id)]).unwrap_err().to_string();
+    assert!(error.contains("has its metadata log and can vote"), "{error}");
+    cluster.launch(3).unwrap();
     run_as_shown(cluster.node(id), &enter, &[("old_id", &old_id)]);
     cluster.launch(id).unwrap();
     cluster.await_all();
@@ -276,6 +279,37 @@ fn only_voter_continues_with_the_metadata_log_of_a_broker() {
     run_as_shown(cluster.node(1), &import, &[]);
     cluster.start_all().unwrap();
     assert_recovered(&cluster, 3);
+}
+
+#[test]
+fn imported_log_of_a_lagging_voter_elects_no_leader() {
+    let [export, import] = manual::blocks(PAGE, "Restore the only voter");
+    let mut cluster = start();
+    cluster.stop(3);
+    append(&cluster, PARTITION, 3..6);
+    cluster.kill_all();
+    wipe(cluster.node(2));
+    fs::create_dir(cluster.node(2).dir().join("data")).unwrap();
+    run(cluster.node(3), &export, &[]).unwrap();
+    fs::rename(cluster.node(3).dir().join("metadata.tar"), cluster.node(2).dir().join("metadata.tar"))
+        .unwrap();
+    run(cluster.node(2), &import, &[]).unwrap();
+    [2, 3].into_iter().for_each(|id| cluster.launch(id).unwrap());
+    await_not_ready(cluster.node(2), "an election waits for all of the voters");
+    cluster.start_all().unwrap();
+    assert_recovered(&cluster, 6);
+}
+
+#[test]
+fn root_leaves_no_file_that_the_node_cannot_use() {
+    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    cluster.stop(1);
+    let script = r#"[ "$(id -u)" = 0 ] || exit 0
+        rm data/.lock; chmod a+x .; chown -R 12345:12345 data
+        milena recover restored --config "$config" --dry-run
+        milena recover restored --config "$config" --yes
+        find data ! -uid 12345"#;
+    assert_eq!(run(cluster.node(1), script, &[]).unwrap(), "");
 }
 
 #[test]

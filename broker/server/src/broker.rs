@@ -153,15 +153,6 @@ impl Broker {
         }
     }
 
-    /// Explains that this node knows no leader of the metadata quorum.
-    pub(crate) fn missing_leader(&self) -> Option<String> {
-        let general = "the metadata quorum has no leader, or this node cannot reach it; start a majority of the voters, and check \
-                       their addresses; if a majority has lost its volumes, see docs/operations/recover-a-node.md";
-        self.quorum
-            .restricted_vote()
-            .or_else(|| self.quorum.leader().borrow().id.is_none().then(|| general.to_owned()))
-    }
-
     /// Returns the lifecycle state of the broker.
     pub(crate) fn state(&self) -> State {
         self.lifecycle.state()

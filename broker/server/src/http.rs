@@ -174,7 +174,7 @@ async fn ready(State(state): State<HttpState>, headers: HeaderMap) -> Response {
     match state.broker.get().map_or(Err(state.absence), |broker| broker.readiness()) {
         Ok(()) => "ok\n".into_response(),
         Err(summary) => {
-            let reason = state.broker.get().and_then(|it| it.missing_leader()).map(|it| it + "\n");
+            let reason = state.broker.get().and_then(|it| it.quorum.missing_leader()).map(|it| it + "\n");
             (StatusCode::SERVICE_UNAVAILABLE, format!("{summary}\n{}", reason.unwrap_or_default()))
                 .into_response()
         }

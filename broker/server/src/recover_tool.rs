@@ -15,6 +15,8 @@ use milena_storage::log::REBUILD_MARKER;
 use milena_storage::{
     BrokerRun, Disk, Doubt, Evidence, FsDisk, LogDirLock, MetaProperties, PartitionKey, RunMarker, RunState,
 };
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_gid, set_thread_uid};
 
 use crate::config::Config;
 use crate::quorum::recover::{ImportedLog, StoredLog};
@@ -56,28 +58,52 @@ pub struct StoppedNode {
 }
 
 impl StoppedNode {
-    /// Locks and examines the directories. `only` selects one of them.
+    /// Locks and examines the directories. `only` selects one of them. Root becomes their owner on the calling thread, so that the
+    /// node can use the new files.
     pub fn open(config: Config, only: Option<&Path>) -> anyhow::Result<Self> {
-        let mut locks = Vec::new();
-        for dir in config.all_dirs() {
-            ensure!(
-                dir.is_dir(),
-                "{} does not exist; mount or create it, or name the node's file with --config",
-                dir.display()
-            );
-            let lock = LogDirLock::acquire(&dir)?;
-            locks.push(lock.with_context(|| format!("{} is in use; stop the node first", dir.display()))?);
+        let owner = config.metadata_dir.metadata().with_context(|| {
+            format!(
+                "cannot read {}; mount or create it, or name the node's file with --config",
+                config.metadata_dir.display()
+            )
+        })?;
+        if geteuid().is_root() && owner.uid() != 0 {
+            set_thread_gid(Gid::from_raw(owner.gid()))?;
+            set_thread_uid(Uid::from_raw(owner.uid()))?;
         }
-        let mut node = Self::on(config, Arc::new(FsDisk))?;
+        let (present, mut locks) =
+            (Vec::from_iter(config.all_dirs().into_iter().filter(|it| it.is_dir())), Vec::new());
+        for dir in &present {
+            let lock = LogDirLock::acquire(dir)?;
+            locks.push(lock.with_context(|| format!("{} is in use; stop the node first", dir.display()))?);
+            if let Ok(Some(MetaProperties { node_id, .. })) = MetaProperties::read(&FsDisk, dir) {
+                ensure!(
+                    node_id == config.node_id,
+                    "{} belongs to node {node_id}, not {}",
+                    dir.display(),
+                    config.node_id
+                );
+            }
+        }
+        let mut node = Self::examine(config, Arc::new(FsDisk), present)?;
         node.locks = locks;
         node.selected.retain(|it| only.is_none_or(|only| it.canonicalize().ok() == only.canonicalize().ok()));
-        ensure!(!node.selected.is_empty(), "--dir names no directory of this node");
+        ensure!(!node.selected.is_empty(), "--dir names no existing directory of this node");
         Ok(node)
     }
 
     /// Like [`StoppedNode::open`], for a disk that no other process uses.
     pub fn on(config: Config, disk: Arc<dyn Disk>) -> anyhow::Result<Self> {
-        let selected = config.all_dirs();
+        let dirs = config.all_dirs();
+        Self::examine(config, disk, dirs)
+    }
+
+    /// Returns the configured directories that do not exist, which no action changes.
+    pub fn missing_dirs(&self) -> Vec<PathBuf> {
+        self.config.all_dirs().into_iter().filter(|it| !self.examined.evidence.contains_key(it)).collect()
+    }
+
+    fn examine(config: Config, disk: Arc<dyn Disk>, selected: Vec<PathBuf>) -> anyhow::Result<Self> {
         let mut dirs: Vec<_> =
             selected.iter().map(|path| Directory { path: path.clone(), id: Some(Uuid::nil()) }).collect();
         let examined = Examined::read(&*disk, &config.metadata_dir, &mut dirs)?;
@@ -109,7 +135,10 @@ impl StoppedNode {
                 log.as_ref().is_some_and(|it| evidence.may_be_old() || it.vote_restriction(disk).is_some());
             let facts = [
                 (is_mixed, "it has files from two times, so the node does not start"),
-                (is_foreign, "its logs belong to another metadata history, so the node does not start"),
+                (
+                    is_foreign,
+                    "its last start has failed, because its logs belong to another metadata history",
+                ),
                 (
                     evidence.doubt() > Doubt::None,
                     "its replicas lead only if no other replica has a longer log",
@@ -160,7 +189,7 @@ impl StoppedNode {
                 outdated.map(|path| self.remove("accept the newest metadata snapshot".to_owned(), path)),
             );
             let text = format!(
-                "declare {} restored; it catches up from the other nodes, and nothing is lost",
+                "declare {} restored; it catches up from the other nodes, which lose nothing",
                 dir.display()
             );
             steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored));
@@ -168,7 +197,7 @@ impl StoppedNode {
         Ok(steps)
     }
 
-    /// Plans to declare that the directories have all data of their node.
+    /// Plans to accept the directories as they are. Their logs still yield to longer ones, so a wrong declaration loses no records.
     pub fn declare_current(&self) -> anyhow::Result<Vec<Step<'_>>> {
         let (disk, mut steps) = (&*self.disk, Vec::new());
         for (dir, evidence) in self.dirs() {
@@ -193,23 +222,31 @@ impl StoppedNode {
                 );
                 steps.extend(disk.check_exists(&path).is_ok().then(|| self.remove(text, path)));
             }
-            let restriction = self.metadata_log(dir).and_then(|it| it.vote_restriction(disk));
+            let log = self.metadata_log(dir).filter(|_| self.config.roles.is_controller);
+            let text = "let this node vote without the other voters".to_owned();
             steps.extend(
-                restriction
-                    .map(|path| self.remove("let this node vote without the other voters".to_owned(), path)),
+                log.as_ref().and_then(|it| it.vote_restriction(disk)).map(|path| self.remove(text, path)),
             );
-            let text = format!(
-                "declare {} current; if it is old, the other nodes can lose newer metadata and records",
-                dir.display()
-            );
-            steps.push(self.declare(text, dir, evidence.last_registration(), Doubt::None));
+            let is_mixed = !evidence.leftovers(disk, dir)?.is_empty();
+            let losses = [
+                (log.is_some(), "; if its metadata log is old, the quorum can lose newer metadata"),
+                (
+                    is_mixed,
+                    "; if a copy was written over it, its logs keep the records of two times, and consumers can stop",
+                ),
+            ];
+            let losses = String::from_iter(losses.into_iter().filter(|it| it.0).map(|it| it.1));
+            let doubt = if is_mixed { Doubt::Copied } else { evidence.doubt().min(Doubt::Copied) };
+            let run = evidence.intact_run().filter(|_| !is_mixed).unwrap_or(BrokerRun::NONE);
+            steps.push(self.declare(format!("declare {} current{losses}", dir.display()), dir, run, doubt));
         }
         Ok(steps)
     }
 
     fn declare<'a>(&'a self, text: String, dir: &'a Path, run: BrokerRun, doubt: Doubt) -> Step<'a> {
-        let marker =
-            RunMarker { run, doubt, state: RunState::Stopped, number: self.examined.last_number().max(1) };
+        let (number, has_old_gaps) =
+            (self.examined.last_number(), self.examined.evidence[dir].has_old_gaps());
+        let marker = RunMarker { run, doubt, state: RunState::Stopped, number, has_old_gaps };
         Step::new(text, move || {
             Evidence::FILES.iter().try_for_each(|name| self.keep(&dir.join(name)))?;
             self.disk.sync_all(dir).with_context(|| format!("sync {}", dir.display()))?;
@@ -225,7 +262,7 @@ impl StoppedNode {
     /// Plans to replace the metadata log with the output of [`StoppedNode::export`] on another node.
     pub fn import(&self, input: &mut dyn Read) -> anyhow::Result<Vec<Step<'_>>> {
         let (disk, own) = (&*self.disk, StoredLog::of(&self.config));
-        let (imported, source, voter_id) = ImportedLog::read(&self.config, input)?;
+        let (imported, source, voters) = ImportedLog::read(&self.config, input)?;
         let known = MetaProperties::read(disk, &self.config.metadata_dir)?;
         self.config.check_cluster_id(Path::new("standard input"), &source.cluster_id)?;
         ensure!(
@@ -235,10 +272,15 @@ impl StoppedNode {
             source.cluster_id
         );
         let [before, after] = [&own, &imported.log].map(|it| it.committed(disk).unwrap_or_default().offset);
+        let effects = [
+            (after < before, "; the metadata after that offset is lost"),
+            (own.0.exists(), "; the old one is renamed to -stray"),
+            (voters.keys().nth(1).is_some(), "; the node elects a leader only while all other voters run"),
+        ];
         let text = format!(
-            "replace the metadata log, committed up to offset {before}, with that of node {}, committed up to offset {after}; \
-             the old one is renamed to -stray",
-            source.node_id
+            "replace the metadata log, committed up to offset {before}, with that of node {}, committed up to offset {after}{}",
+            source.node_id,
+            String::from_iter(effects.into_iter().filter(|it| it.0).map(|it| it.1))
         );
         let replace = Step::new(text, move || {
             if own.0.exists() {
@@ -250,7 +292,10 @@ impl StoppedNode {
             disk.sync_dir(&imported.log.0).and_then(|()| disk.rename(&imported.log.0, &own.0))?;
             Ok(disk.sync_dir(&self.config.metadata_dir)?)
         });
-        let directory_id = voter_id
+        let directory_id = voters
+            .by_id(self.config.node_id)
+            .map(|it| it.key.directory_id)
+            .filter(|it| !is_reserved(*it))
             .or(known.as_ref().map(|it| it.directory_id))
             .unwrap_or_else(crate::quorum::random_directory_id);
         let identity =
@@ -267,7 +312,18 @@ impl StoppedNode {
         })?;
         let known = MetaProperties::read(&*self.disk, &self.config.metadata_dir)?;
         let known = known.context("the metadata directory is not formatted; start the node once")?;
-        Ok(vec![self.store_identity(MetaProperties { directory_id, ..known })])
+        for dir in self.examined.evidence.keys().filter(|it| **it != self.config.metadata_dir) {
+            let id = MetaProperties::read(&*self.disk, dir)?.map(|it| it.directory_id);
+            ensure!(id != Some(directory_id), "that is the id of {}", dir.display());
+        }
+        if !self.locks.is_empty() {
+            StoredLog::of(&self.config).check_identity(&self.config, known.directory_id, directory_id)?;
+        }
+        let mut step = self.store_identity(MetaProperties { directory_id, ..known });
+        if self.has_partitions(&self.config.metadata_dir)? {
+            step.text += "; its partitions in that directory count as lost, so those without another replica go offline";
+        }
+        Ok(vec![step])
     }
 
     fn store_identity(&self, identity: MetaProperties) -> Step<'_> {
@@ -309,24 +365,5 @@ impl StoppedNode {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let kept = path.with_file_name(format!("{}.{}.replaced", name.trim_start_matches('.'), now().0));
         Ok(self.disk.replace(&kept, &contents, true)?)
-    }
-
-    /// Gives the files that root has created to the owner of their directory, as which the node runs.
-    pub fn restore_owners(&self) -> anyhow::Result<()> {
-        for dir in self.config.all_dirs().iter().filter(|_| rustix::process::geteuid().is_root()) {
-            let owner = dir.metadata()?;
-            for entry in [Some(dir.clone()), self.metadata_log(dir).map(|it| it.0)]
-                .iter()
-                .flatten()
-                .flat_map(std::fs::read_dir)
-                .flatten()
-            {
-                let entry = entry?;
-                if entry.metadata()?.uid() == 0 && owner.uid() != 0 {
-                    std::os::unix::fs::lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
-                }
-            }
-        }
-        Ok(())
     }
 }

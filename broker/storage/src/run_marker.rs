@@ -13,9 +13,10 @@
 //! | 8 | a checksum of the marker's own file id |
 //! | 9 | a checksum of the time at which `meta.properties` last changed |
 //! | 10 | the number of the run |
-//! | 11 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
+//! | 11 | `gaps` if another program or an earlier version has written logs |
+//! | 12 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
-//! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 10. [`crate::verdict`]
+//! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 11. [`crate::verdict`]
 //! compares the fields with the present.
 
 use std::path::Path;
@@ -63,6 +64,8 @@ pub enum Doubt {
     /// A log may lack unsynced writes until it is recovered.
     LostWrites,
     /// A log may lack files until it is recovered.
+    Copied,
+    /// The metadata log may be old too, until the broker has registered.
     Restored,
 }
 
@@ -78,10 +81,11 @@ pub enum RunState {
 }
 
 /// The words for the values of [`Doubt`] and [`RunState`], in their order.
-const DOUBTS: [(Doubt, &str); 4] = [
+const DOUBTS: [(Doubt, &str); 5] = [
     (Doubt::None, EMPTY_FIELD),
     (Doubt::Unconfirmed, "unconfirmed"),
     (Doubt::LostWrites, "power-loss"),
+    (Doubt::Copied, "copied"),
     (Doubt::Restored, "restored"),
 ];
 const STATES: [(RunState, &str); 3] =
@@ -98,6 +102,8 @@ pub struct RunMarker {
     pub state: RunState,
     /// Counts the starts of the node, and is equal in all its directories. It is 0 in the marker of an earlier version.
     pub number: u64,
+    /// True if compaction may have left gaps between segments, which the cleaner of this version does not.
+    pub has_old_gaps: bool,
 }
 
 /// The fields that differ between a marker and the present.
@@ -113,8 +119,13 @@ pub(crate) struct Changes {
 
 impl RunMarker {
     /// The marker of a directory about which nothing is known.
-    pub const NEW: Self =
-        Self { run: BrokerRun::NONE, doubt: Doubt::None, state: RunState::Running, number: 0 };
+    pub const NEW: Self = Self {
+        run: BrokerRun::NONE,
+        doubt: Doubt::None,
+        state: RunState::Running,
+        number: 0,
+        has_old_gaps: false,
+    };
 
     /// Returns `None` for a damaged or revoked marker.
     pub(crate) fn parse(disk: &dyn Disk, dir: &Path, contents: &[u8]) -> Option<(Self, Changes)> {
@@ -132,6 +143,7 @@ impl RunMarker {
             doubt: DOUBTS.iter().find(|it| Some(it.1) == word(6)).map_or(Doubt::None, |it| it.0),
             state: STATES.iter().find(|it| Some(it.1) == word(7)).map_or(RunState::Running, |it| it.0),
             number: word(10).map_or(Some(0), |it| it.parse().ok())?,
+            has_old_gaps: word(11).is_some(),
         };
         let differs =
             |field, present: Option<String>| word(field).is_some_and(|it| Some(it) != present.as_deref());
@@ -185,6 +197,7 @@ impl RunMarker {
             own_id.map(checksum),
             properties_time(disk, dir),
             Some(self.number.to_string()),
+            self.has_old_gaps.then(|| "gaps".to_owned()),
         ];
         fields.each_ref().map(|it| it.as_deref().unwrap_or(EMPTY_FIELD)).join(" ")
     }

@@ -5,7 +5,7 @@
 //! last registration, and a log that may have lost writes gets the same protection as an old one.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::dir::{CLEAN_SHUTDOWN, CleanShutdown, META_PROPERTIES, PartitionKey};
 use crate::disk::Disk;
@@ -17,6 +17,10 @@ mod earlier;
 
 /// A truncation keeps the modification time of a segment, but rounds it down to this unit.
 const ROUNDING: Duration = Duration::from_millis(1);
+/// Twice the interval at which a broker renews its markers.
+const MARKER_AGE_MAX: Duration = Duration::from_secs(10);
+/// A file that only Milena writes. `cp data/*` copies it, but not the run marker.
+const COMMITTED_END: &str = "__cluster_metadata-0/.milena_committed";
 
 /// The state of a directory at the start of its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
@@ -30,7 +34,7 @@ pub enum Verdict {
     /// The page cache has all writes of the last run.
     #[display("killed")]
     Killed,
-    /// Apache Kafka ran last and did not shut down, or the hidden files are missing.
+    /// Apache Kafka ran last and did not shut down.
     #[display("unknown")]
     Unknown,
     /// The last writes may be missing. An atomic snapshot of a running node looks the same.
@@ -53,6 +57,12 @@ pub struct Evidence {
     has_logs: bool,
     /// True if another program has created the last segment of a log after the marker.
     has_replaced_segment: bool,
+    /// True if the logs of a changed directory differ from those of its last shutdown.
+    has_other_sizes: bool,
+    /// True if Milena has written the metadata log. The caller sets this for a directory without that log.
+    pub is_from_milena: bool,
+    /// The last write of the marker.
+    marked_at: Option<SystemTime>,
     /// False if the file system has no creation times.
     pub has_file_ids: bool,
     /// The caller sets this if another directory or the cluster knows a later run of the node.
@@ -80,7 +90,9 @@ impl Evidence {
             has_marker: line.is_some(),
             clean_shutdown: CleanShutdown::read(disk, dir)?,
             changes: parsed.map(|it| it.1).unwrap_or_default(),
-            has_file_ids: disk.file_id(&dir.join(META_PROPERTIES)).is_some(),
+            has_file_ids: [&dir.join(META_PROPERTIES), dir].into_iter().any(|it| disk.file_id(it).is_some()),
+            marked_at: disk.file_times(&dir.join(file::RUN)).map(|it| it.modified),
+            is_from_milena: line.is_none() && disk.check_exists(&dir.join(COMMITTED_END)).is_ok(),
             ..Self::default()
         };
         if evidence.marker.is_none_or(|it| it.number == 0) {
@@ -89,14 +101,22 @@ impl Evidence {
         if evidence.marker.is_none_or(|it| it.state == RunState::Running) {
             evidence.add_last_segments(disk, dir)?;
         }
+        // `cp copy/* data/` leaves the hidden files of the last shutdown beside the logs of the copy.
+        let is_last_shutdown =
+            |it: RunMarker| it.state == RunState::Closed && it.run == evidence.last_registration();
+        if (evidence.is_copy() || evidence.changes.properties)
+            && evidence.marker.is_some_and(is_last_shutdown)
+        {
+            evidence.has_other_sizes = leftovers::has_other_sizes(disk, dir)?;
+        }
         Ok(evidence)
     }
 
     /// A copy from the last seconds before a kill has the present marker. `rsync` and `tar` then create segments with an earlier
     /// modification time. The broker does that only for cleaned and seeded segments, which are not last or predate the marker.
     fn add_last_segments(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        let marked = disk.file_times(&dir.join(file::RUN)).and_then(|it| it.created);
-        let marked = marked.filter(|_| self.marker.is_some_and(|it| it.number > 0));
+        let name = if self.marker.is_some_and(|it| it.number > 0) { file::RUN } else { earlier::STAMP };
+        let marked = disk.file_times(&dir.join(name)).and_then(|it| it.created);
         let entries = disk.list(dir).context("list", dir)?;
         for log in entries.iter().filter(|it| PartitionKey::from_dir_name(&it.name).is_some()) {
             let path = dir.join(&log.name);
@@ -117,7 +137,7 @@ impl Evidence {
         use Verdict::{Clean, Killed, LostWrites, New, Restored, Unknown};
         let (marker, changes) = (self.marker.unwrap_or(RunMarker::NEW), self.changes);
         let (state, is_copy, closed) = (self.marker.map(|it| it.state), self.is_copy(), self.clean_shutdown);
-        let is_declared = marker.doubt == Doubt::Restored && marker.run == BrokerRun::NONE;
+        let is_declared = marker.doubt == Doubt::Restored && marker.run.broker_epoch < 0;
         // `cp -a` leaves the file of a later shutdown in place.
         let has_later_shutdown = closed.is_some_and(|it| it.broker_epoch > marker.run.broker_epoch);
         let rows = [
@@ -134,12 +154,22 @@ impl Evidence {
             ),
             (is_copy && has_later_shutdown, Restored, "it is a copy, and has the files of a later shutdown"),
             (
+                self.has_other_sizes,
+                Restored,
+                "its files were replaced, and its logs differ from those of its last shutdown",
+            ),
+            (
                 is_copy && (closed.is_some() || state == Some(RunState::Stopped)),
                 Clean,
                 "it is a copy of a node that had shut down",
             ),
             (closed.is_some() || state == Some(RunState::Stopped), Clean, "the node has shut down"),
             (!self.has_marker && !self.has_logs, New, "it has no logs"),
+            (
+                !self.has_marker && self.is_from_milena,
+                Restored,
+                "it was copied or moved without its hidden files",
+            ),
             (!self.has_marker, Unknown, "it has no record of its last run"),
             (state == Some(RunState::Closed), Unknown, "Apache Kafka has run since, and has not shut down"),
             (
@@ -168,6 +198,16 @@ impl Evidence {
     /// Returns true if the files are not those that the node wrote. The copy can be current.
     pub fn is_copy(&self) -> bool {
         self.changes.file_id || self.has_replaced_segment
+    }
+
+    /// Returns true if this directory was in use until about the time of the last write to `other`.
+    pub fn is_as_new_as(&self, other: &Self) -> bool {
+        self.marked_at.zip(other.marked_at).is_some_and(|(own, other)| own + MARKER_AGE_MAX >= other)
+    }
+
+    /// See [`RunMarker::has_old_gaps`].
+    pub fn has_old_gaps(&self) -> bool {
+        self.marker.map_or(self.has_logs || self.has_marker, |it| it.number == 0 || it.has_old_gaps)
     }
 
     /// Returns true if the logs need no recovery.

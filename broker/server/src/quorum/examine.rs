@@ -43,6 +43,7 @@ impl Examined {
         // A start writes this marker first.
         let mut numbers = evidence.values().filter_map(|it| it.marker).map(|it| it.number);
         own.has_later_run = own.marker.is_some_and(|own| numbers.any(|other| other > own.number));
+        evidence.values_mut().for_each(|it| it.is_from_milena = own.is_from_milena && own.marker.is_none());
         evidence.insert(metadata_dir.to_owned(), own);
         Ok(Self { evidence, ..Self::default() })
     }
@@ -86,6 +87,23 @@ impl Examined {
 }
 
 impl QuorumHandle {
+    /// Explains that this node has no contact with a leader of the metadata quorum.
+    pub(crate) fn missing_leader(&self) -> Option<String> {
+        let cause = match self.0.leader.borrow().id {
+            None => "the metadata quorum has no leader, or this node cannot reach it".to_owned(),
+            Some(_) if *self.0.loaded.borrow() => return None,
+            Some(id) => format!(
+                "this node has not caught up with node {id}, the last known leader of the metadata quorum"
+            ),
+        };
+        Some(self.restricted_vote().unwrap_or_else(|| {
+            format!(
+                "{cause}; check that a majority of the voters runs, and their addresses; if a majority has lost its volumes, see \
+                 docs/operations/recover-a-node.md"
+            )
+        }))
+    }
+
     /// Returns the reason why this node's vote cannot give the quorum a leader, with the remedies.
     pub(crate) fn restricted_vote(&self) -> Option<String> {
         let (replica, node) = (self.0.replica.borrow(), self.0.identity.node_id);

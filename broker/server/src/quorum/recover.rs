@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use milena_core::raft::LogEnd;
+use milena_core::raft::{LogEnd, VoterSet};
 use milena_protocol::Uuid;
+use milena_protocol::ids::base64;
 use milena_storage::{Disk, FsDisk, MetaProperties};
 
 use super::format::METADATA_PARTITION_DIR;
@@ -44,6 +45,25 @@ impl StoredLog {
             .map(|_| self.0.join(committed::NAME))
     }
 
+    /// Fails if the log shows that this node needs no other id than `present`, or that `wanted` is not its id.
+    pub(crate) fn check_identity(&self, config: &Config, present: Uuid, wanted: Uuid) -> anyhow::Result<()> {
+        if self.committed(&FsDisk).is_none() {
+            return Ok(());
+        }
+        // Opening a log can change it, so read a copy.
+        let mut archive = Vec::new();
+        self.export(&mut archive)?;
+        let (node, voters) = (config.node_id, ImportedLog::read(config, &mut &archive[..])?.2);
+        let listed =
+            voters.by_id(node).with_context(|| format!("node {node} is not a voter"))?.key.directory_id;
+        ensure!(
+            listed != present && !listed.is_nil(),
+            "node {node} has its metadata log and can vote; run this on the voter that has lost its volume"
+        );
+        ensure!(listed == wanted, "the quorum knows node {node} as {}", base64(listed));
+        Ok(())
+    }
+
     /// Writes the log and `meta.properties` as a tar file.
     pub(crate) fn export(&self, out: &mut dyn Write) -> anyhow::Result<()> {
         ensure!(self.committed(&FsDisk).is_some(), "{} has no committed metadata", self.0.display());
@@ -65,11 +85,11 @@ pub(crate) struct ImportedLog {
 }
 
 impl ImportedLog {
-    /// Also returns the identity of the source, and the directory id that this node has as a voter in the log.
+    /// Also returns the identity of the source, and the voters in the log.
     pub(crate) fn read(
         config: &Config,
         input: &mut dyn Read,
-    ) -> anyhow::Result<(Self, MetaProperties, Option<Uuid>)> {
+    ) -> anyhow::Result<(Self, MetaProperties, VoterSet)> {
         let dir = StoredLog::of(config).0.with_added_extension(format!("{}-delete", Uuid::new_v4().simple()));
         fs::DirBuilder::new()
             .mode(0o770)
@@ -90,7 +110,9 @@ impl ImportedLog {
             log.end().offset
         );
         let voters = voters.recorded.last().map_or(&voters.base, |(_, voters)| voters);
-        Ok((imported, source, voters.by_id(config.node_id).map(|it| it.key.directory_id)))
+        // The source can lack records that only this node and a stopped voter had.
+        new_log::mark(&FsDisk, &dir)?;
+        Ok((imported, source, voters.clone()))
     }
 }
 

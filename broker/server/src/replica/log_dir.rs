@@ -285,8 +285,8 @@ impl LogDirs {
         Some(&self.metadata_dir).filter(|own| !self.all.iter().any(|dir| Arc::ptr_eq(dir, own)))
     }
 
-    pub(super) fn has_metadata_log(&self, dir: &LogDir) -> bool {
-        std::ptr::eq(dir, &*self.metadata_dir)
+    pub(super) fn is_as_new_as_metadata(&self, dir: &LogDir) -> bool {
+        std::ptr::eq(dir, &*self.metadata_dir) || dir.evidence.is_as_new_as(&self.metadata_dir.evidence)
     }
 
     pub(super) fn all(&self) -> &[Arc<LogDir>] {

@@ -27,7 +27,7 @@ impl Reminder {
 pub(super) async fn report(broker: &Broker) {
     let mut reminder = Reminder::default();
     while broker.readiness().is_err() {
-        let reason = broker.missing_leader().filter(|_| broker.quorum.blocked_reason().is_none());
+        let reason = broker.quorum.missing_leader().filter(|_| broker.quorum.blocked_reason().is_none());
         if reminder.is_due(reason.is_some()) {
             tracing::warn!(reason, "this node is not ready");
         }

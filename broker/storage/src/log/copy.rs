@@ -28,9 +28,18 @@ impl Log {
 }
 
 /// Returns true unless the log is known to have all its files.
-pub(super) fn needs_check(listing: &Listing, options: &LogOpenOptions) -> bool {
-    let size_bytes = || listing.segments.iter().map(|it| it.log_bytes).sum();
-    options.is_restored || options.is_copy && options.size_bytes.is_some_and(|it| it != size_bytes())
+pub(super) fn needs_check(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: &Listing,
+    options: &LogOpenOptions,
+) -> Result<bool, StorageError> {
+    let Some(first) = listing.segments.first().filter(|_| options.is_copy && !options.is_restored) else {
+        return Ok(options.is_restored);
+    };
+    let size_bytes = listing.segments.iter().map(|it| it.log_bytes).sum();
+    Ok(options.size_bytes.is_some_and(|it| it != size_bytes)
+        || !Segment::listed(disk, dir, first)?.is_sealed()?)
 }
 
 /// Seals the inactive segments, so that each gap between them counts as damage. With [`OnGap::Truncate`], instead returns options
@@ -49,7 +58,10 @@ pub(super) fn check(
             continue;
         }
         let end = read_end(&segment, listed)?.map_or(listed.base_offset, |it| it.offset);
-        if end != whole.offset && options.on_gap == OnGap::Truncate {
+        // The copy did not have the segments above its recovery point, so it was written over them.
+        let is_durable = Some(whole.offset) <= options.recovery_point;
+        let truncates = options.on_gap == OnGap::Truncate || options.on_gap == OnGap::Repair && !is_durable;
+        if end != whole.offset && truncates {
             let recovery_point = options.recovery_point.min(Some(listed.base_offset));
             return Ok(LogOpenOptions {
                 clean: false,
@@ -60,7 +72,7 @@ pub(super) fn check(
             });
         }
         segment.set_end(whole);
-        if !segment.is_sealed()? && Some(whole.offset) <= options.recovery_point {
+        if !segment.is_sealed()? && is_durable {
             segment.seal(Some(if options.on_gap == OnGap::Accept { whole.offset } else { end }))?;
         }
     }

@@ -45,6 +45,15 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, state: RunState) -> Result<Vec<L
     Ok(found)
 }
 
+/// Returns true if a log has another size than at the last shutdown.
+pub(crate) fn has_other_sizes(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let size = |key: &PartitionKey| {
+        let (segments, _) = listing::segments(&disk.list(&dir.join(key.to_string())).unwrap_or_default());
+        segments.iter().map(|it| it.log_bytes).sum::<u64>()
+    };
+    Ok(read_log_sizes(disk, dir)?.iter().any(|(key, bytes)| size(key) != *bytes))
+}
+
 /// `shutdown` has the end and the size of the log when its broker stopped.
 fn find_in_log(
     disk: &dyn Disk,

@@ -125,7 +125,7 @@ fn plan(
 ) -> Result<(LogOpenOptions, bool), StorageError> {
     let options = check_later_segments(listing, options);
     let mut options = if lacks_start { skip_missing(disk, dir, listing, options)? } else { options };
-    options.is_restored = copy::needs_check(listing, &options);
+    options.is_restored = copy::needs_check(disk, dir, listing, &options)?;
     // Record the need for a rebuild first. A missing offset index or time index may be the only sign that the aborted index has
     // lost entries, and recovery recreates those missing files.
     let rebuilds =

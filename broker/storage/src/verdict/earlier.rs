@@ -10,7 +10,7 @@ use crate::error::StorageError;
 use crate::run_marker::{RunMarker, RunState};
 
 /// Has its own file id, and `open` while the node runs.
-const STAMP: &str = ".milena_stamp";
+pub(super) const STAMP: &str = ".milena_stamp";
 /// Shows a shutdown that could not close all logs.
 const PARTIAL_SHUTDOWN: &str = ".milena_partial_shutdown";
 const REVOKED_MARKER: &str = ".milena_run.revoked";
@@ -24,6 +24,8 @@ pub(super) fn add(evidence: &mut Evidence, disk: &dyn Disk, dir: &Path) -> Resul
     let (is_running, is_partial) = (stamp.map(|it| it.1 == "open"), read(PARTIAL_SHUTDOWN)?.is_some());
     evidence.changes.file_id |=
         stamp.is_some_and(|it| Some(it.0) != disk.file_id(&dir.join(STAMP)).as_deref());
+    evidence.changes.properties |=
+        disk.file_times(&dir.join(STAMP)).is_some_and(|it| it.changed != it.modified);
     evidence.has_marker |= read(REVOKED_MARKER)?.is_some();
     if !evidence.has_marker && is_running.is_some() {
         // A node that is only a controller had no run marker.

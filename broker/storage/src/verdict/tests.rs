@@ -1,3 +1,5 @@
+//! Tests the verdict for each way in which a directory can change.
+
 use milena_protocol::Uuid;
 
 use super::*;
@@ -95,8 +97,18 @@ fn earlier_marker_in_the_present_file_shows_a_copy() {
 }
 
 #[test]
+fn gaps_of_an_earlier_version_outlast_its_marker() {
+    for (marker, expected) in [(RunMarker::NEW, true), (RUNNING, false)] {
+        let disk = mk_disk();
+        marker.write(&disk, dir()).unwrap();
+        RunMarker { has_old_gaps: read(&disk).has_old_gaps(), ..RUNNING }.write(&disk, dir()).unwrap();
+        assert_eq!(read(&disk).has_old_gaps(), expected);
+    }
+}
+
+#[test]
 fn doubt_outlasts_a_clean_restart() {
-    for doubt in [Doubt::None, Doubt::Unconfirmed, Doubt::LostWrites, Doubt::Restored] {
+    for doubt in [Doubt::None, Doubt::Unconfirmed, Doubt::LostWrites, Doubt::Copied, Doubt::Restored] {
         let disk = mk_disk();
         RunMarker { doubt, state: RunState::Stopped, ..RUNNING }.write(&disk, dir()).unwrap();
         assert_eq!((read(&disk).doubt(), read(&disk).intact_run()), (doubt, Some(RUN)));

@@ -30,7 +30,7 @@ pub(super) struct Arguments {
 enum Action {
     /// Declare that the data is a copy or snapshot, so that it never overrides other nodes
     Restored(ConfirmArgs),
-    /// Declare that the data has all that this node has written
+    /// Declare that the data has all that this node has written, so that it starts and votes
     Current(ConfirmArgs),
     /// Write the metadata log to standard output, as a tar file
     Export,
@@ -48,9 +48,19 @@ enum Action {
 
 pub(super) fn run(arguments: Arguments, format: Format, out: &mut Out) -> Result<(), Failure> {
     let failed = |error: anyhow::Error| Failure::Failed(format!("{error:#}"));
+    if arguments.dir.is_some()
+        && matches!(arguments.action, Some(Action::Export | Action::Import(_) | Action::Identity { .. }))
+    {
+        return Err(Failure::Usage(
+            "this action always uses the directory of the metadata log; omit --dir".to_owned(),
+        ));
+    }
     let file = arguments.config.as_deref().or(Some(Path::new(DEFAULT_CONFIG)).filter(|it| it.exists()));
     let config = Config::load(file, &[], std::env::vars()).map_err(failed)?;
     let node = StoppedNode::open(config, arguments.dir.as_deref()).map_err(failed)?;
+    node.missing_dirs()
+        .iter()
+        .for_each(|it| eprintln!("{} is not a directory, and is left out", it.display()));
     let (steps, confirm) = match arguments.action {
         None => return show(&node, format, out).map_err(failed),
         Some(Action::Export) if io::stdout().is_terminal() => {
@@ -70,8 +80,7 @@ pub(super) fn run(arguments: Arguments, format: Format, out: &mut Out) -> Result
     let steps = steps.map_err(failed)?;
     steps.iter().for_each(|step| eprintln!("- {}", step.text));
     if confirm.confirm("make these changes")? {
-        let performed = node.perform(steps);
-        node.restore_owners().and(performed).map_err(failed)?;
+        node.perform(steps).map_err(failed)?;
         eprintln!("Done. Start the node.");
     }
     Ok(())
@@ -81,8 +90,6 @@ fn show(node: &StoppedNode, format: Format, out: &mut Out) -> anyhow::Result<()>
     let findings = node.findings()?;
     let choices: [(&str, Vec<Step<'_>>); 2] =
         [("restored", node.declare_restored()?), ("current", node.declare_current()?)];
-    // The lock file can be new.
-    node.restore_owners()?;
     if format != Format::Text {
         let mut table = Table::new(["directory", "verdict", "evidence"]);
         findings.into_iter().for_each(|it| {

@@ -35,7 +35,8 @@ impl LogDir {
         tracing::info!(%path, verdict = verdict.to_string(), reason, detects_copies, "examined a log directory");
         let doubt = if has_replicas { evidence.doubt() } else { Doubt::None };
         let run = evidence.intact_run().unwrap_or(BrokerRun::NONE);
-        let marker = RunMarker { run, doubt, state: RunState::Running, number };
+        let marker =
+            RunMarker { run, doubt, state: RunState::Running, number, has_old_gaps: evidence.has_old_gaps() };
         (*self.doubt.lock(), *self.marker.lock()) = (doubt, Some(marker));
         evidence.replace(disk, &self.path, marker)
     }

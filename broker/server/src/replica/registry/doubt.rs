@@ -143,14 +143,14 @@ impl Inner {
         if self.was_recovered(image, Some(assigned)) {
             return Trust::default();
         }
-        // Only in the directory of the metadata log does the stored metadata show the time of a snapshot.
+        // The stored metadata says nothing about an earlier snapshot of another directory.
         let led_alone = dir.evidence.verdict().0 == Verdict::LostWrites
-            && dir.doubt() < Doubt::Restored
-            && self.dirs.has_metadata_log(dir)
+            && dir.doubt() < Doubt::Copied
+            && self.dirs.is_as_new_as_metadata(dir)
             && self.led_alone.get(id).is_some_and(|it| assigned.partition_epoch <= it + CHANGES_OF_A_RESTART);
         Trust {
             is_unconfirmed: true,
-            is_restored: dir.doubt() == Doubt::Restored,
+            is_restored: dir.doubt() >= Doubt::Copied,
             awaits_comparison: assigned.last_leader() == Some(self.node_id)
                 && assigned.replicas.len() > 1
                 && !led_alone

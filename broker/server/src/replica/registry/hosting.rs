@@ -79,9 +79,7 @@ impl LogToOpen<'_> {
             || self.config.cleanup_compact && (!self.dir.has_power_loss() || recovery.checks_whole_log);
         let (evidence, assigned) = (&self.dir.evidence, self.assigned());
         let cleaned_to = checkpoints.offset(File::CleanerOffsets, key);
-        // The cleaner of this version leaves no gap between segments.
-        let has_old_gaps = (self.config.cleanup_compact || cleaned_to.is_some())
-            && evidence.marker.is_none_or(|it| it.number == 0);
+        let has_old_gaps = (self.config.cleanup_compact || cleaned_to.is_some()) && evidence.has_old_gaps();
         let on_gap = match assigned {
             Some(it) if !is_electable(node, it) && has_other_electable(node, it) => OnGap::Truncate,
             _ if has_old_gaps => OnGap::Accept,
@@ -234,7 +232,9 @@ impl Inner {
             log_dir.created.add(disk, &log_dir.path, (topic.id, log.index))?;
         }
         let cleaned_to = log_dir.checkpoints().offset(File::CleanerOffsets, &key);
-        log.trust.apply(&partition, cleaned_to, high_watermark);
+        // Any log that has gone back can have missed tombstones.
+        let is_unconfirmed = log.trust.is_unconfirmed || log.has_lost_records(&partition);
+        Trust { is_unconfirmed, ..log.trust }.apply(&partition, cleaned_to, high_watermark);
         partition
             .cleaner()
             .resume(cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())));

@@ -53,7 +53,18 @@ impl Cluster {
                 .all(|it| it.local_start.0 > newest.offset)
         };
         let is_done = self.wait_for(RECOVERY_MS_MAX, is_offloaded).await;
-        if is_done { Ok(()) } else { Err(self.problem("tiering does not continue")) }
+        if is_done {
+            return Ok(());
+        }
+        let replicas =
+            self.ids().into_iter().filter_map(|id| self.node(id).probe()).flat_map(|it| it.replicas());
+        let local = replicas
+            .filter(|it| *it.topic == *TOPICS[TIERED_LANE as usize])
+            .map(|it| it.local_start.0..it.log_end.0);
+        Err(self.problem(&format!(
+            "tiering does not continue; the local offsets are {:?}",
+            Vec::from_iter(local)
+        )))
     }
 
     /// Waits until the cluster's timeline has a point after the start of this call.
