@@ -207,7 +207,10 @@ impl Evidence {
 
     /// See [`RunMarker::has_old_gaps`].
     pub fn has_old_gaps(&self) -> bool {
-        self.marker.map_or(self.has_logs || self.has_marker, |it| it.number == 0 || it.has_old_gaps)
+        let Some(marker) = self.marker else { return self.has_logs || self.has_marker };
+        let has_kafka_run = marker.run.broker_epoch != self.last_registration().broker_epoch
+            || self.verdict().0 == Verdict::Unknown;
+        marker.has_old_gaps || marker.number == 0 || has_kafka_run && !self.is_copy()
     }
 
     /// Returns true if the logs need no recovery.
