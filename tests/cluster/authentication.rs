@@ -199,8 +199,14 @@ async fn delegation_tokens_work_on_all_brokers() {
             assert_eq!(error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
         }
         let expire = ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms: -1 };
-        assert_eq!(connect(1, node()).await.unwrap().send(&expire).await.unwrap().error_code, 0);
+        let connection = connect(1, node()).await.unwrap();
         tokio::task::block_in_place(|| {
+            // Kafka's controller can learn of the token later than the brokers.
+            let error_code = eventually("a controller that knows the token", TIMEOUT, || {
+                let error_code = runtime.block_on(connection.send(&expire)).unwrap().error_code;
+                (error_code != ErrorCode::DelegationTokenNotFound.code()).then_some(error_code)
+            });
+            assert_eq!(error_code, 0);
             eventually("an authentication failure", TIMEOUT, || {
                 runtime.block_on(connect(0, by_token())).err()
             })

@@ -305,6 +305,7 @@ fn root_leaves_no_file_that_the_node_cannot_use() {
     let mut cluster = TestCluster::start(1, &[]).unwrap();
     cluster.stop(1);
     let script = r#"[ "$(id -u)" = 0 ] || exit 0
+        exec 2> stderr
         rm data/.lock; chmod a+x .; chown -R 12345:12345 data
         milena recover restored --config "$config" --dry-run
         milena recover restored --config "$config" --yes

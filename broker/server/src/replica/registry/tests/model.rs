@@ -110,6 +110,13 @@ fn damaged_replica_agrees_with_the_model() {
 }
 
 #[test]
+fn copied_replica_agrees_with_the_model() {
+    check(2, steps::copied_case(1..30), |case| {
+        Run::new(case.topic).all(&case.steps);
+    });
+}
+
+#[test]
 fn backup_agrees_with_the_model() {
     check(10, steps::backed_up_case(1..40), |case| {
         Run::new(case.topic).all(&case.steps);

@@ -19,6 +19,7 @@ use super::steps::{Disturbance, Operation, Recreate, Step, Stop, Topic};
 use crate::replica::partition::{Isolation, Partition, TierState};
 
 mod backup;
+mod copy;
 mod damage;
 mod mirror;
 mod operations;
@@ -267,7 +268,8 @@ impl Run {
     fn restart(&self, stop: Stop, recreate: Option<Recreate>) {
         self.end_backup_process();
         let budget = self.open_budget(stop);
-        if stop == Stop::Clean && self.node.borrow_mut().stop() {
+        if matches!(stop, Stop::Clean | Stop::Copied { is_clean: true, .. }) && self.node.borrow_mut().stop()
+        {
             let mut expected = self.expected.borrow_mut();
             expected.durable_end = expected.end();
         }
@@ -306,7 +308,9 @@ impl Run {
         let is_clean = stop == Stop::Clean
             && !partition.dir().has_stale_copy.load(Ordering::Relaxed)
             && self.node.borrow().partitions().0.disk_sync_error.get().is_none();
-        if is_clean && is_simple { (0, 0) } else { (PASSES_MAX * size, size) }
+        // A copy is also checked, and its aborted index is rebuilt.
+        let passes = if matches!(stop, Stop::Copied { .. }) { 2 * PASSES_MAX } else { PASSES_MAX };
+        if is_clean && is_simple { (0, 0) } else { (passes * size, size) }
     }
 
     fn reset_model(&self) {
@@ -336,6 +340,7 @@ impl Run {
         }
         match stop {
             Stop::Clean | Stop::Kill => {}
+            Stop::Copied { has_attributes, .. } => copy::all_files(&node.memory, has_attributes),
             Stop::PowerLoss(seed) => {
                 node.memory =
                     node.memory.crash(if seed % 4 == 0 { Survival::None } else { Survival::Some(seed) });

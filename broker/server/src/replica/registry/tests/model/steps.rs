@@ -130,6 +130,11 @@ pub(super) enum Stop {
     PowerLoss(u64),
     /// A kill that also corrupts one byte in the n-th batch from the end, if that batch is above the recovery point.
     Damage(usize),
+    /// A shutdown or a kill, after which a tool copies all files.
+    Copied {
+        is_clean: bool,
+        has_attributes: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -219,6 +224,19 @@ pub(super) fn damaged_case(length: Range<usize>) -> impl Strategy<Value = Case> 
                 position.index(case.steps.len()) + 1,
                 Step { operation: Operation::Damage(damage), disturbance },
             );
+        }
+        case
+    })
+}
+
+pub(super) fn copied_case(length: Range<usize>) -> impl Strategy<Value = Case> {
+    let cases = prop_oneof![6 => case(length.clone(), false), 1 => mirrored_case(length, false)];
+    let copies = vec(any::<(proptest::sample::Index, bool, bool)>(), 1..4);
+    (cases, copies).prop_map(|(mut case, copies)| {
+        for (position, is_clean, has_attributes) in copies {
+            let operation =
+                Operation::Restart { stop: Stop::Copied { is_clean, has_attributes }, recreate: None };
+            case.steps.insert(position.index(case.steps.len()) + 1, Step { operation, disturbance: None });
         }
         case
     })
