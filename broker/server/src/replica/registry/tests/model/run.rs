@@ -340,7 +340,10 @@ impl Run {
         }
         match stop {
             Stop::Clean | Stop::Kill => {}
-            Stop::Copied { has_attributes, .. } => copy::all_files(&node.memory, has_attributes),
+            Stop::Copied { has_attributes, .. } => {
+                copy::all_files(&node.memory, has_attributes);
+                self.lacks_stored_state.set(true);
+            }
             Stop::PowerLoss(seed) => {
                 node.memory =
                     node.memory.crash(if seed % 4 == 0 { Survival::None } else { Survival::Some(seed) });
