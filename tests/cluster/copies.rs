@@ -14,7 +14,7 @@ use crate::histories::await_isr;
 use crate::mirror::data::{append, await_committed, commit, create_topic, read};
 use crate::recovery::{await_output, run};
 use crate::retried::retry;
-use crate::volumes::{CP, RSYNC, await_not_ready, put_back, save, wipe};
+use crate::volumes::{CP, await_not_ready, put_back, save, wipe};
 
 const PARTITION: (&str, i32) = ("orders", 0);
 /// An index of this size is always full, so each append rolls a segment.

@@ -45,7 +45,9 @@ fn new_coordinator_repairs_a_recent_block() {
 
 #[test]
 fn lost_commit_marker_hides_no_committed_record() {
-    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    let settings =
+        [("transaction.state.log.replication.factor", "1"), ("transaction.state.log.min.isr", "1")];
+    let mut cluster = TestCluster::start(1, &settings).unwrap();
     create_topic(&cluster, PARTITION.0, &[]);
     let node = cluster.node(1);
     let producer = retry("begin a session", async || {
