@@ -14,7 +14,7 @@ use crate::backup::fixture::{self as backup, directory};
 use crate::mirror::data::{append, await_committed, commit, create_topic};
 use crate::recovery::run;
 use crate::retried::retry;
-use crate::tiered::fixture::{Tiered, recent};
+use crate::tiered::fixture::recent;
 
 const ACCEPT: &str = r#"milena check -b "$server" --topic orders --accept-loss --yes"#;
 
@@ -122,8 +122,10 @@ fn one_command_gives_up_all_missing_segments() {
 
 #[test]
 fn check_passes_with_a_bucket_that_was_never_used() {
-    let tiered = Tiered::start(1, &[("backup.enable", "false")]);
-    create_topic(&tiered.cluster, PARTITION.0, &[]);
-    append(&tiered.cluster, PARTITION, 0..3);
-    run(tiered.cluster.node(1), r#"milena check -b "$server""#, &[]).context("check").unwrap();
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", bucket.path().display());
+    let cluster = TestCluster::start(1, &[("object.storage.url", &url), ("backup.enable", "false")]).unwrap();
+    create_topic(&cluster, PARTITION.0, &[]);
+    append(&cluster, PARTITION, 0..3);
+    run(cluster.node(1), r#"milena check -b "$server""#, &[]).context("check").unwrap();
 }
