@@ -1,9 +1,10 @@
 //! Mounts that change how a directory looks, with its current data or with an old snapshot.
 
 use std::fs;
+use std::process::Command;
 
 use milena_tests::disk::{privileged, unmount};
-use milena_tests::{Role, TestCluster, eventually, request};
+use milena_tests::{Role, TestCluster, eventually, paths, request};
 
 use crate::TIMEOUT;
 use crate::volume::{self, Volume};
@@ -20,7 +21,7 @@ fn append(cluster: &TestCluster) -> i64 {
 }
 
 #[test]
-fn killed_voter_whose_volume_was_mounted_again_forms_a_majority() {
+fn killed_voter_whose_volume_was_mounted_again_names_the_command_that_forms_a_majority() {
     let mut cluster = TestCluster::prepare_dynamic(&[Role::Combined; 3], &[]).unwrap();
     let dir = cluster.node(2).dir().join("data");
     let _volume = Volume::mount(&dir);
@@ -28,9 +29,20 @@ fn killed_voter_whose_volume_was_mounted_again_forms_a_majority() {
     create(&cluster, 3);
     cluster.stop(3);
     append(&cluster);
-    cluster.kill(2);
+    cluster.kill_all();
     volume::snapshot(&dir);
     volume::roll_back(&dir);
+    [1, 2].into_iter().for_each(|id| cluster.launch(id).unwrap());
+    let (_, reason) = eventually("a reason", TIMEOUT, || {
+        cluster.node(2).page("/readyz").ok().filter(|it| it.1.contains("mounted again"))
+    });
+    assert!(reason.contains("milena recover current"), "{reason}");
+    cluster.kill(2);
+    let mut command = Command::new(paths::binary("milena"));
+    command
+        .args(["recover", "current", "--yes", "--config", "server.properties"])
+        .current_dir(cluster.node(2).dir());
+    assert!(command.status().unwrap().success());
     cluster.launch(2).unwrap();
     assert_eq!(append(&cluster), 1);
     cluster.kill_all();

@@ -219,9 +219,10 @@ impl Evidence {
     }
 
     /// Returns true unless the metadata log has all records that its voter has acknowledged. No other node can prove that the copy
-    /// of a stopped voter is current.
+    /// of a stopped voter is current. A remount after a kill looks like the mount of a snapshot.
     pub fn may_be_old(&self) -> bool {
-        self.is_copy() || self.verdict().0 == Verdict::Restored
+        let (verdict, is_remounted) = (self.verdict().0, self.changes.mount && !self.changes.boot);
+        self.is_copy() || verdict == Verdict::Restored || verdict == Verdict::LostWrites && is_remounted
     }
 
     /// Returns the last completed registration that the directory knows.

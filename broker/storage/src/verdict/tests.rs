@@ -67,7 +67,11 @@ fn each_end_of_a_run_and_each_change_has_its_verdict() {
             evidence.map(|it| it.intact_run()),
             expected.map(|it| matches!(it, Clean | Killed).then_some(RUN))
         );
-        assert_eq!(evidence.map(|it| it.may_be_old()), [false, false, false, true], "{state:?}");
+        assert_eq!(
+            evidence.map(|it| it.may_be_old()),
+            [false, false, state == RunState::Running, true],
+            "{state:?}"
+        );
         assert_eq!(evidence.map(|it| it.has_closed_all_logs()), [state == RunState::Closed; 4]);
     }
 }
