@@ -44,6 +44,8 @@ report() {
     k logs -l app.kubernetes.io/part-of=truck-gps --prefix --tail=5 --max-log-requests=30 --ignore-errors
     kubectl -n "$operator_namespace" get pods -o wide
     kubectl -n "$operator_namespace" logs -l app.kubernetes.io/component=operator --tail=20 --ignore-errors
+    k exec demo-broker-0 -- milena group describe dashboard
+    owners dashboard
   } 2>&1 | indent >&2 || true
   printf '\nThe demo FAILED after %d s, in "%s": %s\n' $((SECONDS - started)) "${step:-}" "${cause:-a command has failed}" >&2
   exit "$status"

@@ -201,6 +201,20 @@ fn copy_without_seals_gets_its_missing_segment() {
 }
 
 #[test]
+fn last_leader_whose_incomplete_copy_cannot_be_opened_follows_another_replica() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "3600000"), ("min.insync.replicas", "1")]);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    (0..5).for_each(|key| produce(&cluster, &key.to_string(), Some("value")));
+    leave_third(&mut cluster);
+    cluster.stop(3);
+    shell(cluster.node(3), "mv data old; mkdir data; cp -r old/* data; rm data/orders-0/*.snapshot");
+    remove_segment(&segment(cluster.node(3), 2));
+    cluster.start_all().unwrap();
+    leave_third(&mut cluster);
+    assert_eq!(keys(&cluster).len(), 5);
+}
+
+#[test]
 fn only_replica_without_seals_names_its_missing_segment() {
     let mut cluster = TestCluster::start(1, &[("log.cleaner.backoff.ms", "3600000")]).unwrap();
     restore_without_a_segment(&mut cluster, 1, MOVES[5]);

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 
-use milena_storage::{BrokerRun, Disk as _, Evidence, FsDisk, RunMarker, StoredIn};
+use milena_storage::{BrokerRun, Disk as _, Evidence, FsDisk, RunMarker};
 
 use crate::volume::{self, Volume};
 
@@ -41,9 +41,9 @@ fn run_marker_is_updated_without_free_space() {
         let error = io::copy(&mut io::repeat(1).take(FILL_BYTES_MAX), &mut filler).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         while io::Write::write_all(&mut filler, &[1; 512]).is_ok() {}
-        let stored = run(epoch).write(&FsDisk, &dir).unwrap();
+        run(epoch).write(&FsDisk, &dir).unwrap();
         assert_eq!(intact_epoch(&dir), Some(epoch));
-        stored == StoredIn::Name
+        !dir.join(".milena_run").exists()
     });
     assert!(was_renamed, "every overwrite found space");
 }

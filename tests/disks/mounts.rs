@@ -34,7 +34,7 @@ fn killed_voter_whose_volume_was_mounted_again_names_the_command_that_forms_a_ma
     volume::roll_back(&dir);
     [1, 2].into_iter().for_each(|id| cluster.launch(id).unwrap());
     let (_, reason) = eventually("a reason", TIMEOUT, || {
-        cluster.node(2).page("/readyz").ok().filter(|it| it.1.contains("mounted again"))
+        cluster.node(2).page("/readyz").ok().filter(|it| it.1.contains("before a remount"))
     });
     assert!(reason.contains("milena recover current"), "{reason}");
     cluster.kill(2);
@@ -45,6 +45,24 @@ fn killed_voter_whose_volume_was_mounted_again_names_the_command_that_forms_a_ma
     assert!(command.status().unwrap().success());
     cluster.launch(2).unwrap();
     assert_eq!(append(&cluster), 1);
+    cluster.kill_all();
+}
+
+#[test]
+fn stopped_voter_whose_volume_was_mounted_again_forms_a_majority() {
+    let mut cluster = TestCluster::prepare_dynamic(&[Role::Combined; 3], &[]).unwrap();
+    let dir = cluster.node(2).dir().join("data");
+    let _volume = Volume::mount(&dir);
+    cluster.start_all().unwrap();
+    create(&cluster, 3);
+    cluster.stop(3);
+    append(&cluster);
+    cluster.stop(2);
+    volume::snapshot(&dir);
+    volume::roll_back(&dir);
+    cluster.restart(2).unwrap();
+    assert_eq!(append(&cluster), 1);
+    assert!(!cluster.node(2).lines().iter().any(|it| it.contains("milena recover")));
     cluster.kill_all();
 }
 

@@ -46,6 +46,7 @@ use crate::metrics::bucket::metered;
 use crate::quorum::QuorumHandle;
 use crate::replica::partition::{Partition, TierState};
 use crate::replica::registry::Partitions;
+use crate::rpc::broker_channel::BrokerChannel;
 use crate::runtime::backoff::Backoff;
 use crate::runtime::clock::now;
 use crate::runtime::task;
@@ -89,6 +90,8 @@ pub(crate) struct RemoteStorage {
     start_trailer: OnceLock<timeline::Trailer>,
     /// Set by [`Self::start`].
     quorum: OnceLock<QuorumHandle>,
+    /// Set by [`Self::maintain`].
+    brokers: OnceLock<Arc<BrokerChannel>>,
     /// The image of the last witness that this process has stored.
     witnessed: ArcSwapOption<MetadataImage>,
     /// Has one permit, so that concurrent uploads share a witness.
@@ -141,6 +144,7 @@ impl RemoteStorage {
             timeline: OnceLock::new(),
             start_trailer: OnceLock::new(),
             quorum: OnceLock::new(),
+            brokers: OnceLock::new(),
             witnessed: ArcSwapOption::empty(),
             witness_uploads: Semaphore::new(1),
             conflict: OnceLock::new(),
@@ -166,7 +170,13 @@ impl RemoteStorage {
     }
 
     /// Starts the periodic jobs of this broker's replicas.
-    pub(crate) fn maintain(self: &Arc<Self>, partitions: Partitions, stop: CancellationToken) {
+    pub(crate) fn maintain(
+        self: &Arc<Self>,
+        partitions: Partitions,
+        brokers: Arc<BrokerChannel>,
+        stop: CancellationToken,
+    ) {
+        self.brokers.get_or_init(|| brokers);
         let run = schedule::run(self.clone(), partitions);
         task::spawn_essential("tiered storage", async move {
             stop.run_until_cancelled(run).await;

@@ -52,6 +52,7 @@ mod damage;
 mod download;
 mod election_file;
 mod examine;
+mod explain;
 mod format;
 pub(crate) mod history;
 mod log;

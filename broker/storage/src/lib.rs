@@ -36,7 +36,7 @@ pub use log::{
     TimestampedOffset,
 };
 pub use producers::{ProducerEntry, ProducerState};
-pub use run_marker::{BrokerRun, Doubt, RunMarker, RunState, StoredIn};
+pub use run_marker::{BrokerRun, Doubt, RunMarker, RunState};
 pub use transactions::Marker;
 pub use verdict::{Evidence, Verdict};
 pub use wal::Wal;

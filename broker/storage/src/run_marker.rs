@@ -31,8 +31,6 @@ use crate::error::{Context as _, StorageError};
 
 pub(crate) mod file;
 
-pub use file::StoredIn;
-
 const EMPTY_FIELD: &str = "-";
 
 /// The broker's registration state.
@@ -162,13 +160,11 @@ impl RunMarker {
     ///
     /// # Errors
     /// Disk errors. The directory may then have the previous marker, or an invalid one.
-    pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<StoredIn, StorageError> {
-        match self.renew(disk, dir) {
-            Err(error) if error.is_transient() => {
-                file::change(disk, dir, &self.fields(disk, dir, None)).and_then(|it| it.ok_or(error))
-            }
-            renewed => renewed.map(|()| StoredIn::Contents),
-        }
+    pub fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        self.renew(disk, dir).or_else(|error| {
+            let is_changed = error.is_transient() && file::change(disk, dir, &self.fields(disk, dir, None))?;
+            is_changed.ok_or(error)
+        })
     }
 
     /// Like [`RunMarker::write`], but never changes the present file.

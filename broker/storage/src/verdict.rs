@@ -134,65 +134,32 @@ impl Evidence {
 
     /// Returns the verdict and its reason. The first row that applies decides.
     pub fn verdict(&self) -> (Verdict, &'static str) {
+        use RunState::{Closed, Running, Stopped};
         use Verdict::{Clean, Killed, LostWrites, New, Restored, Unknown};
         let (marker, changes) = (self.marker.unwrap_or(RunMarker::NEW), self.changes);
-        let (state, is_copy, closed) = (self.marker.map(|it| it.state), self.is_copy(), self.clean_shutdown);
+        let (is_copy, is_closed) = (self.is_copy(), self.clean_shutdown.is_some());
         let is_declared = marker.doubt == Doubt::Restored && marker.run.broker_epoch < 0;
         // `cp -a` leaves the file of a later shutdown in place.
-        let has_later_shutdown = closed.is_some_and(|it| it.broker_epoch > marker.run.broker_epoch);
-        let rows = [
-            (self.has_later_run, Restored, "the node has run since without this data"),
-            (
-                is_declared,
-                Restored,
-                "it was found or declared to be restored, and has not joined the cluster since",
-            ),
-            (
-                is_copy && state == Some(RunState::Running),
-                Restored,
-                "it is a copy of a node that was running or killed",
-            ),
-            (is_copy && has_later_shutdown, Restored, "it is a copy, and has the files of a later shutdown"),
-            (
-                self.has_other_sizes,
-                Restored,
-                "its files were replaced, and its logs differ from those of its last shutdown",
-            ),
-            (
-                is_copy && (closed.is_some() || state == Some(RunState::Stopped)),
-                Clean,
-                "it is a copy of a node that had shut down",
-            ),
-            (closed.is_some() || state == Some(RunState::Stopped), Clean, "the node has shut down"),
-            (!self.has_marker && !self.has_logs, New, "it has no logs"),
-            (
-                !self.has_marker && self.is_from_milena,
-                Restored,
-                "it was copied or moved without its hidden files",
-            ),
-            (!self.has_marker, Unknown, "it has no record of its last run"),
-            (state == Some(RunState::Closed), Unknown, "Apache Kafka has run since, and has not shut down"),
-            (
-                state.is_none(),
-                LostWrites,
-                "the record of its last run is damaged, or the disk failed in that run",
-            ),
-            (
-                changes.boot,
-                LostWrites,
-                "the node did not shut down, and the machine has rebooted or is another one",
-            ),
-            (changes.mount, LostWrites, "the node did not shut down, and the volume was mounted again"),
-            (
-                changes.properties,
-                LostWrites,
-                "the node did not shut down, and another program has changed its files or their owner",
-            ),
-        ];
-        let row = rows.into_iter().find(|(applies, ..)| *applies);
-        row.map_or((Killed, "the node did not shut down, but the machine has kept its writes"), |it| {
-            (it.1, it.2)
-        })
+        let has_later_end = self.clean_shutdown.is_some_and(|it| it.broker_epoch > marker.run.broker_epoch);
+        let (has_ended, is_unmarked) = (is_closed || marker.state == Stopped, !self.has_marker);
+        match self.marker.map(|it| it.state) {
+            _ if self.has_later_run => (Restored, "the node has run since without this data"),
+            _ if is_declared => (Restored, "it was found or declared to be restored, and has not rejoined"),
+            Some(Running) if is_copy => (Restored, "it is a copy of a node that was running or killed"),
+            _ if is_copy && has_later_end => (Restored, "it is a copy, with the files of a later shutdown"),
+            _ if self.has_other_sizes => (Restored, "its logs differ from those of its last shutdown"),
+            _ if has_ended && is_copy => (Clean, "it is a copy of a node that had shut down"),
+            _ if has_ended => (Clean, "the node has shut down"),
+            _ if is_unmarked && !self.has_logs => (New, "it has no logs"),
+            _ if is_unmarked && self.is_from_milena => (Restored, "it was copied without its hidden files"),
+            _ if is_unmarked => (Unknown, "it has no record of its last run"),
+            Some(Closed) => (Unknown, "Apache Kafka has run since, and has not shut down"),
+            None => (LostWrites, "the record of its last run is damaged, or the disk failed in that run"),
+            _ if changes.boot => (LostWrites, "the node did not shut down before a reboot or a move"),
+            _ if changes.mount => (LostWrites, "the node did not shut down before a remount"),
+            _ if changes.properties => (LostWrites, "a tool has changed its files or owner after a kill"),
+            _ => (Killed, "the node did not shut down, but the machine has kept its writes"),
+        }
     }
 
     /// Returns true if the files are not those that the node wrote. The copy can be current.
@@ -276,7 +243,7 @@ impl Evidence {
         match marker.write(disk, dir) {
             Err(error) if error.is_full() && self.verdict().0 == Verdict::Killed => {}
             Err(error) if error.is_full() => RunMarker::revoke(disk, dir)?,
-            written => _ = written?,
+            written => written?,
         }
         if self.marker.is_none_or(|it| it.number == 0) {
             earlier::remove(disk, dir)?;

@@ -14,7 +14,7 @@ use crate::backup::fixture::{self as backup, directory};
 use crate::mirror::data::{append, await_committed, commit, create_topic};
 use crate::recovery::run;
 use crate::retried::retry;
-use crate::tiered::fixture::recent;
+use crate::tiered::fixture::{Tiered, recent};
 
 const ACCEPT: &str = r#"milena check -b "$server" --topic orders --accept-loss --yes"#;
 
@@ -128,4 +128,18 @@ fn check_passes_with_a_bucket_that_was_never_used() {
     create_topic(&cluster, PARTITION.0, &[]);
     append(&cluster, PARTITION, 0..3);
     run(cluster.node(1), r#"milena check -b "$server""#, &[]).context("check").unwrap();
+}
+
+#[test]
+fn no_replica_offloads_the_last_good_copy_of_a_chunk() {
+    let mut tiered = Tiered::start(2, &[("log.scrub.bytes.per.second", "0")]);
+    let id = tiered.create_with(PARTITION.0, 1, &[ROLLS, ("remote.storage.enable", "true")]);
+    tiered.append(PARTITION, 0..END.into(), recent);
+    let chunks = tiered.await_chunks(id, &[0, 10, 20, 30]);
+    tiered.cluster.stop_all();
+    backup::damage(&chunks[1].1, |_| 70);
+    tiered.start_all();
+    tiered.alter(PARTITION.0, &[("local.retention.bytes", "1")]);
+    tiered.await_remote(PARTITION, 0..40);
+    tiered.assert_reads(PARTITION, 0..END.into());
 }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | all replicas have reported | the longest log; among equal ones, one that is not suspect, then the last leader |
 //! | the last leader has no log, or damage has removed records that another replica may lack | none, because its files may return |
+//! | an incomplete copy had more committed records than the longest log | none, because a complete copy may be put back |
 //! | an admin requests an unclean election | the longest log on a live broker |
 //!
 //! Apache Kafka elects the last leader, whatever its log has.
@@ -47,6 +48,8 @@ pub struct ReportedLog {
     pub is_suspect: bool,
     /// True if recovery has moved committed records to side files.
     pub is_damaged: bool,
+    /// If recovery has truncated an incomplete copy, the end of its committed records. Otherwise 0.
+    pub truncated_end: Offset,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -100,6 +103,9 @@ impl Controller {
             && (!own.is_damaged || partition.replicas.iter().all(has_lost));
         let leader =
             self.longest_log(id, partition, |_| is_decided).filter(|it| self.image.is_active(*it))?;
+        let end = self.report(leader, id, partition)?.end;
+        let mut reports = partition.replicas.iter().filter_map(|node| self.report(*node, id, partition));
+        reports.all(|it| it.truncated_end <= end).then_some(())?;
         let view = self.view();
         let mut change = Change::new(view, id.0, id.1, partition, view.election_policy(topic));
         (change.election, change.longest_log) = (Election::Unclean, Some(leader));

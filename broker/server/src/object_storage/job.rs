@@ -7,7 +7,7 @@
 //! | cover | the leader | finds the baseline: the compacted copy and the chunks from which the backup continues |
 //! | expire | the leader | raises the log start offset as `retention.*` requires |
 //! | replace | the leader | uploads the records of damaged chunks again |
-//! | offload | any replica | deletes the segments that exceed `local.retention.*`, if a new listing shows their chunks |
+//! | offload | any replica | deletes the segments that exceed `local.retention.*`, if a new listing shows their chunks and these are intact |
 //! | collect | the leader | deletes unneeded chunks and compacted copies, in `deletion/chunks.rs` |
 //! | measure | the leader | updates the metric of the bytes that are not uploaded |
 //! | upload | the leader | uploads one chunk |
@@ -35,6 +35,7 @@ use crate::replica::throttle::Throttle;
 use crate::runtime::clock::now;
 
 mod backup;
+mod offload;
 mod replace;
 mod upload;
 
@@ -107,6 +108,7 @@ pub(super) struct Job {
     /// The producer state at the end of the last uploaded chunk.
     seed: Option<Arc<ProducersAt>>,
     chunk_deleter: ChunkDeleter,
+    checks: offload::Checks,
     /// Set while the remote part has a gap.
     gap_error: Option<Arc<BucketError>>,
     /// This partition's share of the broker's metric `pending_bytes`: its bytes that are not uploaded yet.
@@ -140,6 +142,7 @@ impl Job {
             seed: None,
             gap_error: None,
             chunk_deleter: ChunkDeleter::default(),
+            checks: offload::Checks::default(),
             pending_bytes: 0,
             remote,
             resources,
@@ -294,45 +297,6 @@ impl Job {
         let start = Some(catalog.covered_end(remote.start.max(from))).filter(|end| *end < remote.end)?;
         let next = catalog.spans().get(catalog.spans().partition_point(|span| span.base <= start));
         Some(start..next.map_or(remote.end, |span| span.base.min(remote.end)))
-    }
-
-    async fn offload(&mut self, partition: &Arc<Partition>) -> Result<Outcome, TaskError> {
-        let state = TierState::of(partition);
-        if !state.copies && state.remote.is_empty() {
-            return Ok(Outcome::Done);
-        }
-        let Some(due_end) = self.blocking(partition, |it| RemotePart(it).plan_offload()).await? else {
-            return Ok(Outcome::Done);
-        };
-        let awaits_upload =
-            self.entry.is_leader && self.uploaded_end(partition) == partition.local_start_offset();
-        if awaits_upload || !self.has_timeline() || !self.tail_listings.is_due() {
-            return Ok(Outcome::Done);
-        }
-        let (chunks, epoch) = (self.remote.list_tail(&self.entry, partition).await?, self.entry.epoch);
-        let compacted_copies = Arc::new(self.remote.compacted_copies_if_any(partition.key()).await?);
-        let (listed, cached) = (compacted_copies.clone(), self.entry.catalog(partition));
-        let due_end =
-            self.entry.first_damaged(partition.local_start_offset()).map_or(due_end, |it| it.min(due_end));
-        // Build the catalog inside the blocking call, so that it uses the newest history. A follower may have truncated its log
-        // since the listing. Its records could then differ from the chunks, and must not be offloaded.
-        let offload = move |partition: &Partition| {
-            let (catalog, start) =
-                (Catalog::new(chunks, &partition.history()), partition.local_start_offset());
-            let limit =
-                listed.superseded(&catalog, start).first().map_or(due_end, |span| span.base.max(start));
-            let deleted =
-                RemotePart(partition).offload(due_end.min(limit).min(catalog.covered_end(start)), epoch)?;
-            cached.map_or(Ok(()), |it| RemotePart(partition).store_timestamp(&it, epoch)).map(|()| deleted)
-        };
-        let deleted = self.blocking(partition, offload).await?;
-        let outcome = self.renew_superseded(partition, &compacted_copies).await?;
-        if deleted > 0 || outcome == Outcome::More {
-            self.tail_listings.reset(Duration::ZERO);
-        } else {
-            self.tail_listings.advance();
-        }
-        Ok(outcome)
     }
 
     /// Returns the catalog if the replica still leads in this job's epoch. Returns `None` if the replica has lost its stored log

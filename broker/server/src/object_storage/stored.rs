@@ -7,7 +7,7 @@ use bytes::Bytes;
 use milena_backup::source::{check_footer, decode_chunk, is_damage, read_object};
 use milena_bucket::{Bucket, BucketError};
 use milena_core::fetcher::Key;
-use milena_core::remote::{Catalog, Chunk};
+use milena_core::remote::{Catalog, Chunk, Span, Timeline};
 use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{Offset, Timestamp};
 use milena_storage::pack::{ChunkFooter, PackError};
@@ -134,12 +134,7 @@ impl RemoteStorage {
             });
         }
         let spans = catalog.spans().iter().filter(|it| it.base < superseded.start || it.end > superseded.end);
-        chunks.extend(spans.map(|it| StoredChunk {
-            object: timeline.chunk_key(key, &it.chunk),
-            chunk: it.chunk,
-            offsets: it.base..it.end,
-            is_compacted: false,
-        }));
+        chunks.extend(spans.map(|it| StoredChunk::of(&timeline, key, it)));
         chunks.retain(|it| it.offsets.end > partition.log_start_offset());
         Ok(StoredChunks { bucket: self.bucket.clone(), key, chunks })
     }
@@ -163,14 +158,24 @@ impl RemoteStorage {
                 continue;
             }
             bytes += chunk.chunk.size_bytes;
-            match stored.check(chunk).await {
-                Err(error) if is_damage(&error) => {
-                    self.mark_damaged(partition, chunk.object.clone(), chunk.offsets.clone())
-                }
-                checked => checked?,
-            }
+            self.check_chunk(partition, chunk).await?;
         }
         Ok(bytes)
+    }
+
+    /// Returns false if the chunk is damaged or missing. The leader's job replaces it.
+    pub(super) async fn check_chunk(
+        &self,
+        partition: &Arc<Partition>,
+        chunk: &StoredChunk,
+    ) -> Result<bool, BucketError> {
+        match chunk.check(&self.bucket, partition.key()).await {
+            Err(error) if is_damage(&error) => {
+                self.mark_damaged(partition, chunk.object.clone(), chunk.offsets.clone());
+                Ok(false)
+            }
+            checked => checked.map(|()| true),
+        }
     }
 }
 
@@ -196,26 +201,37 @@ impl StoredChunks {
             later => return Ok(missing(later.map_or(offsets.end, |it| it.offsets.start))),
         };
         let needed = offsets.start..chunk.offsets.end.min(offsets.end);
-        match self.read(chunk, |bytes, key, chunk| intact_blocks(bytes, key, chunk, needed)).await {
+        match chunk
+            .read(&self.bucket, self.key, |bytes, key, chunk| intact_blocks(bytes, key, chunk, needed))
+            .await
+        {
             Err(error) if is_damage(&error) => Ok(missing(chunk.offsets.end)),
             read => read.map(|(batches, end)| Copied { batches, ..missing(end) }),
         }
     }
+}
 
-    pub(super) async fn check(&self, stored: &StoredChunk) -> Result<(), BucketError> {
-        self.read(stored, |bytes, key, chunk| decode_chunk(&bytes, key, chunk).map(drop)).await
+impl StoredChunk {
+    pub(super) fn of(timeline: &Timeline, key: Key, span: &Span) -> Self {
+        let object = timeline.chunk_key(key, &span.chunk);
+        Self { object, chunk: span.chunk, offsets: span.base..span.end, is_compacted: false }
+    }
+
+    pub(super) async fn check(&self, bucket: &Arc<dyn Bucket>, key: Key) -> Result<(), BucketError> {
+        self.read(bucket, key, |bytes, key, chunk| decode_chunk(&bytes, key, chunk).map(drop)).await
     }
 
     async fn read<T: Send + 'static>(
         &self,
-        stored: &StoredChunk,
+        bucket: &Arc<dyn Bucket>,
+        key: Key,
         decode: impl FnOnce(Bytes, Key, Chunk) -> Result<T, PackError> + Send + 'static,
     ) -> Result<T, BucketError> {
-        let (key, chunk) = (self.key, stored.chunk);
-        let bytes = read_object(&self.bucket, &stored.object, 0..chunk.size_bytes).await?;
+        let chunk = self.chunk;
+        let bytes = read_object(bucket, &self.object, 0..chunk.size_bytes).await?;
         let decoded =
             task::spawn_blocking(move || decode(bytes, key, chunk)).await.map_err(|_| cancelled())?;
-        decoded.map_err(|error| BucketError::Damaged(format!("{}: {error}", stored.object)))
+        decoded.map_err(|error| BucketError::Damaged(format!("{}: {error}", self.object)))
     }
 }
 

@@ -237,7 +237,8 @@ impl Refreshes {
 }
 
 impl Refresh {
-    /// Rejections begin only with a request that is first on its connection, so that few batches follow it.
+    /// Rejections begin only with a request that is first on its connection, so that few batches follow it. A busy
+    /// producer may have no such request. If sequence numbers keep its order, it is rejected after [`IDLE_TIME`] anyway.
     fn begin(
         software: Software,
         arrival: &Arrival<'_>,
@@ -258,10 +259,11 @@ impl Refresh {
             }
             Software::Other => return None,
         };
-        if is_safe && arrival.is_first {
+        let is_late = arrival.at - grown.at >= IDLE_TIME;
+        if is_safe && (arrival.is_first || is_late && batch.has_producer_id()) {
             return Some(Self::Forced(Rejected::new(arrival, batch, budget), grown.last_retry.clone()));
         }
-        if arrival.at - grown.at >= IDLE_TIME {
+        if is_late {
             grown.delay(arrival.at);
         }
         None

@@ -87,7 +87,7 @@ impl Broker {
             self.lifecycle.ready(&self.quorum).await?;
             self.partitions.maintain(tasks, stop);
             if let Some(remote) = &self.remote {
-                remote.maintain(self.partitions.clone(), stop.clone());
+                remote.maintain(self.partitions.clone(), self.channel.clone(), stop.clone());
             }
             self.maintain_coordinators(stop);
             let reports = stop.clone().run_until_cancelled_owned(report_load(self.clone()));

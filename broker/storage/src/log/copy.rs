@@ -73,7 +73,7 @@ pub(super) fn check(
         }
         segment.set_end(whole);
         if !segment.is_sealed()? && is_durable {
-            segment.seal(Some(if options.on_gap == OnGap::Accept { whole.offset } else { end }))?;
+            segment.seal_unverified(if options.on_gap == OnGap::Accept { whole.offset } else { end })?;
         }
     }
     Ok(options)

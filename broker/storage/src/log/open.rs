@@ -279,14 +279,12 @@ fn rebuild_aborted_index(log: &Log) -> Result<(), StorageError> {
     // Check for damaged batches before the index is changed. Otherwise the rebuild could truncate the old index and then fail at
     // a damaged batch, and the truncated entries would be lost.
     let segments = log.segments.load_full();
-    let is_sealed = || {
-        segments.iter().rev().skip(1).try_fold(true, |all, it| Ok::<_, StorageError>(all && it.is_sealed()?))
-    };
+    let (synced, unsynced) = segments.split_at(index_of(&segments, log.recovery_point()));
+    let is_sealed = || synced.iter().try_fold(true, |all, it| Ok::<_, StorageError>(all && it.is_sealed()?));
     let from = match log.check_markers(log.first_base_offset()) {
         // The seals show which inactive segments have lost entries, and their repair rebuilds those.
         Err(error) if error.is_damage() && is_sealed()? && log.report(&error) => {
-            let from = segments[index_of(&segments, log.recovery_point())].base_offset;
-            log.check_markers(from).map(|()| from)
+            log.check_markers(unsynced[0].base_offset).map(|()| unsynced[0].base_offset)
         }
         checked => checked.map(|()| log.first_base_offset()),
     };

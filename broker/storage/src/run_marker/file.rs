@@ -14,15 +14,6 @@ use crate::error::{Context, StorageError};
 pub(crate) const RUN: &str = ".milena_run";
 const PREFIX: &str = ".milena_run=";
 
-/// Where a run marker was stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StoredIn {
-    /// The contents of `.milena_run`.
-    Contents,
-    /// The file's name, for lack of space or file descriptors. Repeat the write later, because earlier versions ignore the name.
-    Name,
-}
-
 /// Returns the marker's line, or `None` if the directory has no marker.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     if let Some(contents) = read_optional(disk, &dir.join(RUN))? {
@@ -45,8 +36,8 @@ pub(super) fn replace(disk: &dyn Disk, dir: &Path, fields: &str) -> Result<(), S
     files.iter().try_for_each(|file| remove_if_exists(disk, &dir.join(&file.name)))
 }
 
-/// Overwrites or renames the present file. Returns `None` if there is none. The change is durable unless a descriptor is lacking.
-pub(super) fn change(disk: &dyn Disk, dir: &Path, fields: &str) -> Result<Option<StoredIn>, StorageError> {
+/// Overwrites or renames the present file. Returns false if there is none. The change is durable unless a descriptor is lacking.
+pub(super) fn change(disk: &dyn Disk, dir: &Path, fields: &str) -> Result<bool, StorageError> {
     let (path, line) = (dir.join(RUN), checked_line::encode(fields));
     let overwrite = || {
         let file = disk.open(&path, Open::Existing)?;
@@ -54,13 +45,13 @@ pub(super) fn change(disk: &dyn Disk, dir: &Path, fields: &str) -> Result<Option
         file.set_len(line.len() as u64).map(|()| file)
     };
     if let Ok(file) = overwrite() {
-        return file.sync().context("sync", &path).map(|()| Some(StoredIn::Contents));
+        return file.sync().context("sync", &path).map(|()| true);
     }
     let is_renamed =
         rename(disk, dir, &format!("{PREFIX}{}", fields.replace(' ', ","))).context("rename", &path)?;
     match disk.sync_dir(dir).context("sync directory", dir) {
         Err(error) if !error.is_out_of_files() => Err(error),
-        _ => Ok(is_renamed.then_some(StoredIn::Name)),
+        _ => Ok(is_renamed),
     }
 }
 

@@ -45,6 +45,12 @@ impl Segment {
         Ok(())
     }
 
+    /// Seals a copied segment, whose aborted index can be incomplete. It counts as damaged until a rebuild or a repair.
+    pub(crate) fn seal_unverified(&self, next: Offset) -> Result<(), StorageError> {
+        let (count, checksum) = self.aborted.checksum(u32::MAX)?;
+        self.write_seal(&Seal { next, size: self.end().position, aborted: (count, !checksum) })
+    }
+
     /// Like [`Segment::seal`], but keeps a seal that shows damage. That case and a full disk are left to the next inspection.
     pub(crate) fn renew_seal(&self, next: Option<Offset>) -> Result<(), StorageError> {
         if next.is_none() && self.aborted.len() == 0 {

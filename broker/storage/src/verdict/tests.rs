@@ -3,8 +3,8 @@
 use milena_protocol::Uuid;
 
 use super::*;
+use crate::checked_line;
 use crate::disk::{Call, FsDisk, MemDisk, Open, Survival};
-use crate::{StoredIn, checked_line};
 
 const DIR: &str = "/data";
 const NO_SPACE: i32 = 28;
@@ -122,10 +122,11 @@ fn doubt_outlasts_a_clean_restart() {
 #[test]
 fn full_disk_changes_the_contents_or_the_name_of_the_marker() {
     let next = RunMarker { run: BrokerRun { broker_epoch: 8, registers_as: Some(Uuid::max()) }, ..RUNNING };
-    for (call, stored_in) in [(Call::Rename, StoredIn::Contents), (Call::Write, StoredIn::Name)] {
+    for (call, keeps_name) in [(Call::Rename, true), (Call::Write, false)] {
         let disk = ended(RunState::Running);
         disk.inject_error(call, Some(NO_SPACE));
-        assert_eq!(next.write(&disk, dir()).unwrap(), stored_in);
+        next.write(&disk, dir()).unwrap();
+        assert_eq!(disk.check_exists(&dir().join(file::RUN)).is_ok(), keeps_name);
         assert_eq!(read(&disk).intact_run(), Some(next.run));
         RunMarker::revoke(&disk, dir()).unwrap();
         assert_eq!(read(&disk).verdict().0, Verdict::LostWrites);

@@ -61,15 +61,21 @@ fn without_candidates() -> Cluster {
     cluster
 }
 
-fn report(cluster: &mut Cluster, broker_id: i32, (last_epoch, end): (i32, i64), is_damaged: bool) {
-    let log = ReportedLog {
+fn reported(cluster: &Cluster, (last_epoch, end): (i32, i64)) -> ReportedLog {
+    ReportedLog {
         topic_id: cluster.image().topic("t").unwrap().id.0,
         leader_epoch: cluster.partition(0).leader_epoch.0,
         last_epoch,
         end: Offset(end),
-        is_damaged,
         ..Default::default()
-    };
+    }
+}
+
+fn report(cluster: &mut Cluster, broker_id: i32, end: (i32, i64), is_damaged: bool) {
+    send_report(cluster, broker_id, ReportedLog { is_damaged, ..reported(cluster, end) });
+}
+
+fn send_report(cluster: &mut Cluster, broker_id: i32, log: ReportedLog) {
     let request = ReportLogEndsRequest { broker_id, broker_epoch: cluster.epoch(broker_id), logs: vec![log] };
     cluster.send(ControllerRequest::ReportLogEnds(request));
 }
@@ -248,4 +254,16 @@ fn last_known_leader_is_elected_when_no_log_is_complete() {
     assert_eq!(cluster.state(0), (-1, vec![], vec![]));
     cluster.assign(1, directory(1), None, 0).unwrap();
     assert_eq!(cluster.state(0), (1, vec![1], vec![]));
+}
+
+#[test]
+fn truncated_copy_prevents_the_election_of_a_log_that_lacks_its_committed_records() {
+    for (truncated_end, leader) in [(100, 1), (101, -1)] {
+        let mut cluster = without_candidates();
+        report(&mut cluster, 1, (0, 100), false);
+        report(&mut cluster, 2, (0, 90), false);
+        let log = ReportedLog { truncated_end: Offset(truncated_end), ..reported(&cluster, (0, 10)) };
+        send_report(&mut cluster, 3, log);
+        assert_eq!(cluster.state(0).0, leader);
+    }
 }

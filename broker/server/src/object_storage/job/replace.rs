@@ -67,7 +67,7 @@ impl Job {
                 return Ok(Outcome::More);
             }
             Some(chunk) => anyhow::ensure!(
-                stored.check(chunk).await.is_ok(),
+                chunk.check(&self.remote.bucket, partition.key()).await.is_ok(),
                 "the log has only some or none of its records; restore the object, or save the readable records below {} and \
                  delete them with kafka-delete-records",
                 chunk.offsets.end

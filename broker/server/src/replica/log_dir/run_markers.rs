@@ -3,7 +3,7 @@
 //! broker's replicas electable.
 
 use milena_core::metadata::BrokerImage;
-use milena_storage::{BrokerRun, Disk, Doubt, Evidence, RunMarker, RunState, StorageError, StoredIn};
+use milena_storage::{BrokerRun, Disk, Doubt, Evidence, RunMarker, RunState, StorageError};
 
 use super::{LogDir, LogDirs};
 
@@ -13,8 +13,6 @@ const NO_EPOCH: i64 = BrokerRun::NONE.broker_epoch;
 pub(super) struct Markers {
     /// The latest marker contents of this process, as passed to `mark_run`.
     run: Option<BrokerRun>,
-    /// True if the marker was written to `.milena_run` in every online directory.
-    is_written: bool,
     /// True if an online directory still has the valid marker of the previous run.
     has_previous: bool,
     /// True if the marker of a failed directory could not be removed. The other directories then store [`NO_EPOCH`], so that the
@@ -42,21 +40,17 @@ impl LogDir {
     }
 
     /// Writes the marker, unless the run has ended or is revoked. Before the end of a run, the caller must sync the data.
-    pub(crate) fn mark(
-        &self,
-        disk: &dyn Disk,
-        run: BrokerRun,
-        state: RunState,
-    ) -> Result<StoredIn, StorageError> {
+    pub(crate) fn mark(&self, disk: &dyn Disk, run: BrokerRun, state: RunState) -> Result<(), StorageError> {
         let mut current = self.marker.lock();
         let Some(marker) = current.as_mut().filter(|it| it.state == RunState::Running) else {
-            return Ok(StoredIn::Contents);
+            return Ok(());
         };
         *marker = RunMarker { run, state, doubt: self.doubt(), ..*marker };
         marker.write(disk, &self.path)
     }
 
-    /// Gives the marker a new file, so that a start detects a copy from before this call. Also stores a lowered doubt.
+    /// Gives the marker a new file, so that a start detects a copy from before this call. Also stores a lowered doubt, and
+    /// repeats a failed write.
     pub(crate) fn renew_marker(&self, disk: &dyn Disk) {
         let current = self.marker.lock();
         if let Some(marker) = current.filter(|it| it.state == RunState::Running && self.health.check_write().is_ok())
@@ -117,14 +111,6 @@ impl LogDirs {
         !markers.has_previous
     }
 
-    /// Retries a failed write of the markers.
-    pub(crate) fn retry_mark(&self, disk: &dyn Disk) {
-        let mut markers = self.markers.lock();
-        if !markers.is_written {
-            self.write_markers(disk, &mut markers);
-        }
-    }
-
     /// Records that every log of `dir` was recovered from a power loss.
     pub(crate) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
         dir.lower_doubt(Doubt::Unconfirmed);
@@ -138,13 +124,12 @@ impl LogDirs {
             run = BrokerRun::NONE;
         }
         let mut errors = Vec::new();
-        (markers.is_written, markers.has_previous) = (true, false);
+        markers.has_previous = false;
         for dir in self.online() {
-            let stored = dir.mark(disk, run, RunState::Running);
-            markers.is_written &= matches!(stored, Ok(StoredIn::Contents));
-            let kept = stored.as_ref().err().and_then(|error| keep_or_revoke(disk, dir, run, error));
+            let Err(error) = dir.mark(disk, run, RunState::Running) else { continue };
+            let kept = keep_or_revoke(disk, dir, run, &error);
             markers.has_previous |= run.broker_epoch != NO_EPOCH && kept.is_some_and(|kept| kept != run);
-            errors.extend(stored.err());
+            errors.push(error);
         }
         errors
     }
@@ -208,7 +193,7 @@ fn keep_or_revoke(disk: &dyn Disk, dir: &LogDir, run: BrokerRun, error: &Storage
     {
         return Some(stored);
     }
-    // The next retry repeats a revocation that lacked a file descriptor.
+    // Without a file descriptor, the next renewal replaces the marker.
     if let Err(error) = RunMarker::revoke(disk, &dir.path)
         && !error.is_out_of_files()
     {

@@ -21,9 +21,11 @@ use milena_core::remote::awaits_first_leader;
 use milena_protocol::{NodeId, Offset};
 use milena_storage::{Doubt, Verdict};
 
+use super::hosting::BEYOND_ANY_END;
 use super::lost::is_electable;
 use super::offline::State;
 use super::{Inner, LogDir, Partitions};
+use crate::replica::log_dir::File;
 use crate::replica::partition::{Following, Partition};
 use crate::rpc::update_queue::Key;
 use crate::runtime::task;
@@ -57,8 +59,10 @@ impl Trust {
         if !partition.config().cleanup_compact && cleaned_to.is_none() {
             return;
         }
-        // Damage is left to the repair.
-        let compacted = |from: Option<Offset>| log.first_compacted(from.unwrap_or_default()).ok().flatten();
+        // Damage in a copy can hide a gap. In any other log, it is left to the repair.
+        let unreadable = self.is_restored.then(|| log.end_offset());
+        let compacted =
+            |from: Option<Offset>| log.first_compacted(from.unwrap_or_default()).unwrap_or(unreadable);
         if compacted(cleaned_to.min(high_watermark)).is_some() {
             // One checkpoint can lag behind the log, but a gap above both is from a later state.
             let is_certain = self.is_restored && high_watermark.is_some();
@@ -128,11 +132,20 @@ impl Partitions {
                     is_suspect: mixed_after.is_some()
                         || log.is_some_and(|it| !it.log().suspects(true).is_empty()),
                     is_damaged,
+                    truncated_end: log.and_then(|it| truncated_end(it)).unwrap_or_default(),
                 });
             }
         }
         (logs, awaited)
     }
+}
+
+/// Returns the stored high watermark of a copy from which recovery has removed batches.
+fn truncated_end(partition: &Partition) -> Option<Offset> {
+    let dir = partition.dir();
+    let is_truncated = dir.doubt() >= Doubt::Copied && partition.log().has_lost_batches();
+    let stored = dir.checkpoints().offset(File::HighWatermarks, partition.name());
+    stored.filter(|it| is_truncated && *it != BEYOND_ANY_END)
 }
 
 impl Inner {

@@ -56,7 +56,6 @@ impl Partitions {
                 self.every(name, interval, tasks, stop, move |partitions| work(partitions, &dir));
             }
         }
-        self.every("run markers", RESUME_INTERVAL, tasks, stop, |it| it.0.dirs.retry_mark(&*it.0.disk));
         let expiry = millis(properties.int(&coordinators::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS).into());
         self.every("producer expiry", expiry, tasks, stop, Self::expire_producers);
         self.compact_in_background(tasks, stop);

@@ -123,9 +123,11 @@ impl Inner {
                     // attempt.
                     (recovery.is_clean, recovery.has_topic_id) = (false, false);
                     // A check of the whole log truncates the log at the corruption. Allow the check only if another replica has
-                    // all committed records.
+                    // all committed records, or if the controller will look for one.
+                    let is_compared = |it: &PartitionImage| log.trust.is_restored && it.replicas.len() > 1;
+                    let may_truncate = |it| lost::has_other_electable(self.node_id, it) || is_compared(it);
                     recovery.checks_whole_log = matches!(storage_error, Some(StorageError::Corrupt { .. }))
-                        && log.assigned().is_some_and(|it| lost::has_other_electable(self.node_id, it));
+                        && log.assigned().is_some_and(may_truncate);
                 }
                 if recovery.is_some() { State::Unopened } else { State::NotCreated }
             }

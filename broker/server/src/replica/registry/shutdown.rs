@@ -141,7 +141,7 @@ impl Inner {
             Err(error) if error.is_transient() && (state == RunState::Closed || run == BrokerRun::NONE) => {
                 Ok(())
             }
-            marked => marked.map(drop),
+            marked => marked,
         }
     }
 }

@@ -188,3 +188,10 @@ fn producer_with_a_long_queue_keeps_its_order_and_delays_the_barrier() {
     it.at += RETURN_TIME;
     assert!(!it.is_rejected(b"c") && it.is_switching(), "b has expired");
 }
+
+#[test]
+fn idempotent_producer_with_a_full_pipeline_is_rejected() {
+    let mut it = Producer { is_first: false, ..Producer::new("kgo") };
+    assert!(it.rejects_sequence(5) && it.rejects_sequence(6));
+    assert!(!it.rejects_sequence(5) && !it.rejects_sequence(6));
+}

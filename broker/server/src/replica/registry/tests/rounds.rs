@@ -10,7 +10,7 @@ use crate::replica::registry::Partitions;
 impl Partitions {
     pub(crate) fn report_failures(&self) {
         self.dirs().iter().for_each(|dir| self.report_failures_in(dir));
-        self.0.dirs.retry_mark(&*self.0.disk);
+        self.dirs().iter().for_each(|dir| dir.renew_marker(&*self.0.disk));
     }
 
     pub(crate) fn reopen_logs(&self) {

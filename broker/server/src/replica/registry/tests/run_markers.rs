@@ -358,7 +358,7 @@ async fn kill_is_clean_after_a_registration_without_file_descriptors() {
     let hook = |call: disk::Call| if call.can_fail_with(Errno::MFILE) { Err(Errno::MFILE) } else { Ok(()) };
     disk::with_hook(hook, || {
         partitions.0.dirs.mark_run(&*hooked, run(9));
-        partitions.0.dirs.retry_mark(&*hooked);
+        partitions.dirs()[0].renew_marker(&*hooked);
     });
     assert_eq!(start(&memory.crash(Survival::All)).last_run(), Some(run(9)));
     disk::with_hook(hook, || _ = partitions.0.dirs.mark_run(&*hooked, run(10)));
