@@ -49,7 +49,8 @@ func trucks(ctx context.Context, args []string) error {
 func drive(ctx context.Context, client *kgo.Client, count int, every time.Duration) {
 	random := rand.New(rand.NewPCG(1, uint64(count)))
 	fleet := newFleet(count, random)
-	turn := time.NewTicker(100 * time.Millisecond)
+	// Each turn causes requests to all replicas and consumers, so few turns keep the load on a small machine low.
+	turn := time.NewTicker(500 * time.Millisecond)
 	defer turn.Stop()
 	report := time.NewTicker(time.Second)
 	defer report.Stop()

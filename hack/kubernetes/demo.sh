@@ -208,6 +208,8 @@ share_the_work() {
   shown k scale deployment/notification --replicas=12
   wait_until 120 "each of 12 members gets records" all_work 12
   workers | sed 's/$/  works/' | indent
+  # Twelve members double the load of the brokers. On a busy machine, the dashboard could then not catch up in a later step.
+  shown k scale deployment/notification --replicas=1
 }
 
 # Prints how many partitions of the topic each broker leads, from Kafka's metadata.

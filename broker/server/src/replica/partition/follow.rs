@@ -336,7 +336,12 @@ impl Partition {
         let keeps_start = !matches!(target, TruncationTarget::All(_) | TruncationTarget::Resume(_));
         let is_committed = keeps_start && offset.max(log.local_start_offset()) < self.high_watermark();
         let (end, truncated) = match target {
-            TruncationTarget::All(_) => (offset, log.truncate_fully(offset).map(|()| true)),
+            TruncationTarget::All(_) => {
+                // The later part of a mixed log can have records that no other replica has.
+                let later = self.following.mixed_after().filter(|it| *it < from);
+                let kept = later.map_or(Ok(true), |it| log.truncate_to_side_files(it, now()));
+                (offset, kept.and_then(|_| log.truncate_fully(offset)).map(|()| true))
+            }
             TruncationTarget::Resume(resume) => (offset, log.resume(&resume).map(|()| true)),
             _ if is_committed => {
                 (log.end_after_truncation(offset)?, log.truncate_to_side_files(offset, now()))
