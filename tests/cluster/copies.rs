@@ -134,6 +134,11 @@ fn old_copy_beside_the_current_hidden_files_waits_for_the_longer_logs() {
     restore_last_leader("cp -a copy/* data");
 }
 
+#[test]
+fn old_copy_of_one_log_waits_for_the_longer_logs() {
+    restore_last_leader("rm -r data/orders-0; cp -a copy/orders-0 data");
+}
+
 fn restore_last_leader(command: &str) {
     let mut cluster = start_brokers(&[("min.insync.replicas", "1")]);
     create_topic(&cluster, PARTITION.0, &[]);
@@ -202,12 +207,24 @@ fn copy_without_seals_gets_its_missing_segment() {
 
 #[test]
 fn last_leader_whose_incomplete_copy_cannot_be_opened_follows_another_replica() {
+    restore_last_leader_without_a_segment(&format!("{}; rm data/orders-0/*.snapshot", MOVES[5]));
+}
+
+#[test]
+fn copy_without_hidden_files_and_a_compacted_segment_does_not_lead() {
+    restore_last_leader_without_a_segment("mv data old; mkdir data; cp -r old/* data");
+}
+
+fn restore_last_leader_without_a_segment(command: &str) {
     let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "3600000"), ("min.insync.replicas", "1")]);
     create_topic(&cluster, PARTITION.0, &COMPACTED);
     (0..5).for_each(|key| produce(&cluster, &key.to_string(), Some("value")));
     leave_third(&mut cluster);
+    // The recovery point is then above the missing segment.
     cluster.stop(3);
-    shell(cluster.node(3), "mv data old; mkdir data; cp -r old/* data; rm data/orders-0/*.snapshot");
+    cluster.restart(3).unwrap();
+    cluster.kill(3);
+    shell(cluster.node(3), command);
     remove_segment(&segment(cluster.node(3), 2));
     cluster.start_all().unwrap();
     leave_third(&mut cluster);
@@ -220,6 +237,20 @@ fn only_replica_without_seals_names_its_missing_segment() {
     restore_without_a_segment(&mut cluster, 1, MOVES[5]);
     let error = run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap_err().to_string();
     assert!(error.contains("offsets 2 have no usable copy") || error.contains("offsets 2-2 have"), "{error}");
+}
+
+#[test]
+fn copy_is_checked_although_it_was_declared_current() {
+    let mut cluster = TestCluster::start(1, &[]).unwrap();
+    create_topic(&cluster, PARTITION.0, &COMPACTED[..1]);
+    (0..5).for_each(|key| produce(&cluster, &key.to_string(), Some("value")));
+    cluster.stop(1);
+    shell(cluster.node(1), MOVES[5]);
+    remove_segment(&segment(cluster.node(1), 2));
+    run(cluster.node(1), r#"milena recover current --config "$config" --yes"#, &[]).unwrap();
+    cluster.restart(1).unwrap();
+    let error = run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap_err().to_string();
+    assert!(error.contains("no usable copy"), "{error}");
 }
 
 #[test]
@@ -303,6 +334,21 @@ fn copied_voter_names_the_command_that_ends_its_wait() {
     run(cluster.node(2), r#"milena recover current --config "$config" --yes"#, &[]).unwrap();
     cluster.launch(2).unwrap();
     assert_eq!(append(&cluster, PARTITION, 3..6), 3);
+}
+
+#[test]
+fn voter_with_an_old_metadata_log_beside_its_current_hidden_files_waits_for_all_voters() {
+    let mut cluster = TestCluster::start(3, &REPLICATED).unwrap();
+    save(cluster.node(3));
+    cluster.stop(1);
+    let create = r#"milena topic create late --replicas 2 -b "$server""#;
+    await_output(cluster.node(2), create, |_| Some(()));
+    [3, 2].into_iter().for_each(|id| cluster.stop(id));
+    shell(cluster.node(3), "cp -r copy/__cluster_metadata-0 data");
+    [3, 1].into_iter().for_each(|id| cluster.launch(id).unwrap());
+    await_not_ready(cluster.node(3), "its metadata log is older than its last run");
+    cluster.start_all().unwrap();
+    append(&cluster, ("late", 0), 0..1);
 }
 
 #[test]

@@ -56,6 +56,7 @@ pub struct Replica {
     pub local_start: Offset,
     /// The log end offset.
     pub log_end: Offset,
+    pub is_compacted: bool,
 }
 
 /// Formats the directories of a node that is not running. `levels` overrides the feature levels of a new cluster.
@@ -108,6 +109,7 @@ impl BrokerProbe {
                 log_start: partition.log_start_offset(),
                 local_start: partition.local_start_offset(),
                 log_end: progress.log_end,
+                is_compacted: partition.cleaner().is_or_was_enabled(),
             }
         };
         self.0.partitions.all().into_iter().map(replica).collect()

@@ -244,9 +244,8 @@ impl StoppedNode {
     }
 
     fn declare<'a>(&'a self, text: String, dir: &'a Path, run: BrokerRun, doubt: Doubt) -> Step<'a> {
-        let (number, has_old_gaps) =
-            (self.examined.last_number(), self.examined.evidence[dir].has_old_gaps());
-        let marker = RunMarker { run, doubt, state: RunState::Stopped, number, has_old_gaps };
+        let next = self.examined.evidence[dir].next_marker(self.examined.last_number());
+        let marker = RunMarker { run, doubt, state: RunState::Stopped, ..next };
         Step::new(text, move || {
             Evidence::FILES.iter().try_for_each(|name| self.keep(&dir.join(name)))?;
             self.disk.sync_all(dir).with_context(|| format!("sync {}", dir.display()))?;

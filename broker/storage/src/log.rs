@@ -236,6 +236,7 @@ pub struct Log {
     has_other_replicas: bool,
     repair: Option<Box<Repair>>,
     has_lost_batches: AtomicBool,
+    has_accepted_gap: bool,
     /// True if a segment became suspect or damaged since [`Log::take_report`].
     has_report: AtomicBool,
     pending_deletes: Mutex<PendingDeletes>,

@@ -14,9 +14,11 @@
 //! | 9 | a checksum of the time at which `meta.properties` last changed |
 //! | 10 | the number of the run |
 //! | 11 | `gaps` if another program or an earlier version has written logs |
-//! | 12 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
+//! | 12 | `unchecked` until the logs of a copy were opened |
+//! | 13 | the committed end of the metadata log, if it is in this directory |
+//! | 14 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
-//! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 11. [`crate::verdict`]
+//! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 13. [`crate::verdict`]
 //! compares the fields with the present.
 
 use std::path::Path;
@@ -32,6 +34,8 @@ use crate::error::{Context as _, StorageError};
 pub(crate) mod file;
 
 const EMPTY_FIELD: &str = "-";
+/// A file that only Milena writes. `cp data/*` copies it, but not the run marker.
+pub(crate) const COMMITTED_END: &str = "__cluster_metadata-0/.milena_committed";
 
 /// The broker's registration state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,6 +106,8 @@ pub struct RunMarker {
     pub number: u64,
     /// True if compaction may have left gaps between segments, which the cleaner of this version does not.
     pub has_old_gaps: bool,
+    /// True if a tool has copied the logs, and no start has checked them since.
+    pub is_unchecked: bool,
 }
 
 /// The fields that differ between a marker and the present.
@@ -113,6 +119,8 @@ pub(crate) struct Changes {
     pub(crate) file_id: bool,
     /// `cp` over the directory changes `meta.properties`, but so does `chown`.
     pub(crate) properties: bool,
+    /// True if the committed end of the metadata log has gone back.
+    pub(crate) metadata: bool,
 }
 
 impl RunMarker {
@@ -123,6 +131,7 @@ impl RunMarker {
         state: RunState::Running,
         number: 0,
         has_old_gaps: false,
+        is_unchecked: false,
     };
 
     /// Returns `None` for a damaged or revoked marker.
@@ -142,6 +151,7 @@ impl RunMarker {
             state: STATES.iter().find(|it| Some(it.1) == word(7)).map_or(RunState::Running, |it| it.0),
             number: word(10).map_or(Some(0), |it| it.parse().ok())?,
             has_old_gaps: word(11).is_some(),
+            is_unchecked: word(12).is_some(),
         };
         let differs =
             |field, present: Option<String>| word(field).is_some_and(|it| Some(it) != present.as_deref());
@@ -151,6 +161,8 @@ impl RunMarker {
             file_id: differs(4, disk.file_id(&dir.join(META_PROPERTIES)))
                 || differs(8, disk.file_id(&dir.join(file::RUN)).map(checksum)),
             properties: differs(9, properties_time(disk, dir)),
+            metadata: committed_end(disk, dir)
+                .is_some_and(|it| Some(it) < word(13).and_then(|it| it.parse().ok())),
         };
         Some((marker, changes))
     }
@@ -194,9 +206,15 @@ impl RunMarker {
             properties_time(disk, dir),
             Some(self.number.to_string()),
             self.has_old_gaps.then(|| "gaps".to_owned()),
+            self.is_unchecked.then(|| "unchecked".to_owned()),
+            committed_end(disk, dir).map(|it| it.to_string()),
         ];
         fields.each_ref().map(|it| it.as_deref().unwrap_or(EMPTY_FIELD)).join(" ")
     }
+}
+
+fn committed_end(disk: &dyn Disk, dir: &Path) -> Option<i64> {
+    checked_line::decode(&disk.read(&dir.join(COMMITTED_END)).ok()?)?.split_once(' ')?.0.parse().ok()
 }
 
 fn properties_time(disk: &dyn Disk, dir: &Path) -> Option<String> {

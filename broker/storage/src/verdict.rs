@@ -7,11 +7,11 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::dir::{CLEAN_SHUTDOWN, CleanShutdown, META_PROPERTIES, PartitionKey};
-use crate::disk::Disk;
+use crate::dir::{CLEAN_SHUTDOWN, CLEANER_OFFSETS, CleanShutdown, META_PROPERTIES, PartitionKey};
+use crate::disk::{Disk, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 use crate::log::leftovers::{self, Leftover};
-use crate::run_marker::{BrokerRun, Changes, Doubt, RunMarker, RunState, file};
+use crate::run_marker::{BrokerRun, COMMITTED_END, Changes, Doubt, RunMarker, RunState, file};
 
 mod earlier;
 
@@ -19,8 +19,6 @@ mod earlier;
 const ROUNDING: Duration = Duration::from_millis(1);
 /// Twice the interval at which a broker renews its markers.
 const MARKER_AGE_MAX: Duration = Duration::from_secs(10);
-/// A file that only Milena writes. `cp data/*` copies it, but not the run marker.
-const COMMITTED_END: &str = "__cluster_metadata-0/.milena_committed";
 
 /// The state of a directory at the start of its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
@@ -57,8 +55,8 @@ pub struct Evidence {
     has_logs: bool,
     /// True if another program has created the last segment of a log after the marker.
     has_replaced_segment: bool,
-    /// True if the logs of a changed directory differ from those of its last shutdown.
-    has_other_sizes: bool,
+    /// True if the logs differ from those of the last shutdown.
+    has_other_logs: bool,
     /// True if Milena has written the metadata log. The caller sets this for a directory without that log.
     pub is_from_milena: bool,
     /// The last write of the marker.
@@ -71,7 +69,7 @@ pub struct Evidence {
 
 impl Evidence {
     /// The files that [`Evidence::replace`] changes.
-    pub const FILES: [&str; 2] = [file::RUN, CLEAN_SHUTDOWN];
+    pub const FILES: [&str; 3] = [file::RUN, CLEAN_SHUTDOWN, CLEANER_OFFSETS];
 
     /// Returns the evidence of a directory that the last run of its node has not used.
     pub fn of_missed_run() -> Self {
@@ -101,13 +99,20 @@ impl Evidence {
         if evidence.marker.is_none_or(|it| it.state == RunState::Running) {
             evidence.add_last_segments(disk, dir)?;
         }
-        // `cp copy/* data/` leaves the hidden files of the last shutdown beside the logs of the copy.
-        let is_last_shutdown =
-            |it: RunMarker| it.state == RunState::Closed && it.run == evidence.last_registration();
-        if (evidence.is_copy() || evidence.changes.properties)
-            && evidence.marker.is_some_and(is_last_shutdown)
+        // `cp copy/* data/` or the copy of one log leaves the hidden files of the last shutdown in place.
+        if evidence
+            .marker
+            .is_some_and(|it| it.state == RunState::Closed && it.run == evidence.last_registration())
         {
-            evidence.has_other_sizes = leftovers::has_other_sizes(disk, dir)?;
+            evidence.has_other_logs = match evidence.marked_at {
+                _ if evidence.is_copy() || evidence.changes.properties => {
+                    leftovers::has_other_sizes(disk, dir)?
+                }
+                Some(at) if evidence.marker.is_some_and(|it| it.number > 0) => {
+                    leftovers::has_copied_log(disk, dir, at)?
+                }
+                _ => false,
+            };
         }
         Ok(evidence)
     }
@@ -142,12 +147,15 @@ impl Evidence {
         // `cp -a` leaves the file of a later shutdown in place.
         let has_later_end = self.clean_shutdown.is_some_and(|it| it.broker_epoch > marker.run.broker_epoch);
         let (has_ended, is_unmarked) = (is_closed || marker.state == Stopped, !self.has_marker);
+        // A power loss can lower the committed end too.
+        let has_older_metadata = changes.metadata && (changes.properties || !changes.boot && !changes.mount);
         match self.marker.map(|it| it.state) {
             _ if self.has_later_run => (Restored, "the node has run since without this data"),
             _ if is_declared => (Restored, "it was found or declared to be restored, and has not rejoined"),
             Some(Running) if is_copy => (Restored, "it is a copy of a node that was running or killed"),
             _ if is_copy && has_later_end => (Restored, "it is a copy, with the files of a later shutdown"),
-            _ if self.has_other_sizes => (Restored, "its logs differ from those of its last shutdown"),
+            _ if self.has_other_logs => (Restored, "its logs differ from those of its last shutdown"),
+            _ if has_older_metadata => (Restored, "its metadata log is older than its last run"),
             _ if has_ended && is_copy => (Clean, "it is a copy of a node that had shut down"),
             _ if has_ended => (Clean, "the node has shut down"),
             _ if is_unmarked && !self.has_logs => (New, "it has no logs"),
@@ -170,6 +178,18 @@ impl Evidence {
     /// Returns true if this directory was in use until about the time of the last write to `other`.
     pub fn is_as_new_as(&self, other: &Self) -> bool {
         self.marked_at.zip(other.marked_at).is_some_and(|(own, other)| own + MARKER_AGE_MAX >= other)
+    }
+
+    /// Returns the marker of a run that follows this evidence.
+    pub fn next_marker(&self, number: u64) -> RunMarker {
+        RunMarker {
+            run: self.intact_run().unwrap_or(BrokerRun::NONE),
+            doubt: self.doubt(),
+            state: RunState::Running,
+            number,
+            has_old_gaps: self.has_old_gaps(),
+            is_unchecked: self.is_copy() || self.marker.is_some_and(|it| it.is_unchecked),
+        }
     }
 
     /// See [`RunMarker::has_old_gaps`].
@@ -239,6 +259,10 @@ impl Evidence {
         if self.is_copy() {
             // Recovery trusts the synced part of each log, but a tool does not sync its copy.
             disk.sync_all(dir).context("sync the disk of", dir)?;
+        }
+        if self.has_other_logs || (marker.doubt, marker.state) == (Doubt::Restored, RunState::Stopped) {
+            // Old segments can be below these offsets. Without them, each compacted log is copied again before it follows.
+            remove_if_exists(disk, &dir.join(CLEANER_OFFSETS))?;
         }
         match marker.write(disk, dir) {
             Err(error) if error.is_full() && self.verdict().0 == Verdict::Killed => {}

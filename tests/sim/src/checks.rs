@@ -199,8 +199,12 @@ impl Checks {
             extent.log_end = extent.log_end.max(replica.log_end);
             // A follower that is behind the leader's local start discards its log, and a failed call can interrupt that.
             // A damaged follower can reopen its log, and recovery then truncates it.
+            // A follower that has lost writes can empty a compacted log, to copy it again.
+            let is_emptied = replica.log_end == replica.local_start && replica.is_compacted;
+            let may_go_back =
+                |before| before <= extent.local_start || is_emptied || node.has_damaged(&replica.topic);
             if let Some((before_epoch, before)) = before
-                && (replica.is_leader || before > extent.local_start && !node.has_damaged(&replica.topic))
+                && (replica.is_leader || !may_go_back(before))
                 && before_epoch == epoch
                 && before > high_watermark
             {

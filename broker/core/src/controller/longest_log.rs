@@ -5,7 +5,7 @@
 //!
 //! | case | leader |
 //! |---|---|
-//! | all replicas have reported | the longest log; among equal ones, one that is not suspect, then the last leader |
+//! | all replicas have reported | the longest log; among equal ones, one without holes, then without old segments, then the last leader |
 //! | the last leader has no log, or damage has removed records that another replica may lack | none, because its files may return |
 //! | an incomplete copy had more committed records than the longest log | none, because a complete copy may be put back |
 //! | an admin requests an unclean election | the longest log on a live broker |
@@ -44,8 +44,10 @@ pub struct ReportedLog {
     pub last_epoch: i32,
     /// -1 if the log is lost.
     pub end: Offset,
-    /// True if the log may have damage or deleted keys.
-    pub is_suspect: bool,
+    /// True if the log may lack records below its end.
+    pub may_have_holes: bool,
+    /// True if the log may have deleted keys.
+    pub is_mixed: bool,
     /// True if recovery has moved committed records to side files.
     pub is_damaged: bool,
     /// If recovery has truncated an incomplete copy, the end of its committed records. Otherwise 0.
@@ -66,13 +68,10 @@ pub(super) type Reports = BTreeMap<NodeId, (i64, BTreeMap<PartitionId, ReportedL
 impl ReportedLog {
     /// A log that retention has emptied can lack epochs.
     fn is_longer_than(&self, other: &Self) -> bool {
-        match self.last_epoch.min(other.last_epoch) {
-            ..0 => (self.end, !self.is_suspect) > (other.end, !other.is_suspect),
-            _ => {
-                (self.last_epoch, self.end, !self.is_suspect)
-                    > (other.last_epoch, other.end, !other.is_suspect)
-            }
-        }
+        let has_epochs = self.last_epoch.min(other.last_epoch) >= 0;
+        let rank =
+            |it: &Self| (has_epochs.then_some(it.last_epoch), it.end, !it.may_have_holes, !it.is_mixed);
+        rank(self) > rank(other)
     }
 }
 

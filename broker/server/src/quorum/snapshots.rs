@@ -139,7 +139,7 @@ impl Snapshots {
     }
 
     /// Makes the log and the snapshots consistent after a crash, or after Apache Kafka fetched a snapshot. A log that ends before
-    /// the latest snapshot is reset to start at that snapshot. Snapshots below the log start offset are deleted.
+    /// the latest snapshot, or in an earlier epoch, is reset to start at that snapshot. Snapshots below the log start are deleted.
     pub(super) fn reconcile(&mut self, log: &Log) -> anyhow::Result<()> {
         let latest = self.latest().map_or(Offset(0), |id| id.offset);
         let start = log.start_offset();
@@ -151,7 +151,9 @@ impl Snapshots {
                 format!("it starts at offset {start}, but no snapshot covers the earlier records")
             )
         );
-        if latest > log.end_offset() {
+        // An old copy that was written over the log ends in an earlier epoch, but can keep an empty segment at the snapshot.
+        let has_older_epoch = log.last_epoch().zip(self.latest()).is_some_and(|(last, id)| last < id.epoch);
+        if latest > log.end_offset() || has_older_epoch {
             log.truncate_fully(latest)?;
         }
         self.delete_before(log.start_offset())

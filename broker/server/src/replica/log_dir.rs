@@ -65,6 +65,8 @@ pub(crate) struct LogDir {
     pub(super) evidence: Evidence,
     /// Never held during a disk call.
     doubt: Mutex<Doubt>,
+    /// See [`RunMarker::is_unchecked`].
+    is_unchecked: AtomicBool,
     /// The run marker without its doubt, or `None` once it is revoked. Held while it is written.
     marker: Mutex<Option<RunMarker>>,
     /// See the table of locks in [`super::registry`].
@@ -110,6 +112,7 @@ impl LogDir {
             was_online: true,
             evidence: Evidence::default(),
             doubt: Mutex::new(Doubt::None),
+            is_unchecked: AtomicBool::new(false),
             marker: Mutex::default(),
             changes: Mutex::default(),
             truncations: Mutex::default(),

@@ -12,6 +12,11 @@ use crate::error::StorageError;
 use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd};
 
 impl Log {
+    /// Returns true if this copy was opened with a gap between two segments that counts as compaction, but can be a missing file.
+    pub fn has_accepted_gap(&self) -> bool {
+        self.has_accepted_gap
+    }
+
     /// Returns the start of the first batch or gap at or after `from` from which compaction has removed a record.
     ///
     /// # Errors
@@ -43,13 +48,14 @@ pub(super) fn needs_check(
 }
 
 /// Seals the inactive segments, so that each gap between them counts as damage. With [`OnGap::Truncate`], instead returns options
-/// with which recovery ends the log at its first gap.
+/// with which recovery ends the log at its first gap. Also returns true if it has accepted a gap.
 pub(super) fn check(
     disk: &dyn Disk,
     dir: &Path,
     listing: &Listing,
     options: LogOpenOptions,
-) -> Result<LogOpenOptions, StorageError> {
+) -> Result<(LogOpenOptions, bool), StorageError> {
+    let mut has_accepted_gap = false;
     for (listed, next) in listing.segments.iter().zip(listing.segments.iter().skip(1)) {
         let segment = Segment::listed(disk, dir, listed)?;
         let Ok(position) = listed.log_bytes.try_into() else { continue };
@@ -63,20 +69,22 @@ pub(super) fn check(
         let truncates = options.on_gap == OnGap::Truncate || options.on_gap == OnGap::Repair && !is_durable;
         if end != whole.offset && truncates {
             let recovery_point = options.recovery_point.min(Some(listed.base_offset));
-            return Ok(LogOpenOptions {
+            let options = LogOpenOptions {
                 clean: false,
                 recovery_point,
                 may_have_gaps: false,
                 cleaned_to: None,
                 ..options
-            });
+            };
+            return Ok((options, false));
         }
+        has_accepted_gap |= end != whole.offset && options.on_gap == OnGap::Accept;
         segment.set_end(whole);
         if !segment.is_sealed()? && is_durable {
             segment.seal_unverified(if options.on_gap == OnGap::Accept { whole.offset } else { end })?;
         }
     }
-    Ok(options)
+    Ok((options, has_accepted_gap))
 }
 
 /// Reads the last batches of a segment. Returns `None` if they are corrupt.

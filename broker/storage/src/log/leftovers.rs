@@ -3,13 +3,14 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use milena_protocol::{Offset, Timestamp};
 
 use super::copy::read_end;
 use super::listing;
 use super::side_files::SideFiles;
-use crate::dir::{PartitionKey, read_log_sizes, read_recovery_points};
+use crate::dir::{EPOCHS_FILE, PartitionKey, read_log_sizes, read_recovery_points};
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
 use crate::run_marker::RunState;
@@ -52,6 +53,21 @@ pub(crate) fn has_other_sizes(disk: &dyn Disk, dir: &Path) -> Result<bool, Stora
         segments.iter().map(|it| it.log_bytes).sum::<u64>()
     };
     Ok(read_log_sizes(disk, dir)?.iter().any(|(key, bytes)| size(key) != *bytes))
+}
+
+/// Returns true if a tool has written files of a log after `shutdown`. `rsync` skips `partition.metadata`, and keeps older times.
+pub(crate) fn has_copied_log(
+    disk: &dyn Disk,
+    dir: &Path,
+    shutdown: SystemTime,
+) -> Result<bool, StorageError> {
+    let changed = |key: &PartitionKey, name| {
+        disk.file_times(&dir.join(key.to_string()).join(name)).filter(|it| it.changed > shutdown)
+    };
+    Ok(read_log_sizes(disk, dir)?.keys().any(|key| {
+        changed(key, EPOCHS_FILE)
+            .is_some_and(|it| it.modified < shutdown || changed(key, "partition.metadata").is_some())
+    }))
 }
 
 /// `shutdown` has the end and the size of the log when its broker stopped.

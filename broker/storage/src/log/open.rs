@@ -47,7 +47,7 @@ pub(super) fn open(
     let listing = first_segment::list(&*disk, dir, &options)?;
     let lacks_start = first_segment::is_missing(&*disk, dir, &listing)?;
     let padding_from = padding_from(&listing, &options);
-    let (options, rebuilds) = plan(&*disk, dir, &listing, options, lacks_start)?;
+    let Plan { options, rebuilds, has_accepted_gap } = plan(&*disk, dir, &listing, options, lacks_start)?;
     let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
     let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
         recover(&*disk, dir, config, options, &listing, &stored_start, padding_from)?;
@@ -84,6 +84,7 @@ pub(super) fn open(
         scanned_bytes,
         repair: repair.map(Box::new),
         has_lost_batches,
+        has_accepted_gap,
         pending_deletes: Mutex::default(),
         syncs: Mutex::default(),
         wal: Default::default(),
@@ -115,14 +116,21 @@ pub(super) fn open(
     Ok(log)
 }
 
-/// Returns the options for recovery, and whether the aborted index must be rebuilt.
+struct Plan {
+    /// The options for recovery.
+    options: LogOpenOptions,
+    /// True if the aborted index must be rebuilt.
+    rebuilds: bool,
+    has_accepted_gap: bool,
+}
+
 fn plan(
     disk: &dyn Disk,
     dir: &Path,
     listing: &Listing,
     options: LogOpenOptions,
     lacks_start: bool,
-) -> Result<(LogOpenOptions, bool), StorageError> {
+) -> Result<Plan, StorageError> {
     let options = check_later_segments(listing, options);
     let mut options = if lacks_start { skip_missing(disk, dir, listing, options)? } else { options };
     options.is_restored = copy::needs_check(disk, dir, listing, &options)?;
@@ -133,7 +141,9 @@ fn plan(
     if rebuilds {
         create_marker(disk, dir, REBUILD_MARKER)?;
     }
-    Ok((if options.is_restored { copy::check(disk, dir, listing, options)? } else { options }, rebuilds))
+    let (options, has_accepted_gap) =
+        if options.is_restored { copy::check(disk, dir, listing, options)? } else { (options, false) };
+    Ok(Plan { options, rebuilds, has_accepted_gap })
 }
 
 fn padding_from(listing: &Listing, options: &LogOpenOptions) -> Option<Offset> {

@@ -4,9 +4,11 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use milena_protocol::Timestamp;
 use milena_storage::disk::Open;
 
 use super::*;
+use crate::quorum::log::MetadataLog;
 
 const LOG: &str = "/memory/data/__cluster_metadata-0";
 /// Settings for a snapshot after every flush, with minimal retention.
@@ -242,4 +244,25 @@ async fn a_damaged_or_missing_snapshot_stops_the_start() {
     lost.remove_file(&path(&name)).unwrap();
     let error = super::open(config.clone(), Arc::new(lost)).await.err().expect("startup fails");
     assert!(format!("{error:#}").contains("no snapshot covers the earlier records"), "{error:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_copy_that_is_written_over_the_log_does_not_lower_the_epoch_of_its_snapshot() {
+    let (config, disk) = (config(&OFTEN[..1]), Arc::new(MemDisk::new()));
+    disk.create_dir_all(Path::new(LOG)).unwrap();
+    let mut copy = Vec::new();
+    for name in ["a", "b"] {
+        copy = files(&disk, "").into_iter().map(|it| (path(&it), disk.read(&path(&it)).unwrap())).collect();
+        let quorum = start(&config, &disk).await;
+        assert!(create(&quorum, name).await);
+        snapshot_of_all(&quorum, &disk).await;
+        quorum.stop().await;
+    }
+    let end = || {
+        let opened = MetadataLog::open(disk.clone(), Path::new(LOG), &config.properties, Timestamp(0));
+        opened.unwrap().end()
+    };
+    let before = end();
+    copy.iter().for_each(|(path, contents)| disk.replace(path, contents, true).unwrap());
+    assert_eq!(end(), before);
 }

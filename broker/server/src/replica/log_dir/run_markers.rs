@@ -2,6 +2,8 @@
 //! registers with the previous broker epoch only if all directories name the same run. Registering with that epoch keeps the
 //! broker's replicas electable.
 
+use std::sync::atomic::Ordering;
+
 use milena_core::metadata::BrokerImage;
 use milena_storage::{BrokerRun, Disk, Doubt, Evidence, RunMarker, RunState, StorageError};
 
@@ -31,11 +33,12 @@ impl LogDir {
         let (evidence, path) = (&self.evidence, self.path.display());
         let ((verdict, reason), detects_copies) = (evidence.verdict(), evidence.has_file_ids);
         tracing::info!(%path, verdict = verdict.to_string(), reason, detects_copies, "examined a log directory");
-        let doubt = if has_replicas { evidence.doubt() } else { Doubt::None };
-        let run = evidence.intact_run().unwrap_or(BrokerRun::NONE);
-        let marker =
-            RunMarker { run, doubt, state: RunState::Running, number, has_old_gaps: evidence.has_old_gaps() };
-        (*self.doubt.lock(), *self.marker.lock()) = (doubt, Some(marker));
+        let mut marker = evidence.next_marker(number);
+        if !has_replicas {
+            (marker.doubt, marker.is_unchecked) = (Doubt::None, false);
+        }
+        (*self.doubt.lock(), *self.marker.lock()) = (marker.doubt, Some(marker));
+        self.is_unchecked.store(marker.is_unchecked, Ordering::Relaxed);
         evidence.replace(disk, &self.path, marker)
     }
 
@@ -45,7 +48,7 @@ impl LogDir {
         let Some(marker) = current.as_mut().filter(|it| it.state == RunState::Running) else {
             return Ok(());
         };
-        *marker = RunMarker { run, state, doubt: self.doubt(), ..*marker };
+        *marker = self.with_doubts(RunMarker { run, state, ..*marker });
         marker.write(disk, &self.path)
     }
 
@@ -54,7 +57,7 @@ impl LogDir {
     pub(crate) fn renew_marker(&self, disk: &dyn Disk) {
         let current = self.marker.lock();
         if let Some(marker) = current.filter(|it| it.state == RunState::Running && self.health.check_write().is_ok())
-            && let Err(error) = (RunMarker { doubt: self.doubt(), ..marker }).renew(disk, &self.path)
+            && let Err(error) = self.with_doubts(marker).renew(disk, &self.path)
             // The previous marker is still right, and the next call repeats the write.
             && !error.is_transient()
             && !self.health.report(&error)
@@ -62,6 +65,14 @@ impl LogDir {
         {
             tracing::warn!(%error, "cannot renew the run marker; retrying");
         }
+    }
+
+    fn with_doubts(&self, marker: RunMarker) -> RunMarker {
+        RunMarker { doubt: self.doubt(), is_unchecked: self.is_unchecked(), ..marker }
+    }
+
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.is_unchecked.load(Ordering::Relaxed)
     }
 
     pub(crate) fn lower_doubt(&self, to: Doubt) {
@@ -111,9 +122,10 @@ impl LogDirs {
         !markers.has_previous
     }
 
-    /// Records that every log of `dir` was recovered from a power loss.
+    /// Records that every log of `dir` was recovered from a power loss, or checked after a copy.
     pub(crate) fn clear_power_loss(&self, disk: &dyn Disk, dir: &LogDir) {
         dir.lower_doubt(Doubt::Unconfirmed);
+        dir.is_unchecked.store(false, Ordering::Relaxed);
         self.write_markers(disk, &mut self.markers.lock());
     }
 

@@ -63,7 +63,7 @@ impl Trust {
         let unreadable = self.is_restored.then(|| log.end_offset());
         let compacted =
             |from: Option<Offset>| log.first_compacted(from.unwrap_or_default()).unwrap_or(unreadable);
-        if compacted(cleaned_to.min(high_watermark)).is_some() {
+        if log.has_accepted_gap() || compacted(cleaned_to.min(high_watermark)).is_some() {
             // One checkpoint can lag behind the log, but a gap above both is from a later state.
             let is_certain = self.is_restored && high_watermark.is_some();
             let later = is_certain.then(|| compacted(cleaned_to.max(high_watermark))).flatten();
@@ -129,8 +129,9 @@ impl Partitions {
                     leader_epoch: assigned.leader_epoch.0,
                     last_epoch: log.and_then(|it| it.log().epoch_of(Offset(end.0 - 1))).map_or(-1, |it| it.0),
                     end,
-                    is_suspect: mixed_after.is_some()
-                        || log.is_some_and(|it| !it.log().suspects(true).is_empty()),
+                    may_have_holes: log
+                        .is_some_and(|it| it.log().has_accepted_gap() || !it.log().suspects(true).is_empty()),
+                    is_mixed: mixed_after.is_some(),
                     is_damaged,
                     truncated_end: log.and_then(|it| truncated_end(it)).unwrap_or_default(),
                 });

@@ -86,7 +86,7 @@ impl LogToOpen<'_> {
             _ => OnGap::Repair,
         };
         LogOpenOptions {
-            is_copy: evidence.is_copy() && recovery.is_clean,
+            is_copy: self.dir.is_unchecked() && self.recovery.is_some(),
             is_restored: self.trust.is_restored && self.recovery.is_some(),
             on_gap,
             clean: recovery.is_clean,

@@ -192,7 +192,9 @@ impl Inner {
             let _changes = self.changes.lock();
             !self.has_offline_in(dir)
         };
-        for dir in self.dirs.online().filter(|dir| dir.has_power_loss()).filter(is_recovered) {
+        for dir in
+            self.dirs.online().filter(|dir| dir.has_power_loss() || dir.is_unchecked()).filter(is_recovered)
+        {
             self.dirs.clear_power_loss(&*self.disk, dir);
         }
     }
