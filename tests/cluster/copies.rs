@@ -31,7 +31,7 @@ const REPLICATED: [(&str, &str); 4] = [
     ("log.retention.ms", "-1"),
 ];
 /// Commands that leave the current data in `data`.
-const MOVES: [&str; 8] = [
+const MOVES: [&str; 9] = [
     "mv data old; mkdir data; mv old/* old/.[!.]* data",
     "mv data old; mkdir data; mv old/* data",
     "mv data old; cp -a old data",
@@ -40,6 +40,7 @@ const MOVES: [&str; 8] = [
     "mv data old; rsync -a old/ data/",
     "mv data old; rsync -aX old/ data/",
     r#"chown -R "$(id -u):$(id -g)" data"#,
+    r#"chown -R "$(id -u):$(id -g)" data/*/"#,
 ];
 
 fn produce(cluster: &TestCluster, key: &str, value: Option<&str>) {
@@ -237,6 +238,26 @@ fn only_replica_without_seals_names_its_missing_segment() {
     restore_without_a_segment(&mut cluster, 1, MOVES[5]);
     let error = run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap_err().to_string();
     assert!(error.contains("offsets 2 have no usable copy") || error.contains("offsets 2-2 have"), "{error}");
+}
+
+#[test]
+fn declaring_all_nodes_restored_keeps_the_records_that_were_just_compacted() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50")]);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    produce(&cluster, "first", Some("value"));
+    cluster.stop(1);
+    produce(&cluster, "same", Some("replaced"));
+    eventually("a compaction", TIMEOUT, || {
+        produce(&cluster, "same", Some("value"));
+        [2, 3].into_iter().all(|id| !has_text(cluster.node(id), "replaced")).then_some(())
+    });
+    produce(&cluster, "last", Some("value"));
+    cluster.kill_all();
+    for id in 1..=3 {
+        run(cluster.node(id), r#"milena recover restored --config "$config" --yes"#, &[]).unwrap();
+    }
+    cluster.start_all().unwrap();
+    assert_eq!(keys(&cluster).len(), 3);
 }
 
 #[test]

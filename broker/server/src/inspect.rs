@@ -56,6 +56,7 @@ pub struct Replica {
     pub local_start: Offset,
     /// The log end offset.
     pub log_end: Offset,
+    /// True if the log is or was compacted.
     pub is_compacted: bool,
 }
 

@@ -172,7 +172,8 @@ impl StoppedNode {
         let (disk, mut steps) = (&*self.disk, Vec::new());
         for (dir, evidence) in self.dirs() {
             let leftovers = evidence.leftovers(disk, dir)?;
-            if !leftovers.is_empty() {
+            let is_mixed = !leftovers.is_empty();
+            if is_mixed {
                 let text = format!(
                     "turn the segments in {} that are not part of the copy into .truncated files; their records are no longer served",
                     dir.display()
@@ -192,7 +193,7 @@ impl StoppedNode {
                 "declare {} restored; it catches up from the other nodes, which lose nothing",
                 dir.display()
             );
-            steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored));
+            steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored, is_mixed));
         }
         Ok(steps)
     }
@@ -238,14 +239,33 @@ impl StoppedNode {
             let losses = String::from_iter(losses.into_iter().filter(|it| it.0).map(|it| it.1));
             let doubt = if is_mixed { Doubt::Copied } else { evidence.doubt().min(Doubt::Copied) };
             let run = evidence.intact_run().filter(|_| !is_mixed).unwrap_or(BrokerRun::NONE);
-            steps.push(self.declare(format!("declare {} current{losses}", dir.display()), dir, run, doubt));
+            steps.push(self.declare(
+                format!("declare {} current{losses}", dir.display()),
+                dir,
+                run,
+                doubt,
+                is_mixed,
+            ));
         }
         Ok(steps)
     }
 
-    fn declare<'a>(&'a self, text: String, dir: &'a Path, run: BrokerRun, doubt: Doubt) -> Step<'a> {
+    fn declare<'a>(
+        &'a self,
+        text: String,
+        dir: &'a Path,
+        run: BrokerRun,
+        doubt: Doubt,
+        is_mixed: bool,
+    ) -> Step<'a> {
         let next = self.examined.evidence[dir].next_marker(self.examined.last_number());
-        let marker = RunMarker { run, doubt, state: RunState::Stopped, ..next };
+        let marker = RunMarker {
+            run,
+            doubt,
+            state: RunState::Stopped,
+            is_overwritten: is_mixed || next.is_overwritten,
+            ..next
+        };
         Step::new(text, move || {
             Evidence::FILES.iter().try_for_each(|name| self.keep(&dir.join(name)))?;
             self.disk.sync_all(dir).with_context(|| format!("sync {}", dir.display()))?;

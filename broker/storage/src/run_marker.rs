@@ -16,9 +16,10 @@
 //! | 11 | `gaps` if another program or an earlier version has written logs |
 //! | 12 | `unchecked` until the logs of a copy were opened |
 //! | 13 | the committed end of the metadata log, if it is in this directory |
-//! | 14 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
+//! | 14 | `overwritten` until logs that were written over are in sync again |
+//! | 15 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
-//! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 13. [`crate::verdict`]
+//! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 14. [`crate::verdict`]
 //! compares the fields with the present.
 
 use std::path::Path;
@@ -108,6 +109,8 @@ pub struct RunMarker {
     pub has_old_gaps: bool,
     /// True if a tool has copied the logs, and no start has checked them since.
     pub is_unchecked: bool,
+    /// True if a tool has written old segments over the logs, so that the checkpoint files can describe another state.
+    pub is_overwritten: bool,
 }
 
 /// The fields that differ between a marker and the present.
@@ -132,6 +135,7 @@ impl RunMarker {
         number: 0,
         has_old_gaps: false,
         is_unchecked: false,
+        is_overwritten: false,
     };
 
     /// Returns `None` for a damaged or revoked marker.
@@ -152,6 +156,7 @@ impl RunMarker {
             number: word(10).map_or(Some(0), |it| it.parse().ok())?,
             has_old_gaps: word(11).is_some(),
             is_unchecked: word(12).is_some(),
+            is_overwritten: word(14).is_some(),
         };
         let differs =
             |field, present: Option<String>| word(field).is_some_and(|it| Some(it) != present.as_deref());
@@ -208,6 +213,7 @@ impl RunMarker {
             self.has_old_gaps.then(|| "gaps".to_owned()),
             self.is_unchecked.then(|| "unchecked".to_owned()),
             committed_end(disk, dir).map(|it| it.to_string()),
+            self.is_overwritten.then(|| "overwritten".to_owned()),
         ];
         fields.each_ref().map(|it| it.as_deref().unwrap_or(EMPTY_FIELD)).join(" ")
     }

@@ -7,8 +7,8 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::dir::{CLEAN_SHUTDOWN, CLEANER_OFFSETS, CleanShutdown, META_PROPERTIES, PartitionKey};
-use crate::disk::{Disk, remove_if_exists};
+use crate::dir::{CLEAN_SHUTDOWN, CleanShutdown, META_PROPERTIES, PartitionKey};
+use crate::disk::Disk;
 use crate::error::{Context as _, StorageError};
 use crate::log::leftovers::{self, Leftover};
 use crate::run_marker::{BrokerRun, COMMITTED_END, Changes, Doubt, RunMarker, RunState, file};
@@ -69,7 +69,7 @@ pub struct Evidence {
 
 impl Evidence {
     /// The files that [`Evidence::replace`] changes.
-    pub const FILES: [&str; 3] = [file::RUN, CLEAN_SHUTDOWN, CLEANER_OFFSETS];
+    pub const FILES: [&str; 2] = [file::RUN, CLEAN_SHUTDOWN];
 
     /// Returns the evidence of a directory that the last run of its node has not used.
     pub fn of_missed_run() -> Self {
@@ -104,15 +104,12 @@ impl Evidence {
             .marker
             .is_some_and(|it| it.state == RunState::Closed && it.run == evidence.last_registration())
         {
-            evidence.has_other_logs = match evidence.marked_at {
-                _ if evidence.is_copy() || evidence.changes.properties => {
-                    leftovers::has_other_sizes(disk, dir)?
-                }
-                Some(at) if evidence.marker.is_some_and(|it| it.number > 0) => {
-                    leftovers::has_copied_log(disk, dir, at)?
-                }
-                _ => false,
-            };
+            let is_changed = evidence.is_copy() || evidence.changes.properties;
+            // An earlier version has not written its marker last.
+            let shutdown =
+                evidence.marked_at.filter(|_| !is_changed && evidence.marker.is_some_and(|it| it.number > 0));
+            evidence.has_other_logs =
+                (is_changed || shutdown.is_some()) && leftovers::has_other_logs(disk, dir, shutdown)?;
         }
         Ok(evidence)
     }
@@ -189,7 +186,13 @@ impl Evidence {
             number,
             has_old_gaps: self.has_old_gaps(),
             is_unchecked: self.is_copy() || self.marker.is_some_and(|it| it.is_unchecked),
+            is_overwritten: self.is_overwritten(),
         }
+    }
+
+    /// See [`RunMarker::is_overwritten`].
+    pub fn is_overwritten(&self) -> bool {
+        self.has_other_logs && !self.is_copy() || self.marker.is_some_and(|it| it.is_overwritten)
     }
 
     /// See [`RunMarker::has_old_gaps`].
@@ -259,10 +262,6 @@ impl Evidence {
         if self.is_copy() {
             // Recovery trusts the synced part of each log, but a tool does not sync its copy.
             disk.sync_all(dir).context("sync the disk of", dir)?;
-        }
-        if self.has_other_logs || (marker.doubt, marker.state) == (Doubt::Restored, RunState::Stopped) {
-            // Old segments can be below these offsets. Without them, each compacted log is copied again before it follows.
-            remove_if_exists(disk, &dir.join(CLEANER_OFFSETS))?;
         }
         match marker.write(disk, dir) {
             Err(error) if error.is_full() && self.verdict().0 == Verdict::Killed => {}

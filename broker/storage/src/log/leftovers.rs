@@ -46,28 +46,30 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, state: RunState) -> Result<Vec<L
     Ok(found)
 }
 
-/// Returns true if a log has another size than at the last shutdown.
-pub(crate) fn has_other_sizes(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
-    let size = |key: &PartitionKey| {
-        let (segments, _) = listing::segments(&disk.list(&dir.join(key.to_string())).unwrap_or_default());
-        segments.iter().map(|it| it.log_bytes).sum::<u64>()
-    };
-    Ok(read_log_sizes(disk, dir)?.iter().any(|(key, bytes)| size(key) != *bytes))
-}
-
-/// Returns true if a tool has written files of a log after `shutdown`. `rsync` skips `partition.metadata`, and keeps older times.
-pub(crate) fn has_copied_log(
+/// Returns true if a log differs from that of the last shutdown. With the time of that `shutdown`, checks only the logs in which a
+/// tool has changed files since. A copy can have the same size, but then lacks the last segment, which `chown` would change too.
+pub(crate) fn has_other_logs(
     disk: &dyn Disk,
     dir: &Path,
-    shutdown: SystemTime,
+    shutdown: Option<SystemTime>,
 ) -> Result<bool, StorageError> {
-    let changed = |key: &PartitionKey, name| {
-        disk.file_times(&dir.join(key.to_string()).join(name)).filter(|it| it.changed > shutdown)
+    let differs = |(key, bytes): (&PartitionKey, &u64)| {
+        let dir = dir.join(key.to_string());
+        let changed =
+            |path: &Path| disk.file_times(path).filter(|it| shutdown.is_some_and(|at| it.changed > at));
+        // `rsync` skips `partition.metadata`, but keeps the older time.
+        let is_copied = changed(&dir.join(EPOCHS_FILE)).is_some_and(|it| {
+            Some(it.modified) < shutdown || changed(&dir.join("partition.metadata")).is_some()
+        });
+        if shutdown.is_some() && !is_copied {
+            return false;
+        }
+        let (segments, _) = listing::segments(&disk.list(&dir).unwrap_or_default());
+        let is_kept = |it: &ListedSegment| changed(&segment_path(&dir, it.base_offset, "log")).is_none();
+        segments.iter().map(|it| it.log_bytes).sum::<u64>() != *bytes
+            || is_copied && segments.last().is_some_and(is_kept)
     };
-    Ok(read_log_sizes(disk, dir)?.keys().any(|key| {
-        changed(key, EPOCHS_FILE)
-            .is_some_and(|it| it.modified < shutdown || changed(key, "partition.metadata").is_some())
-    }))
+    Ok(read_log_sizes(disk, dir)?.iter().any(differs))
 }
 
 /// `shutdown` has the end and the size of the log when its broker stopped.

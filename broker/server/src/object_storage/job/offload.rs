@@ -1,7 +1,7 @@
 //! Deletes the local segments whose records are in the bucket.
 //!
 //! A segment can be the last good copy of a damaged chunk, so a replica reads its chunks first. A follower leaves that to the leader:
-//! it reads only those whose segments the leader keeps longer.
+//! it reads only those whose segments the leader keeps longer, or may never have had.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,8 @@ const EARLIEST_LOCAL: i64 = -4;
 pub(super) struct Checks {
     /// A replica has read the chunks below this offset.
     end: Offset,
+    /// The leader's local start at the first request. A new replica skips the records in the bucket without reading them.
+    leader_start: Option<Offset>,
     /// The end of the segments that wait for the leader, and the start of that wait.
     waiting: Option<(Offset, Instant)>,
 }
@@ -91,6 +93,7 @@ impl Job {
         self.checks.end = self.checks.end.max(start);
         if self.checks.end < end
             && let Some(offloaded) = self.leader_local_start(partition).await
+            && *self.checks.leader_start.get_or_insert(offloaded) <= self.checks.end
         {
             self.checks.end = self.checks.end.max(offloaded);
             self.checks.waiting.take_if(|(awaited, _)| *awaited <= self.checks.end);
@@ -106,7 +109,7 @@ impl Job {
             let chunk = StoredChunk::of(&self.remote.timeline()?, partition.key(), &span);
             if !self.remote.check_chunk(partition, &chunk).await? {
                 let (partition, object) = (partition.name(), chunk.object);
-                tracing::warn!(%partition, object, "a chunk is damaged; keeping its segment until it is replaced");
+                tracing::warn!(%partition, object, "a chunk is damaged; keeping its segment; if the leader does not replace the chunk, make this replica the leader");
                 return Ok((due_end.min(self.checks.end), false));
             }
             self.checks.end = span.end;

@@ -68,7 +68,9 @@ impl LogDir {
     }
 
     fn with_doubts(&self, marker: RunMarker) -> RunMarker {
-        RunMarker { doubt: self.doubt(), is_unchecked: self.is_unchecked(), ..marker }
+        let doubt = self.doubt();
+        let is_overwritten = marker.is_overwritten && doubt > Doubt::None;
+        RunMarker { doubt, is_unchecked: self.is_unchecked(), is_overwritten, ..marker }
     }
 
     pub(crate) fn is_unchecked(&self) -> bool {

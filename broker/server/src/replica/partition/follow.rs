@@ -334,11 +334,15 @@ impl Partition {
         let remote = || Some(remote_part(log)).filter(|part| !part.is_empty());
         let remote_before = remote();
         let keeps_start = !matches!(target, TruncationTarget::All(_) | TruncationTarget::Resume(_));
-        let is_committed = keeps_start && offset.max(log.local_start_offset()) < self.high_watermark();
+        // The later part of a mixed log can have records that no other replica has.
+        let later = self
+            .following
+            .mixed_after()
+            .filter(|it| *it < from && matches!(target, TruncationTarget::All(_)));
+        let is_committed =
+            later.is_some() || keeps_start && offset.max(log.local_start_offset()) < self.high_watermark();
         let (end, truncated) = match target {
             TruncationTarget::All(_) => {
-                // The later part of a mixed log can have records that no other replica has.
-                let later = self.following.mixed_after().filter(|it| *it < from);
                 let kept = later.map_or(Ok(true), |it| log.truncate_to_side_files(it, now()));
                 (offset, kept.and_then(|_| log.truncate_fully(offset)).map(|()| true))
             }
@@ -382,7 +386,7 @@ impl Partition {
         let (topic, partition, from) = (&self.topic, self.index.0, from.0);
         if is_committed {
             let side_files = log.dir().join("*.truncated");
-            tracing::error!(%topic, partition, epoch, from, to, ?side_files, "truncated committed records that the leader lacks");
+            tracing::error!(%topic, partition, epoch, from, to, ?side_files, "truncated committed records that the leader may lack");
         } else {
             tracing::info!(%topic, partition, epoch, from, to, high_watermark, "truncated log to follow the leader");
         }

@@ -40,6 +40,7 @@ const CHANGES_OF_A_RESTART: i32 = 2;
 pub(super) struct Trust {
     pub(super) is_unconfirmed: bool,
     pub(super) is_restored: bool,
+    pub(super) is_overwritten: bool,
     pub(super) awaits_comparison: bool,
 }
 
@@ -63,7 +64,8 @@ impl Trust {
         let unreadable = self.is_restored.then(|| log.end_offset());
         let compacted =
             |from: Option<Offset>| log.first_compacted(from.unwrap_or_default()).unwrap_or(unreadable);
-        if log.has_accepted_gap() || compacted(cleaned_to.min(high_watermark)).is_some() {
+        let trusted_end = cleaned_to.min(high_watermark).filter(|_| !self.is_overwritten);
+        if log.has_accepted_gap() || compacted(trusted_end).is_some() {
             // One checkpoint can lag behind the log, but a gap above both is from a later state.
             let is_certain = self.is_restored && high_watermark.is_some();
             let later = is_certain.then(|| compacted(cleaned_to.max(high_watermark))).flatten();
@@ -165,6 +167,7 @@ impl Inner {
         Trust {
             is_unconfirmed: true,
             is_restored: dir.doubt() >= Doubt::Copied,
+            is_overwritten: dir.evidence.is_overwritten(),
             awaits_comparison: assigned.last_leader() == Some(self.node_id)
                 && assigned.replicas.len() > 1
                 && !led_alone
