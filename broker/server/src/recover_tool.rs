@@ -2,7 +2,7 @@
 //! describes and performs it. A replaced file stays beside its successor, as `<name>.<time in ms>.replaced`.
 
 use std::io::{Read, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -90,6 +90,18 @@ impl StoppedNode {
         node.selected.retain(|it| only.is_none_or(|only| it.canonicalize().ok() == only.canonicalize().ok()));
         ensure!(!node.selected.is_empty(), "--dir names no existing directory of this node");
         Ok(node)
+    }
+
+    /// Creates the directory of the metadata log if only its parent exists, as on the new volume of a pod. Root gives it the owner of
+    /// that parent.
+    pub fn create_metadata_dir(config: &Config) -> anyhow::Result<()> {
+        let dir = &config.metadata_dir;
+        let parent = dir.parent().and_then(|it| it.metadata().ok());
+        let Some(parent) = parent.filter(|_| !dir.exists()) else { return Ok(()) };
+        let own = |id| geteuid().is_root().then_some(id);
+        std::fs::create_dir(dir)
+            .and_then(|()| chown(dir, own(parent.uid()), own(parent.gid())))
+            .with_context(|| format!("create {}", dir.display()))
     }
 
     /// Like [`StoppedNode::open`], for a disk that no other process uses.

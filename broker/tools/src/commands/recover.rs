@@ -57,6 +57,9 @@ pub(super) fn run(arguments: Arguments, format: Format, out: &mut Out) -> Result
     }
     let file = arguments.config.as_deref().or(Some(Path::new(DEFAULT_CONFIG)).filter(|it| it.exists()));
     let config = Config::load(file, &[], std::env::vars()).map_err(failed)?;
+    if matches!(arguments.action, Some(Action::Import(_))) {
+        StoppedNode::create_metadata_dir(&config).map_err(failed)?;
+    }
     let node = StoppedNode::open(config, arguments.dir.as_deref()).map_err(failed)?;
     node.missing_dirs()
         .iter()
