@@ -247,7 +247,7 @@ impl Job {
         if state.is_confirmed || !self.has_timeline() {
             return Ok(());
         }
-        let imported = self.remote.import_start(partition.key()).await?;
+        let imported = self.remote.imported_cut(partition.key(), |cut| cut.log_start).await?;
         let end = imported.map_or(state.remote.end, |it| it.clamp(state.remote.start, state.remote.end));
         let chunks = self.remote.list_fully(&self.entry, partition).await?;
         let start = Catalog::new(chunks, &partition.history()).confirmed_start(state.remote.start..end);

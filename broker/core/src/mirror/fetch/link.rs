@@ -8,7 +8,7 @@ use std::mem::take;
 
 use milena_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, PartitionData};
 use milena_protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    EARLIEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use milena_protocol::{
     ErrorCode, Message as _, NodeId, Offset, PartitionIndex, Records, Timestamp, TopicId, Uuid,
@@ -22,7 +22,6 @@ use crate::fetcher::Key;
 use crate::fetcher::session::{Session, SessionFields, is_session_error};
 
 const CONSUMER: i32 = -1;
-const EARLIEST: i64 = -2;
 /// The last Fetch version that identifies topics by name (KIP-516).
 const VERSION_WITH_NAMES: i16 = 12;
 const PARTITION_BYTES_MAX: i32 = 1024 * 1024;

@@ -20,7 +20,9 @@ use milena_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Partition,
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_protocol::messages::list_offsets::{
+    LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
 
 use crate::api::handlers::modern_groups::{
@@ -28,9 +30,6 @@ use crate::api::handlers::modern_groups::{
 };
 use crate::broker::Broker;
 use crate::request::RequestContext;
-
-/// The ListOffsets timestamp that selects the high watermark.
-const LATEST: i64 = -1;
 
 pub(crate) async fn handle(broker: &Arc<Broker>, _context: &RequestContext, request: Request) -> Response {
     let (mut visited, mut groups) = (BTreeSet::new(), Vec::new());

@@ -22,8 +22,9 @@ use bytestring::ByteString;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use milena_protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopicResponse,
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, ListOffsetsPartition,
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
+    MAX_TIMESTAMP,
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, PartitionIndex, Timestamp};
 
@@ -35,12 +36,6 @@ use crate::request::RequestContext;
 const READ_COMMITTED: i8 = 1;
 const CONSUMER: i32 = -1;
 const DEBUGGER: i32 = -2;
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
-const EARLIEST_LOCAL: i64 = -4;
-const LATEST_TIERED: i64 = -5;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// Each special timestamp with the first version that supports it.
 const SINCE: [(i64, i16); 6] = [
     (LATEST, 1),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use milena_core::remote::{Catalog, Chunk};
 use milena_protocol::Offset;
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_protocol::messages::list_offsets::{EARLIEST_LOCAL, ListOffsetsRequest};
 use tokio::time::{Instant, timeout};
 
 use super::{Job, Outcome};
@@ -20,8 +20,6 @@ use crate::replica::partition::{Partition, RemotePart, TierState};
 const CHECKS_MAX: usize = 8;
 /// The task intervals for which a follower waits for its leader.
 const WAIT_INTERVALS: u32 = 2;
-/// The timestamp of ListOffsets for the local start (KIP-405).
-const EARLIEST_LOCAL: i64 = -4;
 
 /// The progress of the reads.
 #[derive(Default)]
@@ -84,13 +82,11 @@ impl Job {
         due_end: Offset,
     ) -> Result<(Offset, bool), TaskError> {
         // The chunks of a restore are listed before they are copied, and its source keeps them.
-        if self.remote.running_import().is_some() {
-            return Ok((due_end, false));
-        }
+        let imported_end = self.remote.imported_cut(partition.key(), |cut| cut.end).await?;
         let (catalog, start) =
             (Catalog::new(chunks.to_vec(), &partition.history()), partition.local_start_offset());
         let mut end = due_end.min(catalog.covered_end(start));
-        self.checks.end = self.checks.end.max(start);
+        self.checks.end = self.checks.end.max(start).max(imported_end.unwrap_or_default());
         if self.checks.end < end
             && let Some(offloaded) = self.leader_local_start(partition).await
             && *self.checks.leader_start.get_or_insert(offloaded) <= self.checks.end
@@ -122,16 +118,8 @@ impl Job {
         let (channel, quorum) = (self.remote.brokers.get()?, self.remote.quorum.get()?);
         let leader =
             quorum.committed().partition_by_id(partition.id()).filter(|_| !self.entry.is_leader)?.leader;
-        let partitions = vec![ListOffsetsPartition {
-            partition_index: partition.index().0,
-            current_leader_epoch: self.entry.epoch.0,
-            timestamp: EARLIEST_LOCAL,
-        }];
-        let request = ListOffsetsRequest {
-            replica_id: quorum.identity().node_id.0,
-            topics: vec![ListOffsetsTopic { name: partition.topic().clone(), partitions }],
-            ..ListOffsetsRequest::default()
-        };
+        let queried = [(partition.topic(), partition.index(), self.entry.epoch)];
+        let request = ListOffsetsRequest::of_replica(quorum.identity().node_id, queried, EARLIEST_LOCAL);
         let response = timeout(self.remote.interval, channel.send(leader, &request)).await.ok()?.ok()?;
         let found = response.topics.first()?.partitions.first()?;
         (found.error_code == 0).then_some(Offset(found.offset))

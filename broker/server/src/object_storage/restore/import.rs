@@ -23,7 +23,7 @@ use milena_backup::source::bucket_error;
 use milena_backup::{Backup, BackupError, Source};
 use milena_bucket::{Bucket, BucketError, Opener};
 use milena_core::fetcher::Key;
-use milena_core::remote::{Chunk, Timeline, is_importing};
+use milena_core::remote::{Chunk, PartitionCut, Timeline, is_importing};
 use milena_protocol::{LeaderEpoch, Offset};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -108,12 +108,16 @@ impl RemoteStorage {
             && !partition.cleaner().is_or_was_enabled()
     }
 
-    /// During an import, returns the partition's restored log start offset. A listing cannot show that offset, because the import
-    /// may not have built the first chunks yet.
-    pub(crate) async fn import_start(&self, key: Key) -> Result<Option<Offset>, BucketError> {
+    /// During an import, returns an offset of the partition's restored records. A listing cannot show those offsets, because the
+    /// import may not have built all chunks yet.
+    pub(crate) async fn imported_cut(
+        &self,
+        key: Key,
+        offset: fn(&PartitionCut) -> Offset,
+    ) -> Result<Option<Offset>, BucketError> {
         let Some(import) = self.running_import() else { return Ok(None) };
         let importer = import.importer().await.map_err(bucket_error)?;
-        Ok(importer.source.remote_cut(key).map(|cut| cut.log_start))
+        Ok(importer.source.remote_cut(key).map(offset))
     }
 
     /// Awaits `own`, a listing of this timeline. During an import, adds the inherited chunks.

@@ -12,8 +12,8 @@ use milena_core::config::broker::server;
 use milena_core::fetcher::Key;
 use milena_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use milena_protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic, ListOffsetsTopicResponse,
+    EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, ListOffsetsPartitionResponse, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use milena_protocol::{ErrorCode, LeaderEpoch, Message as _, NodeId, Offset, PartitionIndex, Request as _};
 
@@ -26,11 +26,6 @@ use crate::runtime::net;
 
 /// The result of [`Link::tiers`] for a partition without records in the bucket.
 pub(super) const NOTHING_TIERED: ErrorCode = ErrorCode::OffsetOutOfRange;
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-const EARLIEST_LOCAL: i64 = -4;
-/// Needs ListOffsets version 9 (KIP-1005), which every leader with chunks supports.
-const LATEST_TIERED: i64 = -5;
 /// The first Fetch version that identifies topics by id (KIP-516). Every broker of a KRaft cluster supports it.
 const FETCH_VERSION_MIN: i16 = 13;
 /// Timeout for name resolution, connecting and the ApiVersions exchange together.
@@ -155,21 +150,9 @@ impl Link {
         Ok(requested.iter().map(tier).collect())
     }
 
-    /// Builds a ListOffsets request with one topic entry for each partition.
     fn list_offsets(&self, requested: &[OffsetsQuery], timestamp: i64) -> ListOffsetsRequest {
-        let topic = |(key, topic, epoch): &OffsetsQuery| ListOffsetsTopic {
-            name: topic.clone(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: key.partition.0,
-                current_leader_epoch: epoch.0,
-                timestamp,
-            }],
-        };
-        ListOffsetsRequest {
-            replica_id: self.node_id.0,
-            topics: requested.iter().map(topic).collect(),
-            ..ListOffsetsRequest::default()
-        }
+        let partitions = requested.iter().map(|(key, topic, epoch)| (topic, key.partition, *epoch));
+        ListOffsetsRequest::of_replica(self.node_id, partitions, timestamp)
     }
 }
 

@@ -10,7 +10,7 @@ use milena_client::{ClientError, Connection, Refused};
 use milena_core::clamp;
 use milena_core::migrate::{Code, Report};
 use milena_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::list_offsets::{EARLIEST, ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, MetadataResponse};
 use milena_protocol::{ByteString, ErrorCode};
 
@@ -23,7 +23,6 @@ const PARTITION_LIMITS_BYTES: [i32; 6] =
 const FETCH_VERSION_MAX: i16 = 10;
 const THROTTLED_FETCHES_MAX: usize = 3;
 const THROTTLE_PAUSE_MAX: Duration = Duration::from_secs(5);
-const EARLIEST_TIMESTAMP: i64 = -2;
 const CONSUMER_REPLICA_ID: i32 = -1;
 
 #[derive(Clone)]
@@ -89,7 +88,7 @@ async fn with_starts(
 ) -> Result<Vec<Partition>, ClientError> {
     let requested = |it: &Partition| ListOffsetsPartition {
         partition_index: it.index,
-        timestamp: EARLIEST_TIMESTAMP,
+        timestamp: EARLIEST,
         ..Default::default()
     };
     let topics = by_topic(partitions).map(|same| ListOffsetsTopic {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use milena_client::{ClientError, Connection};
 use milena_core::migrate::{Code, Report};
-use milena_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::list_offsets::{
+    EARLIEST, EARLIEST_LOCAL, ListOffsetsPartition, ListOffsetsTopic,
+};
 use milena_protocol::messages::{ListOffsetsRequest, MetadataResponse};
 use milena_protocol::{ByteString, ErrorCode};
 
 const PARTITIONS_PER_REQUEST_MAX: usize = 1000;
-const EARLIEST_TIMESTAMP: i64 = -2;
-const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 /// Followers also respond to this id. They can have fewer local records than their leader.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
@@ -31,8 +31,8 @@ pub(super) async fn check(
     }
     for partitions in replicas.chunks(PARTITIONS_PER_REQUEST_MAX) {
         // In this order, retention between the two requests causes no finding.
-        let local_starts = offsets(connection, partitions, EARLIEST_LOCAL_TIMESTAMP).await?;
-        let log_starts = offsets(connection, partitions, EARLIEST_TIMESTAMP).await?;
+        let local_starts = offsets(connection, partitions, EARLIEST_LOCAL).await?;
+        let log_starts = offsets(connection, partitions, EARLIEST).await?;
         for ((topic, index), starts) in partitions.iter().zip(log_starts.into_iter().zip(local_starts)) {
             match starts {
                 (Ok(log_start), Ok(local_start)) => {
