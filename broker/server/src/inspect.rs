@@ -13,6 +13,7 @@ use milena_storage::Disk;
 
 use crate::broker::Broker;
 use crate::config::Config;
+use crate::replica::partition::Following;
 pub use crate::replica::partition::skip_truncation;
 
 thread_local! {
@@ -56,8 +57,8 @@ pub struct Replica {
     pub local_start: Offset,
     /// The log end offset.
     pub log_end: Offset,
-    /// True if the log is or was compacted.
-    pub is_compacted: bool,
+    /// True if the log may be old, and has not caught up since.
+    pub is_unconfirmed: bool,
 }
 
 /// Formats the directories of a node that is not running. `levels` overrides the feature levels of a new cluster.
@@ -110,7 +111,7 @@ impl BrokerProbe {
                 log_start: partition.log_start_offset(),
                 local_start: partition.local_start_offset(),
                 log_end: progress.log_end,
-                is_compacted: partition.cleaner().is_or_was_enabled(),
+                is_unconfirmed: Following::of(&partition).is_unconfirmed(),
             }
         };
         self.0.partitions.all().into_iter().map(replica).collect()

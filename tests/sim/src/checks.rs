@@ -52,7 +52,7 @@ pub(crate) struct Checks {
     quorum_leaders: BTreeMap<LeaderEpoch, usize>,
     leaders: BTreeMap<(Key, LeaderEpoch), usize>,
     /// The last leader epoch and high watermark, by node, process and partition.
-    high_watermarks: BTreeMap<(usize, u64, Key), (LeaderEpoch, Offset)>,
+    high_watermarks: BTreeMap<(usize, u64, Key), (LeaderEpoch, Offset, bool)>,
     extents: BTreeMap<Key, Extent>,
     /// The replica states at the last step, by node and process.
     replicas: BTreeMap<(usize, u64), Vec<Replica>>,
@@ -182,7 +182,7 @@ impl Checks {
         for replica in replicas {
             let (key, epoch) = ((replica.topic_id, replica.index), replica.leader_epoch);
             let high_watermark = replica.high_watermark;
-            let observed = (epoch, high_watermark);
+            let observed = (epoch, high_watermark, replica.is_unconfirmed);
             let before = self.high_watermarks.insert((node.id, node.process, key), observed);
             let extent = self.extents.entry(key).or_default();
             if replica.log_start > extent.log_start {
@@ -200,10 +200,10 @@ impl Checks {
             // A follower that is behind the leader's local start discards its log, and a failed call can interrupt that.
             // A damaged follower can reopen its log, and recovery then truncates it.
             // A follower that has lost writes can empty a compacted log, to copy it again.
-            let is_emptied = replica.log_end == replica.local_start && replica.is_compacted;
+            let is_emptied = replica.log_end == replica.local_start && before.is_some_and(|(.., was_unconfirmed)| was_unconfirmed);
             let may_go_back =
                 |before| before <= extent.local_start || is_emptied || node.has_damaged(&replica.topic);
-            if let Some((before_epoch, before)) = before
+            if let Some((before_epoch, before, _)) = before
                 && (replica.is_leader || !may_go_back(before))
                 && before_epoch == epoch
                 && before > high_watermark
