@@ -120,6 +120,46 @@ fn copy_older_than_the_delete_retention_brings_no_key_back() {
 }
 
 #[test]
+fn restored_follower_keeps_its_old_log_until_the_leader_has_replaced_it() {
+    let settings =
+        [("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1"), ("log.scrub.bytes.per.second", "0")];
+    let mut cluster = start_brokers(&settings);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    ["first", "kept-by-the-copy", "deleted"]
+        .into_iter()
+        .for_each(|key| produce(&cluster, key, Some("value")));
+    cluster.stop(3);
+    save(cluster.node(3));
+    cluster.restart(3).unwrap();
+    await_isr(&cluster, 3);
+    produce(&cluster, "deleted", None);
+    eventually("the end of the tombstone", TIMEOUT, || {
+        produce(&cluster, "other", Some("value"));
+        (!has_text(cluster.node(1), "deleted")).then_some(())
+    });
+    [3, 2, 1].into_iter().for_each(|id| cluster.stop(id));
+    let path = segment(cluster.node(1), 1);
+    let intact = std::fs::read(&path).unwrap();
+    backup::damage(&path, |size| size - 3);
+    shell(cluster.node(3), "rsync -a --delete --modify-window=-1 copy/ data/");
+    [1, 3].into_iter().for_each(|id| cluster.restart(id).unwrap());
+    eventually("the damage", TIMEOUT, || {
+        warnings(cluster.node(1)).into_iter().find(|it| it.contains("cannot repair"))
+    });
+    run(cluster.node(3), "grep -q kept-by-the-copy data/orders-0/*.truncated", &[]).unwrap();
+
+    cluster.stop(1);
+    std::fs::write(&path, intact).unwrap();
+    cluster.start_all().unwrap();
+    await_isr(&cluster, 3);
+    eventually("the removal of the old log", TIMEOUT, || {
+        run(cluster.node(3), "test -z \"$(find data/orders-0 -name '*.truncated')\"", &[]).ok()
+    });
+    leave_third(&mut cluster);
+    assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
+}
+
+#[test]
 fn last_leader_from_an_old_copy_waits_for_the_longer_logs() {
     restore_last_leader("rsync -a --delete copy/ data/");
 }
@@ -227,6 +267,26 @@ fn restore_last_leader_without_a_segment(command: &str) {
     cluster.kill(3);
     shell(cluster.node(3), command);
     remove_segment(&segment(cluster.node(3), 2));
+    cluster.start_all().unwrap();
+    leave_third(&mut cluster);
+    assert_eq!(keys(&cluster).len(), 5);
+}
+
+#[test]
+fn second_start_of_a_copy_still_suspects_a_gap_below_the_cleaner_offset() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    (0..5).for_each(|key| produce(&cluster, &key.to_string(), Some("value")));
+    leave_third(&mut cluster);
+    await_output(cluster.node(3), "cat data/cleaner-offset-checkpoint", |it| {
+        it.contains("orders 0 4").then_some(())
+    });
+    cluster.stop(3);
+    shell(cluster.node(3), "mv data old; mkdir data; cp -r old/* data");
+    remove_segment(&segment(cluster.node(3), 2));
+    cluster.restart(3).unwrap();
+    cluster.stop(3);
+    cluster.restart(3).unwrap();
     cluster.start_all().unwrap();
     leave_third(&mut cluster);
     assert_eq!(keys(&cluster).len(), 5);

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use milena_core::metadata::directory::is_reserved;
 use milena_protocol::Uuid;
 use milena_protocol::ids::{base64, from_base64};
-use milena_storage::dir::read_optional;
+use milena_storage::dir::{LOCK, read_optional};
 use milena_storage::log::REBUILD_MARKER;
 use milena_storage::{
     BrokerRun, Disk, Doubt, Evidence, FsDisk, LogDirLock, MetaProperties, PartitionKey, RunMarker, RunState,
@@ -93,15 +93,24 @@ impl StoppedNode {
     }
 
     /// Creates the directory of the metadata log if only its parent exists, as on the new volume of a pod. Root gives it the owner of
-    /// that parent.
-    pub fn create_metadata_dir(config: &Config) -> anyhow::Result<()> {
+    /// that parent. Returns true if it was created.
+    pub fn create_metadata_dir(config: &Config) -> anyhow::Result<bool> {
         let dir = &config.metadata_dir;
         let parent = dir.parent().and_then(|it| it.metadata().ok());
-        let Some(parent) = parent.filter(|_| !dir.exists()) else { return Ok(()) };
+        let Some(parent) = parent.filter(|_| !dir.exists()) else { return Ok(false) };
         let own = |id| geteuid().is_root().then_some(id);
         std::fs::create_dir(dir)
             .and_then(|()| chown(dir, own(parent.uid()), own(parent.gid())))
-            .with_context(|| format!("create {}", dir.display()))
+            .with_context(|| format!("create {}", dir.display()))?;
+        Ok(true)
+    }
+
+    /// Undoes [`StoppedNode::create_metadata_dir`]. Fails if the directory has more than its lock.
+    pub fn remove_metadata_dir(&self) -> anyhow::Result<()> {
+        let dir = &self.config.metadata_dir;
+        std::fs::remove_file(dir.join(LOCK))
+            .and_then(|()| std::fs::remove_dir(dir))
+            .with_context(|| format!("remove {}", dir.display()))
     }
 
     /// Like [`StoppedNode::open`], for a disk that no other process uses.

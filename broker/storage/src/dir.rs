@@ -31,7 +31,8 @@ use crate::error::{Context, StorageError};
 
 /// The leader epochs, in the directory of a log.
 pub(crate) const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
-const LOCK: &str = ".lock";
+/// Name of the file of [`LogDirLock`].
+pub const LOCK: &str = ".lock";
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 const PARTITION_METADATA: &str = "partition.metadata";
@@ -199,44 +200,9 @@ impl CleanShutdown {
 /// An offset per partition.
 pub type Offsets = BTreeMap<PartitionKey, Offset>;
 
-/// Reads `recovery-point-offset-checkpoint`. Returns `None` if it is missing or damaged.
-pub fn read_recovery_points(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
-    read_offsets_if_exists(disk, &dir.join(RECOVERY_POINTS))
-}
-
-/// Writes `recovery-point-offset-checkpoint` durably.
-pub fn write_recovery_points(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &dir.join(RECOVERY_POINTS), offsets)
-}
-
-/// Reads `log-start-offset-checkpoint`. A missing or damaged file gives an empty map.
-pub fn read_start_offsets(disk: &dyn Disk, dir: &Path) -> Result<Offsets, StorageError> {
-    read_offsets(disk, &dir.join(START_OFFSETS))
-}
-
-/// Writes `log-start-offset-checkpoint` durably.
-pub fn write_start_offsets(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &dir.join(START_OFFSETS), offsets)
-}
-
-/// Reads `replication-offset-checkpoint`, which every directory in use has. Returns `None` if it is missing or damaged.
-pub fn read_high_watermarks(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
-    read_offsets_if_exists(disk, &dir.join(HIGH_WATERMARKS))
-}
-
-/// Reads `cleaner-offset-checkpoint`. A missing or damaged file gives `None`, so logs are compacted from their start.
-pub fn read_cleaner_offsets(disk: &dyn Disk, dir: &Path) -> Result<Option<Offsets>, StorageError> {
-    read_offsets_if_exists(disk, &dir.join(CLEANER_OFFSETS))
-}
-
-/// Writes `cleaner-offset-checkpoint` durably.
-pub fn write_cleaner_offsets(disk: &dyn Disk, dir: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    write_offsets(disk, &dir.join(CLEANER_OFFSETS), offsets)
-}
-
 /// Reads `.milena_log_sizes`. A missing or damaged file gives an empty map.
 pub fn read_log_sizes(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<PartitionKey, u64>, StorageError> {
-    let lines = read_offsets(disk, &dir.join(LOG_SIZES))?;
+    let lines = read_offsets(disk, dir, LOG_SIZES)?.unwrap_or_default();
     Ok(lines.into_iter().map(|(key, bytes)| (key, bytes.0.cast_unsigned())).collect())
 }
 
@@ -247,7 +213,7 @@ pub fn write_log_sizes(
     sizes: impl Iterator<Item = (PartitionKey, u64)>,
 ) -> Result<(), StorageError> {
     let lines = sizes.map(|(key, bytes)| (key, Offset(bytes.cast_signed()))).collect();
-    write_offsets(disk, &dir.join(LOG_SIZES), &lines)
+    write_offsets(disk, dir, LOG_SIZES, &lines)
 }
 
 /// Reads `partition.metadata` in a log's directory. Returns `None` if it is missing or damaged.
@@ -314,12 +280,9 @@ pub fn is_damaged_checkpoint(disk: &dyn Disk, path: &Path) -> bool {
     disk.check_exists(path).is_ok() && matches!(checkpoint::read(disk, path), Ok(None))
 }
 
-fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, StorageError> {
-    Ok(read_offsets_if_exists(disk, path)?.unwrap_or_default())
-}
-
-fn read_offsets_if_exists(disk: &dyn Disk, path: &Path) -> Result<Option<Offsets>, StorageError> {
-    let Some(lines) = checkpoint::read(disk, path)? else { return Ok(None) };
+/// Reads the checkpoint file `name`. Returns `None` if it is missing or damaged.
+pub fn read_offsets(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<Offsets>, StorageError> {
+    let Some(lines) = checkpoint::read(disk, &dir.join(name))? else { return Ok(None) };
     let parse = |line: String| {
         let mut words = line.split(' ');
         let (topic, index, offset) = (words.next()?, words.next()?, words.next()?);
@@ -329,8 +292,10 @@ fn read_offsets_if_exists(disk: &dyn Disk, path: &Path) -> Result<Option<Offsets
     Ok(Some(lines.into_iter().filter_map(parse).collect()))
 }
 
-fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<(), StorageError> {
-    disk.replace(path, format_offsets(offsets.iter().map(|(key, offset)| (key, *offset))).as_bytes(), true)
+/// Writes the checkpoint file `name` durably.
+pub fn write_offsets(disk: &dyn Disk, dir: &Path, name: &str, offsets: &Offsets) -> Result<(), StorageError> {
+    let text = format_offsets(offsets.iter().map(|(key, offset)| (key, *offset)));
+    disk.replace(&dir.join(name), text.as_bytes(), true)
 }
 
 /// Returns the contents of a checkpoint file with these offsets.
@@ -384,11 +349,11 @@ mod tests {
         let key = PartitionKey::from_dir_name("truck-gps.v1-12").unwrap();
         assert_eq!((key.topic.as_str(), key.index.0), ("truck-gps.v1", 12));
         let offsets = Offsets::from([(key, Offset(7))]);
-        write_recovery_points(&disk, dir, &offsets).unwrap();
-        assert_eq!(read_recovery_points(&disk, dir).unwrap(), Some(offsets));
+        write_offsets(&disk, dir, RECOVERY_POINTS, &offsets).unwrap();
+        assert_eq!(read_offsets(&disk, dir, RECOVERY_POINTS).unwrap(), Some(offsets));
         let file = disk.open(&dir.join(RECOVERY_POINTS), Open::Existing).unwrap();
         file.set_len(5).unwrap();
-        assert_eq!(read_recovery_points(&disk, dir).unwrap(), None);
+        assert_eq!(read_offsets(&disk, dir, RECOVERY_POINTS).unwrap(), None);
     }
 
     #[test]

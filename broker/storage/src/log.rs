@@ -240,6 +240,8 @@ pub struct Log {
     /// True if a segment became suspect or damaged since [`Log::take_report`].
     has_report: AtomicBool,
     pending_deletes: Mutex<PendingDeletes>,
+    /// The side files of [`Log::truncate_to_replace`], each with the end offset of its records.
+    replaced: Mutex<Vec<(PathBuf, Offset)>>,
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,
     wal: wal::Membership,

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use milena_protocol::records::{BatchBuilder, NewRecord};
 use milena_protocol::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid};
 use milena_storage::dir::{
-    read_recovery_points, read_start_offsets, read_topic_id, write_recovery_points, write_start_offsets,
-    write_topic_id,
+    RECOVERY_POINTS, START_OFFSETS, read_offsets, read_topic_id, write_offsets, write_topic_id,
 };
 use milena_storage::{
     AssignedBatch, CleanShutdown, Disk, Log, LogConfig, LogOpenOptions, MemDisk, MetaProperties,
@@ -51,8 +50,8 @@ fn mk_directory() -> MemDisk {
     log.close().unwrap();
     write_topic_id(&disk, dir, TopicId(Uuid::from_u128(9))).unwrap();
     let offsets = [(PartitionKey::from_dir_name("truck_gps-0").unwrap(), Offset(4))].into_iter().collect();
-    write_recovery_points(&disk, directory, &offsets).unwrap();
-    write_start_offsets(&disk, directory, &offsets).unwrap();
+    write_offsets(&disk, directory, RECOVERY_POINTS, &offsets).unwrap();
+    write_offsets(&disk, directory, START_OFFSETS, &offsets).unwrap();
     CleanShutdown { broker_epoch: 7 }.write(&disk, directory).unwrap();
     MetaProperties { cluster_id: "c".to_owned(), node_id: NodeId(1), directory_id: Uuid::from_u128(3) }
         .write(&disk, directory)
@@ -75,8 +74,8 @@ fn read_everything(disk: &MemDisk, clean: bool) {
     let (directory, dir) = (Path::new(DIRECTORY), Path::new(LOG_DIR));
     let _ = MetaProperties::read(disk, directory);
     let _ = CleanShutdown::read(disk, directory);
-    let _ = read_recovery_points(disk, directory);
-    let _ = read_start_offsets(disk, directory);
+    let _ = read_offsets(disk, directory, RECOVERY_POINTS);
+    let _ = read_offsets(disk, directory, START_OFFSETS);
     let _ = read_topic_id(disk, dir);
     let Ok(log) = open(disk, clean) else { return };
     let _ = log.replay(&mut ());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use milena_protocol::records::{BatchBuilder, NewRecord, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records, Timestamp};
-use milena_storage::dir::{read_recovery_points, read_start_offsets, read_topic_id};
+use milena_storage::dir::{RECOVERY_POINTS, START_OFFSETS, read_offsets, read_topic_id};
 use milena_storage::{
     AssignedBatch, CleanShutdown, Disk, Log, LogConfig, LogOpenOptions, MemDisk, MetaProperties, ReadLimits,
     StorageError,
@@ -98,8 +98,8 @@ fn read_directory(disk: &MemDisk) {
     let (directory, dir) = (Path::new(DIRECTORY), Path::new(PARTITION_DIR));
     let _ = MetaProperties::read(disk, directory);
     let _ = CleanShutdown::read(disk, directory);
-    let _ = read_recovery_points(disk, directory);
-    let _ = read_start_offsets(disk, directory);
+    let _ = read_offsets(disk, directory, RECOVERY_POINTS);
+    let _ = read_offsets(disk, directory, START_OFFSETS);
     let _ = read_topic_id(disk, dir);
 }
 

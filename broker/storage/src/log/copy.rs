@@ -60,10 +60,13 @@ pub(super) fn check(
         let segment = Segment::listed(disk, dir, listed)?;
         let Ok(position) = listed.log_bytes.try_into() else { continue };
         let whole = SegmentEnd { position, offset: next.base_offset };
+        let end = read_end(&segment, listed)?.map(|it| it.offset);
         if segment.is_sealed_at(whole)? {
+            // An earlier start can have accepted and sealed this gap.
+            has_accepted_gap |= end.is_some_and(|it| it != whole.offset);
             continue;
         }
-        let end = read_end(&segment, listed)?.map_or(listed.base_offset, |it| it.offset);
+        let end = end.unwrap_or(listed.base_offset);
         // The copy did not have the segments above its recovery point, so it was written over them.
         let is_durable = Some(whole.offset) <= options.recovery_point;
         let truncates = options.on_gap == OnGap::Truncate || options.on_gap == OnGap::Repair && !is_durable;

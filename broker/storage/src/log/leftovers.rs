@@ -10,7 +10,7 @@ use milena_protocol::{Offset, Timestamp};
 use super::copy::read_end;
 use super::listing;
 use super::side_files::SideFiles;
-use crate::dir::{EPOCHS_FILE, PartitionKey, read_log_sizes, read_recovery_points};
+use crate::dir::{EPOCHS_FILE, PartitionKey, RECOVERY_POINTS, read_log_sizes, read_offsets};
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
 use crate::run_marker::RunState;
@@ -35,7 +35,8 @@ impl Leftover {
 
 /// Reads the last batches of each inactive segment in a log directory. Changes no file, and leaves corrupt segments to recovery.
 pub(crate) fn find(disk: &dyn Disk, dir: &Path, state: RunState) -> Result<Vec<Leftover>, StorageError> {
-    let (ends, sizes) = (read_recovery_points(disk, dir)?.unwrap_or_default(), read_log_sizes(disk, dir)?);
+    let (ends, sizes) =
+        (read_offsets(disk, dir, RECOVERY_POINTS)?.unwrap_or_default(), read_log_sizes(disk, dir)?);
     let mut found = Vec::new();
     for entry in disk.list(dir).context("list", dir)? {
         let Some(key) = PartitionKey::from_dir_name(&entry.name) else { continue };
@@ -62,14 +63,23 @@ pub(crate) fn has_other_logs(
             Some(it.modified) < shutdown || changed(&dir.join("partition.metadata")).is_some()
         });
         if shutdown.is_some() && !is_copied {
-            return false;
+            return Ok(false);
         }
-        let (segments, _) = listing::segments(&disk.list(&dir).unwrap_or_default());
+        let segments = segments_in(disk, &dir)?;
         let is_kept = |it: &ListedSegment| changed(&segment_path(&dir, it.base_offset, "log")).is_none();
-        segments.iter().map(|it| it.log_bytes).sum::<u64>() != *bytes
-            || is_copied && segments.last().is_some_and(is_kept)
+        Ok(segments.iter().map(|it| it.log_bytes).sum::<u64>() != *bytes
+            || is_copied && segments.last().is_some_and(is_kept))
     };
-    Ok(read_log_sizes(disk, dir)?.iter().any(differs))
+    read_log_sizes(disk, dir)?.iter().map(differs).find(|it| !matches!(it, Ok(false))).unwrap_or(Ok(false))
+}
+
+fn segments_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<ListedSegment>, StorageError> {
+    match disk.list(dir) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(Vec::new())
+        }
+        entries => Ok(listing::segments(&entries.context("list", dir)?).0),
+    }
 }
 
 /// `shutdown` has the end and the size of the log when its broker stopped.
@@ -79,12 +89,7 @@ fn find_in_log(
     was_running: bool,
     shutdown: Option<(Offset, u64)>,
 ) -> Result<Option<Leftover>, StorageError> {
-    let (segments, _) = match disk.list(dir) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(None);
-        }
-        entries => listing::segments(&entries.context("list", dir)?),
-    };
+    let segments = segments_in(disk, dir)?;
     let path = |listed: &ListedSegment| segment_path(dir, listed.base_offset, "log");
     let mut bytes = 0;
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {

@@ -86,6 +86,7 @@ pub(super) fn open(
         has_lost_batches,
         has_accepted_gap,
         pending_deletes: Mutex::default(),
+        replaced: Mutex::default(),
         syncs: Mutex::default(),
         wal: Default::default(),
         is_closed: AtomicBool::new(false),

@@ -54,7 +54,9 @@ impl Log {
 
     /// Returns true if deleted files or an update of `.milena_remote` wait for [`Log::sweep`].
     pub fn has_pending_deletes(&self) -> bool {
-        !self.pending_deletes.lock().is_empty() || self.remote.is_file_due()
+        !self.pending_deletes.lock().is_empty()
+            || !self.replaced.lock().is_empty()
+            || self.remote.is_file_due()
     }
 
     /// Like [`Log::sweep`], but ignores the delay. Used when the disk is full.
@@ -70,6 +72,10 @@ impl Log {
             now.ms_since(*since.get_or_insert(now)) >= delay_ms
         };
         let mut due: Vec<_> = self.pending_deletes.lock().extract_if(.., is_due).collect();
+        let log_end = self.end_offset();
+        due.extend(
+            self.replaced.lock().extract_if(.., |(_, end)| *end <= log_end).map(|(path, _)| (path, None)),
+        );
         while let Some((path, _)) = due.last() {
             if let Err(error) = self.close_unless_transient(|| remove_if_exists(&*self.disk, path)) {
                 self.pending_deletes.lock().append(&mut due);

@@ -123,13 +123,13 @@ impl Log {
         remote_epochs.retain(|epoch| epoch.start_offset < end);
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
-        self.empty_at(&mut writer, start)?;
+        self.empty_at(&mut writer, start, None)?;
         self.or_close(|| {
             // Creating the segment at `end` commits the change. Until then, recovery ignores the snapshot and the new epochs.
             self.install_snapshot(&resume.producers)?;
             epochs::save(&*self.disk, &self.dir, &[], true)?;
             self.write_remote_file(&file::encode(start, &remote_epochs))?;
-            self.remove_from_end(&self.segments.load_full())?;
+            self.remove_from_end(&self.segments.load_full(), None)?;
             self.set_epochs(&mut writer, remote_epochs);
             self.create_only_segment(&mut writer, start, end)?;
             debug_assert_eq!(

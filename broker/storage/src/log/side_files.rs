@@ -107,7 +107,7 @@ impl<'a> SideFiles<'a> {
         file.map_or(Ok(false), |file| file.sync().context("sync", path).map(|()| true))
     }
 
-    fn path(&self, base_offset: Offset, position: u32) -> PathBuf {
+    pub(super) fn path(&self, base_offset: Offset, position: u32) -> PathBuf {
         self.dir.join(format!("{}-{:020}-{position}.{EXTENSION}", self.now.0.max(0), base_offset.0))
     }
 }

@@ -90,15 +90,7 @@ impl Log {
             self.start_offset.fetch_min(end.offset.0, Ordering::AcqRel);
             self.remove_snapshots(end.offset + 1..)?;
             self.publish_segments(retained.to_vec());
-            if let Some(side_files) = side_files {
-                for segment in removed.iter().rev() {
-                    segment.sync()?;
-                    side_files.take_segment(segment.base_offset, segment.end().position.into())?;
-                    self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
-                }
-            } else {
-                self.remove_from_end(removed)?;
-            }
+            self.remove_from_end(removed, side_files)?;
             last.truncate(end)?;
             self.pending_start.store(0, Ordering::Release);
             writer.indexer = Some(Indexer::at_end(last, end.position)?.0);
@@ -116,23 +108,53 @@ impl Log {
     /// # Errors
     /// `OutOfRange` for a negative or too large offset. Disk errors, after which the log is unchanged or closed.
     pub fn truncate_fully(&self, offset: Offset) -> Result<(), StorageError> {
+        self.lock_and_empty_at(offset, None)
+    }
+
+    /// Like [`Log::truncate_fully`], for a log that is copied again from a replica that can be damaged. Each segment stays as a side
+    /// file of the time `now` until the log has reached its end again. [`Log::sweep`] then removes it, unless the log was reopened.
+    ///
+    /// # Errors
+    /// The same as [`Log::truncate_fully`].
+    pub fn truncate_to_replace(&self, offset: Offset, now: Timestamp) -> Result<(), StorageError> {
+        let (mut side_files, segments) =
+            (SideFiles::new(&*self.disk, &self.dir, now), self.segments.load_full());
+        self.lock_and_empty_at(offset, Some(&mut side_files))?;
+        let files = segments
+            .iter()
+            .filter(|it| it.end().position > 0)
+            .map(|it| (side_files.path(it.base_offset, 0), it.end().offset));
+        self.replaced.lock().extend(files);
+        Ok(())
+    }
+
+    fn lock_and_empty_at(
+        &self,
+        offset: Offset,
+        side_files: Option<&mut SideFiles<'_>>,
+    ) -> Result<(), StorageError> {
         if !(Offset::ZERO..OFFSET_MAX).contains(&offset) {
             return Err(self.out_of_range(offset));
         }
         let _syncs = self.lock_syncs();
         let mut writer = self.lock_to_change()?;
-        self.empty_at(&mut writer, offset)
+        self.empty_at(&mut writer, offset, side_files)
     }
 
     /// Implements [`Log::truncate_fully`]. The caller must hold the sync lock.
-    pub(super) fn empty_at(&self, writer: &mut Writer, offset: Offset) -> Result<(), StorageError> {
+    pub(super) fn empty_at(
+        &self,
+        writer: &mut Writer,
+        offset: Offset,
+        side_files: Option<&mut SideFiles<'_>>,
+    ) -> Result<(), StorageError> {
         self.close_unless_transient(|| self.leave_wal())?;
         let emptied = self.or_close(|| {
             self.sync_topic_id_once(writer)?;
             self.begin_truncation(writer, offset);
             self.remove_snapshots(..)?;
             self.truncate_epochs(writer, Offset(i64::MIN))?;
-            self.remove_from_end(&self.segments.load_full())?;
+            self.remove_from_end(&self.segments.load_full(), side_files)?;
             // Store the start while no segment exists. Otherwise a crash could leave a remote part between the two starts.
             self.store_start(writer, offset, offset)?;
             self.create_only_segment(writer, offset, offset)
@@ -181,9 +203,18 @@ impl Log {
         }
     }
 
-    pub(super) fn remove_from_end(&self, removed: &[Arc<Segment>]) -> Result<(), StorageError> {
+    pub(super) fn remove_from_end(
+        &self,
+        removed: &[Arc<Segment>],
+        mut side_files: Option<&mut SideFiles<'_>>,
+    ) -> Result<(), StorageError> {
         for segment in removed.iter().rev() {
-            segment.remove(&*self.disk)?;
+            if let Some(side_files) = &mut side_files {
+                segment.sync()?;
+                side_files.take_segment(segment.base_offset, segment.end().position.into())?;
+            } else {
+                segment.remove(&*self.disk)?;
+            }
             self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
         }
         Ok(())

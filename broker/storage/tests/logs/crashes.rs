@@ -82,10 +82,14 @@ fn options_after(crash: &Crash) -> LogOpenOptions {
     let key = PartitionKey::from_dir_name("truck_gps-0").unwrap();
     let data_dir = Path::new(DATA);
     LogOpenOptions {
-        recovery_point: dir::read_recovery_points(&crash.disk, data_dir)
+        recovery_point: dir::read_offsets(&crash.disk, data_dir, dir::RECOVERY_POINTS)
             .unwrap()
             .and_then(|points| points.get(&key).copied()),
-        start_offset: dir::read_start_offsets(&crash.disk, data_dir).unwrap().get(&key).copied(),
+        start_offset: dir::read_offsets(&crash.disk, data_dir, dir::START_OFFSETS)
+            .unwrap()
+            .unwrap_or_default()
+            .get(&key)
+            .copied(),
         ..LogOpenOptions::default()
     }
 }
@@ -105,7 +109,7 @@ fn compact_twice(disk: &MemDisk, flushed: &mut Offset) -> Result<(), StorageErro
         log.set_config(LogConfig { segment_bytes: 1_800, ..mk_config() });
         dirty = clean(&log, dirty..log.active_base_offset(), mk_rules(NOW + round))?;
         log.set_config(mk_config());
-        dir::write_cleaner_offsets(disk, Path::new(DATA), &checkpoint_at(dirty))?;
+        dir::write_offsets(disk, Path::new(DATA), dir::CLEANER_OFFSETS, &checkpoint_at(dirty))?;
         for _ in 0..8 {
             append(&log, &mk_batch(log.end_offset().0), 0)?;
         }
@@ -195,11 +199,11 @@ fn delete_at_the_start(disk: &MemDisk, guarantees: &mut Guarantees) -> Result<()
     let log = try_open(disk, LogOpenOptions::default())?;
     log.flush()?;
     guarantees.flushed = RECORDS;
-    dir::write_recovery_points(disk, data_dir, &checkpoint_at(log.recovery_point()))?;
+    dir::write_offsets(disk, data_dir, dir::RECOVERY_POINTS, &checkpoint_at(log.recovery_point()))?;
     // As in DeleteRecords: delete, write the checkpoint, then respond.
     (guarantees.start, guarantees.is_sure) = (7, false);
     log.advance_start(Offset(7))?;
-    dir::write_start_offsets(disk, data_dir, &checkpoint_at(log.start_offset()))?;
+    dir::write_offsets(disk, data_dir, dir::START_OFFSETS, &checkpoint_at(log.start_offset()))?;
     guarantees.is_sure = true;
     for offset in RECORDS..RECORDS + 6 {
         append(&log, &mk_batch(offset), 0)?;
@@ -210,7 +214,7 @@ fn delete_at_the_start(disk: &MemDisk, guarantees: &mut Guarantees) -> Result<()
     let retention = limits(None, Some(900));
     log.delete_old(Timestamp(NOW), retention, log.end_offset())?;
     log.sweep(Timestamp(NOW))?;
-    dir::write_start_offsets(disk, data_dir, &checkpoint_at(log.start_offset()))?;
+    dir::write_offsets(disk, data_dir, dir::START_OFFSETS, &checkpoint_at(log.start_offset()))?;
     log.close()
 }
 
@@ -245,16 +249,18 @@ fn checkpoint_interrupted_at_any_write_is_the_old_one_or_the_new_one() {
     let prepare = || {
         let disk = MemDisk::new();
         disk.create_dir_all(data_dir).unwrap();
-        dir::write_recovery_points(&disk, data_dir, &checkpoint_at(Offset(1))).unwrap();
+        dir::write_offsets(&disk, data_dir, dir::RECOVERY_POINTS, &checkpoint_at(Offset(1))).unwrap();
         disk
     };
     let scenario = |disk: &MemDisk| {
-        let written = (2..5)
-            .take_while(|at| dir::write_recovery_points(disk, data_dir, &checkpoint_at(Offset(*at))).is_ok());
+        let written = (2..5).take_while(|at| {
+            dir::write_offsets(disk, data_dir, dir::RECOVERY_POINTS, &checkpoint_at(Offset(*at))).is_ok()
+        });
         1 + written.count() as i64
     };
     crash_everywhere(prepare, scenario, |crash, written| {
-        let read = dir::read_recovery_points(&crash.disk, data_dir).unwrap().unwrap_or_default();
+        let read =
+            dir::read_offsets(&crash.disk, data_dir, dir::RECOVERY_POINTS).unwrap().unwrap_or_default();
         let one_more = Offset(written + 1);
         assert!(
             read == checkpoint_at(Offset(*written)) || read == checkpoint_at(one_more),
@@ -293,14 +299,14 @@ fn follow_another(disk: &MemDisk, to: i64, progress: &mut FollowerProgress) -> R
     let log = try_open(disk, LogOpenOptions::default())?;
     log.checkpoint()?;
     progress.flushed = RECORDS;
-    dir::write_recovery_points(disk, data_dir, &checkpoint_at(log.recovery_point()))?;
+    dir::write_offsets(disk, data_dir, dir::RECOVERY_POINTS, &checkpoint_at(log.recovery_point()))?;
     progress.truncated_to = to;
     if to > 0 {
         log.truncate_to(Offset(to))?
     } else {
         log.truncate_fully(Offset(0)).map(|()| true)?
     };
-    dir::write_recovery_points(disk, data_dir, &checkpoint_at(log.recovery_point()))?;
+    dir::write_offsets(disk, data_dir, dir::RECOVERY_POINTS, &checkpoint_at(log.recovery_point()))?;
     (progress.is_sure, progress.end) = (true, to);
     for offset in to..to + 7 {
         append(&log, &mk_other(offset), 3)?;

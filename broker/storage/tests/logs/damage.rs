@@ -239,10 +239,10 @@ fn checkpoint_file_with_a_wrong_digit_or_an_unreadable_sector_counts_as_missing(
     let (disk, path) = (MemDisk::new(), std::path::Path::new("/data"));
     let (file, key) = (path.join(dir::START_OFFSETS), dir::PartitionKey::from_dir_name("t-0").unwrap());
     disk.create_dir_all(path).unwrap();
-    dir::write_start_offsets(&disk, path, &[(key, Offset(10))].into()).unwrap();
-    assert_eq!(dir::read_start_offsets(&disk, path).unwrap().len(), 1);
+    dir::write_offsets(&disk, path, dir::START_OFFSETS, &[(key, Offset(10))].into()).unwrap();
+    assert_eq!(dir::read_offsets(&disk, path, dir::START_OFFSETS).unwrap().unwrap_or_default().len(), 1);
     crate::support::overwrite(&disk, &file, "0\n1\nt 0 ".len() as u64, b"9");
-    assert_eq!(dir::read_start_offsets(&disk, path).unwrap(), [].into());
+    assert_eq!(dir::read_offsets(&disk, path, dir::START_OFFSETS).unwrap().unwrap_or_default(), [].into());
     disk.damage(&file, FileDamage::Unreadable, 0);
-    assert_eq!(dir::read_start_offsets(&disk, path).unwrap(), [].into());
+    assert_eq!(dir::read_offsets(&disk, path, dir::START_OFFSETS).unwrap().unwrap_or_default(), [].into());
 }

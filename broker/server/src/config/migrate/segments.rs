@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Buf as _;
 use milena_core::migrate::{Code, Report};
-use milena_storage::dir::read_start_offsets;
+use milena_storage::dir::{START_OFFSETS, read_offsets};
 use milena_storage::{FsDisk, PartitionKey};
 
 /// After this many bytes of logs, only the first entry of each segment is read. This limits the load on the node's disks.
@@ -37,7 +37,7 @@ struct Search<'a> {
 impl Search<'_> {
     fn directory(&mut self, dir: &Path) -> io::Result<()> {
         // Without the checkpoint, records below the log start are reported too.
-        let starts = read_start_offsets(&FsDisk, dir).unwrap_or_default();
+        let starts = read_offsets(&FsDisk, dir, START_OFFSETS).ok().flatten().unwrap_or_default();
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             let Some(key) = entry.file_name().to_str().and_then(PartitionKey::from_dir_name) else {

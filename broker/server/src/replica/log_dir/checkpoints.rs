@@ -32,12 +32,8 @@ impl File {
 
     /// Reads the file. Returns `None` if it is missing or corrupt. For the start offsets, that case equals an empty file.
     fn read(self, disk: &dyn Disk, dir_path: &Path) -> Result<Option<Offsets>, StorageError> {
-        match self {
-            Self::RecoveryPoints => dir::read_recovery_points(disk, dir_path),
-            Self::StartOffsets => dir::read_start_offsets(disk, dir_path).map(Some),
-            Self::HighWatermarks => dir::read_high_watermarks(disk, dir_path),
-            Self::CleanerOffsets => dir::read_cleaner_offsets(disk, dir_path),
-        }
+        let offsets = dir::read_offsets(disk, dir_path, self.name())?;
+        Ok(offsets.or_else(|| (self == Self::StartOffsets).then(Offsets::new)))
     }
 
     fn name(self) -> &'static str {

@@ -58,7 +58,7 @@ impl LogDir {
         let current = self.marker.lock();
         if let Some(marker) = current.filter(|it| it.state == RunState::Running && self.health.check_write().is_ok())
             && let Err(error) = self.with_doubts(marker).renew(disk, &self.path)
-            // The previous marker is still right, and the next call repeats the write.
+            // The next call repeats the write.
             && !error.is_transient()
             && !self.health.report(&error)
             && self.io.error_lines.allows()

@@ -342,10 +342,11 @@ impl Partition {
         let is_committed =
             later.is_some() || keeps_start && offset.max(log.local_start_offset()) < self.high_watermark();
         let (end, truncated) = match target {
-            TruncationTarget::All(_) => {
+            TruncationTarget::All(_) if self.following.is_unconfirmed() => {
                 let kept = later.map_or(Ok(true), |it| log.truncate_to_side_files(it, now()));
-                (offset, kept.and_then(|_| log.truncate_fully(offset)).map(|()| true))
+                (offset, kept.and_then(|_| log.truncate_to_replace(offset, now())).map(|()| true))
             }
+            TruncationTarget::All(_) => (offset, log.truncate_fully(offset).map(|()| true)),
             TruncationTarget::Resume(resume) => (offset, log.resume(&resume).map(|()| true)),
             _ if is_committed => {
                 (log.end_after_truncation(offset)?, log.truncate_to_side_files(offset, now()))

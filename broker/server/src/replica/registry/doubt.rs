@@ -176,6 +176,9 @@ impl Inner {
     }
 
     fn renew_marker(&self, dir: &Arc<LogDir>) {
+        if dir.has_power_loss() {
+            self.clear_power_losses();
+        }
         if dir.doubt() == Doubt::Unconfirmed && self.is_recovered.load(std::sync::atomic::Ordering::Acquire) {
             let _changes = self.changes.lock();
             let hosted = self.hosted.load_full();

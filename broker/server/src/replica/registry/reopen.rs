@@ -12,7 +12,7 @@ use milena_storage::PartitionKey;
 use super::hosting::LogToOpen;
 use super::offline::State;
 use super::{Inner, LogDir, Partitions};
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Following, Partition};
 use crate::rpc::update_queue::Key;
 
 impl Partitions {
@@ -190,7 +190,10 @@ impl Inner {
         }
         let is_recovered = |dir: &&Arc<LogDir>| {
             let _changes = self.changes.lock();
-            !self.has_offline_in(dir)
+            // Only the check of a copy finds such a gap, so the next start must repeat it.
+            let has_gap =
+                |it: &Arc<Partition>| Following::of(it).is_unconfirmed() && it.log().has_accepted_gap();
+            !self.has_offline_in(dir) && !self.hosted.load_full().partitions().any(has_gap)
         };
         for dir in
             self.dirs.online().filter(|dir| dir.has_power_loss() || dir.is_unchecked()).filter(is_recovered)

@@ -27,7 +27,7 @@ async fn only_changed_partitions_are_visited_until_their_work_is_done() {
     partitions.write_recovery_points().unwrap();
     partitions.write_high_watermarks().unwrap();
     assert!(is_idle());
-    let stored = dir::read_high_watermarks(&disk, Path::new(DIR_PATHS[0])).unwrap().unwrap();
+    let stored = dir::read_offsets(&disk, Path::new(DIR_PATHS[0]), dir::HIGH_WATERMARKS).unwrap().unwrap();
     assert_eq!(Vec::from_iter(stored.into_values()), [0, 3, 0].map(Offset));
 }
 
@@ -44,7 +44,10 @@ async fn truncation_writes_only_the_files_with_a_higher_offset() {
         let target = TruncationTarget::At(Offset(end));
         let truncation = Truncation { partition: partition.clone(), leader_epoch: LeaderEpoch(1), target };
         assert!(partitions.truncate(&[truncation])[0].is_ok());
-        assert_eq!(dir::read_high_watermarks(&disk, path).unwrap().map(|it| it[partition.name()]), stored);
+        assert_eq!(
+            dir::read_offsets(&disk, path, dir::HIGH_WATERMARKS).unwrap().map(|it| it[partition.name()]),
+            stored
+        );
     }
-    assert!(dir::read_start_offsets(&disk, path).unwrap().is_empty());
+    assert!(dir::read_offsets(&disk, path, dir::START_OFFSETS).unwrap().unwrap_or_default().is_empty());
 }

@@ -100,7 +100,7 @@ async fn logs_are_spread_reported_and_found_again_with_their_offsets() {
     partitions.close(7).await.unwrap();
     for path in DIR_PATHS {
         let (points, here) = (
-            dir::read_recovery_points(&disk, Path::new(path)).unwrap().unwrap_or_default(),
+            dir::read_offsets(&disk, Path::new(path), dir::RECOVERY_POINTS).unwrap().unwrap_or_default(),
             names(&disk, path),
         );
         assert_eq!(points.keys().map(ToString::to_string).collect::<Vec<_>>(), here);

@@ -10,8 +10,7 @@ use milena_protocol::messages::metadata_records::{
 };
 use milena_protocol::records::{RecordBatch, batches};
 use milena_protocol::{NodeId, PartitionIndex, Uuid};
-use milena_storage::dir::Offsets;
-use milena_storage::{BrokerRun, Disk, MemDisk, PartitionKey, StorageError};
+use milena_storage::{BrokerRun, Disk, MemDisk, PartitionKey, dir};
 
 use super::disk;
 use super::steps::Topic;
@@ -224,12 +223,8 @@ impl Node {
     }
 
     /// Returns the partition's offset in a checkpoint file of a log directory.
-    pub(super) fn checkpoint(
-        &self,
-        log_dir: &Path,
-        read: fn(&dyn Disk, &Path) -> Result<Option<Offsets>, StorageError>,
-    ) -> i64 {
-        let offsets = read(&self.memory, log_dir).unwrap().unwrap_or_default();
+    pub(super) fn checkpoint(&self, log_dir: &Path, name: &str) -> i64 {
+        let offsets = dir::read_offsets(&self.memory, log_dir, name).unwrap().unwrap_or_default();
         offsets.get(&PartitionKey { topic: TOPIC.to_owned(), index: INDEX }).map_or(0, |offset| offset.0)
     }
 

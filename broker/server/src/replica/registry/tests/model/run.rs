@@ -336,7 +336,7 @@ impl Run {
             node.elect(OTHER);
         }
         if is_in_place && is_same_topic {
-            self.stored_high_watermark.set(node.checkpoint(&log_dir, dir::read_high_watermarks));
+            self.stored_high_watermark.set(node.checkpoint(&log_dir, dir::HIGH_WATERMARKS));
         }
         match stop {
             Stop::Clean | Stop::Kill => {}
@@ -352,7 +352,7 @@ impl Run {
                 self.lacks_stored_state.set(true);
             }
             Stop::Damage(from_end) => {
-                let recovery_point = node.checkpoint(&log_dir, dir::read_recovery_points);
+                let recovery_point = node.checkpoint(&log_dir, dir::RECOVERY_POINTS);
                 let mut positions = Vec::new();
                 let mut end_before = 0;
                 for segment in node.segments(&log_dir) {
