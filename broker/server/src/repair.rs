@@ -82,6 +82,8 @@ struct Failed {
     error: Option<String>,
     lost: Vec<Range<Offset>>,
     accepted: Vec<Range<Offset>>,
+    /// The result of [`places`] before the attempt.
+    covered: BTreeSet<Offset>,
 }
 
 impl Repairs {
@@ -151,6 +153,9 @@ impl Repairs {
         }
         let described = all.into_iter().filter_map(|(id, failed)| {
             let partition = self.find(id)?;
+            // Damage that was found since then is still being repaired, and can add to the loss.
+            let failed =
+                if places(&partition).is_subset(&failed.covered) { failed } else { Failed::default() };
             let damage = describe(&partition, &partition.log().damage().first()?.reason, &failed.lost);
             Some(ReplicaDamage { error: failed.error.map(Into::into), ..damage })
         });
@@ -252,7 +257,7 @@ impl Repairs {
     async fn attempt(&self, worker: Worker) -> u32 {
         let partition = &worker.partition;
         let before = self.failed.lock().get(&partition.id()).cloned().unwrap_or_default();
-        let count = before.attempts % ATTEMPTS_PER_INSPECTION_MAX;
+        let (count, covered) = (before.attempts % ATTEMPTS_PER_INSPECTION_MAX, places(partition));
         let mut attempt =
             Attempt::new(&self.partitions, &worker, Copies::new(self, partition), &before.accepted);
         let result = attempt.run(count == 0 || count > QUIET_ATTEMPTS && count.is_power_of_two()).await;
@@ -276,7 +281,7 @@ impl Repairs {
                 return 0;
             }
         };
-        failed.attempts = failed.attempts.saturating_add(1);
+        (failed.attempts, failed.covered) = (failed.attempts.saturating_add(1), covered);
         if failed.attempts >= QUIET_ATTEMPTS && failed.error.as_ref() != Some(&error) {
             let reason = partition.log().damage().into_iter().next().map(|it| it.reason);
             tracing::error!(partition = %partition.name(), reason, error, "cannot repair the log; retrying");
@@ -296,6 +301,13 @@ impl Repairs {
             history.pop_front();
         }
     }
+}
+
+/// Returns the first offset of each suspect or damaged segment, and of each hole.
+fn places(partition: &Partition) -> BTreeSet<Offset> {
+    let log = partition.log();
+    let holes = log.damage().into_iter().flat_map(|it| it.holes).map(|it| it.offsets.start);
+    holes.chain(log.suspects(true)).collect()
 }
 
 fn describe(partition: &Partition, reason: &str, lost: &[Range<Offset>]) -> ReplicaDamage {

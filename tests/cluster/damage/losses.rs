@@ -114,8 +114,15 @@ fn only_replica_without_a_bucket_names_its_removed_first_segment() {
 #[test]
 fn one_command_gives_up_all_missing_segments() {
     let mut cluster = stopped(1);
+    // After a kill, the start does not find the gaps. A consumer finds the first one, and the check the second.
+    cluster.start_all().unwrap();
+    cluster.kill(1);
     [10, 30].into_iter().for_each(|base| remove_segment(&segment(cluster.node(1), base)));
     cluster.start_all().unwrap();
+    eventually("a failed repair", TIMEOUT, || {
+        cluster.node(1).send(12, &request::fetch(PARTITION, 10, 1 << 20)).ok();
+        cluster.node(1).lines().into_iter().find(|it| it.contains("cannot repair the log"))
+    });
     run(cluster.node(1), ACCEPT, &[]).unwrap();
     assert_reads(&cluster, (0..10).chain(20..30).chain(40..END));
 }
