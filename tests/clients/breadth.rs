@@ -34,6 +34,7 @@ const START_MS: i64 = 1_700_000_000_000;
 /// 10 MiB.
 const LARGE_BYTES: usize = 10 * 1024 * 1024;
 const COMPACTED: &str = "compacted";
+const EMPTIED: &str = "emptied";
 /// Logs are compacted as soon as there is anything to compact.
 const SETTINGS: [(&str, &str); 2] =
     [("log.cleaner.backoff.ms", "50"), ("log.cleaner.min.cleanable.ratio", "0.01")];
@@ -322,6 +323,36 @@ fn compact(broker: &TestBroker) -> Vec<ConsumedRecord> {
     [(3, "two"), (4, "one"), (5, "two")].map(to_consumed).into()
 }
 
+/// Creates a topic with more segments without a record than librdkafka accepts as responses. Returns its remaining records.
+fn empty_segments(broker: &TestBroker) -> Vec<ConsumedRecord> {
+    // An index of this size is always full, so each append rolls a segment, and the cleaner merges none.
+    create(broker, &[(EMPTIED.to_owned(), &[("cleanup.policy", "compact"), ("segment.index.bytes", "12")])]);
+    let mut stream = frame::connect(&broker.bootstrap()).unwrap();
+    for _ in 0..20 {
+        let mut builder = BatchBuilder::default();
+        let (key, value) = (Some(&b"truck"[..]), Some(&b"one"[..]));
+        builder.push(NewRecord { timestamp: Timestamp(START_MS), key, value, ..NewRecord::default() });
+        let request = request::produce((EMPTIED, 0), -1, builder.build().into_bytes());
+        assert_eq!(stream.produce(9, &request).error_code, 0);
+    }
+    eventually("the removal of offset 17", TIMEOUT, || {
+        let records =
+            stream.fetch(12, &request::fetch((EMPTIED, 0), 17, 1 << 20)).records?.into_bytes().ok()?;
+        let first = *batches(records).next()?.unwrap().header();
+        (first.count == 0 || first.base_offset.0 > 17).then_some(())
+    });
+    let (key, value) = (Some("truck".to_owned()), Some("one".to_owned()));
+    let record = ConsumedRecord {
+        topic: EMPTIED.to_owned(),
+        offset: 18,
+        timestamp: START_MS,
+        key,
+        value,
+        headers: Vec::new(),
+    };
+    vec![record.clone(), ConsumedRecord { offset: 19, ..record }]
+}
+
 /// Pitfalls 15 and 42.
 #[test]
 fn what_one_family_writes_all_of_them_read() {
@@ -335,7 +366,10 @@ fn what_one_family_writes_all_of_them_read() {
     let started = now_ms();
     for_each(&FAMILIES, |family| write(family, &bootstrap));
     let written = started..=now_ms();
-    let mut expected_records = BTreeMap::from([(COMPACTED.to_owned(), compact(&broker))]);
+    let mut expected_records = BTreeMap::from([
+        (COMPACTED.to_owned(), compact(&broker)),
+        (EMPTIED.to_owned(), empty_segments(&broker)),
+    ]);
     for family in FAMILIES {
         assert_eq!(stored_codecs(&broker, &format!("mixed-{family}")), CODECS.map(Compression::name).into());
         for (topic, _) in TOPICS {

@@ -89,6 +89,23 @@ fn start_brokers(settings: &[(&str, &str)]) -> TestCluster {
     cluster
 }
 
+fn end(cluster: &mut TestCluster, id: i32, is_killed: bool) {
+    if is_killed { cluster.kill(id) } else { cluster.stop(id) }
+}
+
+/// Writes a key and its tombstone with a copy of broker 3 between them, and waits until no broker has either.
+fn copy_before_a_deletion(cluster: &TestCluster) {
+    ["first", "kept-by-the-copy", "deleted", "other"]
+        .into_iter()
+        .for_each(|key| produce(cluster, key, Some("value")));
+    save(cluster.node(3));
+    produce(cluster, "deleted", None);
+    eventually("the end of the tombstone", TIMEOUT, || {
+        produce(cluster, "other", Some("value"));
+        (1..=3).all(|id| !has_text(cluster.node(id), "deleted")).then_some(())
+    });
+}
+
 /// Makes broker 3 the leader, once all replicas are in sync.
 fn leave_third(cluster: &mut TestCluster) {
     await_isr(cluster, 3);
@@ -97,10 +114,17 @@ fn leave_third(cluster: &mut TestCluster) {
 
 #[test]
 fn copy_older_than_the_delete_retention_brings_no_key_back() {
-    for (is_hot, path) in [(false, ""), (true, ""), (false, "orders-0/")] {
+    let rsync = "rsync -a --delete --modify-window=-1 copy/ data/";
+    for (is_hot, is_killed, command) in [
+        (false, false, rsync),
+        (true, false, rsync),
+        (false, false, "rsync -a --delete --modify-window=-1 copy/orders-0/ data/orders-0/"),
+        (true, false, "rsync -a copy/orders-0/ data/orders-0/"),
+        (true, true, "cp -a copy/orders-0 data"),
+    ] {
         let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
         create_topic(&cluster, PARTITION.0, &COMPACTED);
-        produce(&cluster, "deleted", Some("value"));
+        ["deleted", "other"].into_iter().for_each(|key| produce(&cluster, key, Some("value")));
         if !is_hot {
             cluster.stop(3);
         }
@@ -111,11 +135,15 @@ fn copy_older_than_the_delete_retention_brings_no_key_back() {
             produce(&cluster, "other", Some("value"));
             (1..=3).all(|id| !has_text(cluster.node(id), "deleted")).then_some(())
         });
-        cluster.stop(3);
-        shell(cluster.node(3), &format!("rsync -a --delete --modify-window=-1 copy/{path} data/{path}"));
+        end(&mut cluster, 3, is_killed);
+        shell(cluster.node(3), command);
         cluster.start_all().unwrap();
         leave_third(&mut cluster);
-        assert_eq!(keys(&cluster), ["other".to_owned()].into(), "hot: {is_hot}, {path}");
+        assert_eq!(
+            keys(&cluster),
+            ["other".to_owned()].into(),
+            "hot: {is_hot}, killed: {is_killed}, {command}"
+        );
     }
 }
 
@@ -125,18 +153,7 @@ fn restored_follower_keeps_its_old_log_until_the_leader_has_replaced_it() {
         [("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1"), ("log.scrub.bytes.per.second", "0")];
     let mut cluster = start_brokers(&settings);
     create_topic(&cluster, PARTITION.0, &COMPACTED);
-    ["first", "kept-by-the-copy", "deleted"]
-        .into_iter()
-        .for_each(|key| produce(&cluster, key, Some("value")));
-    cluster.stop(3);
-    save(cluster.node(3));
-    cluster.restart(3).unwrap();
-    await_isr(&cluster, 3);
-    produce(&cluster, "deleted", None);
-    eventually("the end of the tombstone", TIMEOUT, || {
-        produce(&cluster, "other", Some("value"));
-        (!has_text(cluster.node(1), "deleted")).then_some(())
-    });
+    copy_before_a_deletion(&cluster);
     [3, 2, 1].into_iter().for_each(|id| cluster.stop(id));
     let path = segment(cluster.node(1), 1);
     let intact = std::fs::read(&path).unwrap();
@@ -157,6 +174,50 @@ fn restored_follower_keeps_its_old_log_until_the_leader_has_replaced_it() {
     });
     leave_third(&mut cluster);
     assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
+}
+
+#[test]
+fn copy_of_a_running_log_leaves_no_gap_before_the_newer_segments() {
+    for is_killed in [false, true] {
+        let mut cluster = start_brokers(&[("min.insync.replicas", "1")]);
+        create_topic(&cluster, PARTITION.0, &[("segment.bytes", "1048576")]);
+        let write = |cluster: &TestCluster, count| {
+            (0..count).for_each(|_| _ = cluster.append(PARTITION, &["x".repeat(300_000)]))
+        };
+        write(&cluster, 4);
+        save(cluster.node(3));
+        write(&cluster, 6);
+        // The recovery point is then above the gap.
+        cluster.stop(3);
+        cluster.restart(3).unwrap();
+        await_isr(&cluster, 3);
+        end(&mut cluster, 3, is_killed);
+        shell(cluster.node(3), "rsync -aX --exclude leader-epoch-checkpoint copy/orders-0/ data/orders-0/");
+        cluster.start_all().unwrap();
+        leave_third(&mut cluster);
+        assert_eq!(read(&cluster, PARTITION).len(), 10, "killed: {is_killed}");
+    }
+}
+
+#[test]
+fn overwritten_log_with_the_last_record_does_not_lead_and_keeps_that_record() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    copy_before_a_deletion(&cluster);
+    leave_third(&mut cluster);
+    produce(&cluster, "only-on-the-third", Some("value"));
+    cluster.stop(3);
+    shell(cluster.node(3), "cp -r copy/orders-0 data");
+    cluster.start_all().unwrap();
+    let elect = r#"kafka-leader-election --bootstrap-server "$server" --election-type unclean --topic orders --partition 0"#;
+    eventually("a leader or a reason", TIMEOUT, || {
+        let is_explained = warnings(cluster.node(3)).iter().any(|it| it.contains("kafka-leader-election"));
+        (is_explained || cluster.leader(PARTITION).is_some()).then_some(())
+    });
+    await_output(cluster.node(1), elect, |_| cluster.leader(PARTITION));
+    await_isr(&cluster, 3);
+    assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
+    run(cluster.node(3), "grep -q only-on-the-third data/orders-0/*.truncated", &[]).unwrap();
 }
 
 #[test]
@@ -345,11 +406,7 @@ fn only_node_starts_without_a_warning_after_each_tool() {
         ["same", "same", &round.to_string()]
             .into_iter()
             .for_each(|key| produce(&cluster, key, Some("value")));
-        if is_killed {
-            cluster.kill(1)
-        } else {
-            cluster.stop(1)
-        }
+        end(&mut cluster, 1, is_killed);
         shell(cluster.node(1), command);
         cluster.restart(1).unwrap();
         assert_eq!(keys(&cluster).len(), round + 2, "{command}, killed: {is_killed}");

@@ -292,7 +292,8 @@ fn imported_log_of_a_lagging_voter_elects_no_leader() {
     run(cluster.node(3), &export, &[]).unwrap();
     fs::rename(cluster.node(3).dir().join("metadata.tar"), cluster.node(2).dir().join("metadata.tar"))
         .unwrap();
-    let dry_run = r#"milena recover import --config "$config" --dry-run < metadata.tar; test ! -e data"#;
+    let dry_run = r#"milena recover import --config "$config" --dry-run < metadata.tar; test ! -e data
+        milena recover import --config "$config" --yes < "$config" || test ! -e data"#;
     run(cluster.node(2), dry_run, &[]).unwrap();
     run(cluster.node(2), &import, &[]).unwrap();
     [2, 3].into_iter().for_each(|id| cluster.launch(id).unwrap());

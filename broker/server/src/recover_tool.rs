@@ -55,12 +55,25 @@ pub struct StoppedNode {
     /// The directories that the actions change.
     selected: Vec<PathBuf>,
     locks: Vec<LogDirLock>,
+    /// True if the directory of the metadata log was missing. It is removed again unless it gets files.
+    is_created: bool,
+}
+
+impl Drop for StoppedNode {
+    fn drop(&mut self) {
+        let dir = &self.config.metadata_dir;
+        if self.is_created && self.disk.list(dir).is_ok_and(|it| it.iter().all(|it| it.name == LOCK)) {
+            // A node treats a remaining directory like a missing one.
+            self.disk.remove_dir_all(dir).ok();
+        }
+    }
 }
 
 impl StoppedNode {
     /// Locks and examines the directories. `only` selects one of them. Root becomes their owner on the calling thread, so that the
-    /// node can use the new files.
-    pub fn open(config: Config, only: Option<&Path>) -> anyhow::Result<Self> {
+    /// node can use the new files. `creates` allows a missing directory of the metadata log.
+    pub fn open(config: Config, only: Option<&Path>, creates: bool) -> anyhow::Result<Self> {
+        let is_created = creates && Self::create_metadata_dir(&config)?;
         let owner = config.metadata_dir.metadata().with_context(|| {
             format!(
                 "cannot read {}; mount or create it, or name the node's file with --config",
@@ -86,7 +99,7 @@ impl StoppedNode {
             }
         }
         let mut node = Self::examine(config, Arc::new(FsDisk), present)?;
-        node.locks = locks;
+        (node.locks, node.is_created) = (locks, is_created);
         node.selected.retain(|it| only.is_none_or(|only| it.canonicalize().ok() == only.canonicalize().ok()));
         ensure!(!node.selected.is_empty(), "--dir names no existing directory of this node");
         Ok(node)
@@ -94,7 +107,7 @@ impl StoppedNode {
 
     /// Creates the directory of the metadata log if only its parent exists, as on the new volume of a pod. Root gives it the owner of
     /// that parent. Returns true if it was created.
-    pub fn create_metadata_dir(config: &Config) -> anyhow::Result<bool> {
+    fn create_metadata_dir(config: &Config) -> anyhow::Result<bool> {
         let dir = &config.metadata_dir;
         let parent = dir.parent().and_then(|it| it.metadata().ok());
         let Some(parent) = parent.filter(|_| !dir.exists()) else { return Ok(false) };
@@ -103,14 +116,6 @@ impl StoppedNode {
             .and_then(|()| chown(dir, own(parent.uid()), own(parent.gid())))
             .with_context(|| format!("create {}", dir.display()))?;
         Ok(true)
-    }
-
-    /// Undoes [`StoppedNode::create_metadata_dir`]. Fails if the directory has more than its lock.
-    pub fn remove_metadata_dir(&self) -> anyhow::Result<()> {
-        let dir = &self.config.metadata_dir;
-        std::fs::remove_file(dir.join(LOCK))
-            .and_then(|()| std::fs::remove_dir(dir))
-            .with_context(|| format!("remove {}", dir.display()))
     }
 
     /// Like [`StoppedNode::open`], for a disk that no other process uses.
@@ -131,7 +136,7 @@ impl StoppedNode {
         if let Some(dir) = dirs.iter().find(|it| it.id.is_none()) {
             Evidence::read(&*disk, &dir.path)?;
         }
-        Ok(Self { config, disk, examined, selected, locks: Vec::new() })
+        Ok(Self { config, disk, examined, selected, locks: Vec::new(), is_created: false })
     }
 
     fn dirs(&self) -> impl Iterator<Item = (&PathBuf, &Evidence)> {

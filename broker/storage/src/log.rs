@@ -52,6 +52,7 @@ mod pending_deletes;
 mod read;
 mod recover;
 mod remote;
+mod replaced;
 mod replay;
 mod retain;
 mod roll;
@@ -240,8 +241,8 @@ pub struct Log {
     /// True if a segment became suspect or damaged since [`Log::take_report`].
     has_report: AtomicBool,
     pending_deletes: Mutex<PendingDeletes>,
-    /// The side files of [`Log::truncate_to_replace`], each with the end offset of its records.
-    replaced: Mutex<Vec<(PathBuf, Offset)>>,
+    /// The side files of [`Log::truncate_to_replace`].
+    replaced: Mutex<Vec<replaced::Replaced>>,
     /// Held during a sync or a truncation. It is taken before `writer`.
     syncs: Mutex<()>,
     wal: wal::Membership,

@@ -55,7 +55,7 @@ pub struct Evidence {
     has_logs: bool,
     /// True if another program has created the last segment of a log after the marker.
     has_replaced_segment: bool,
-    /// True if the logs differ from those of the last shutdown.
+    /// True if the logs differ from those of the last run.
     has_other_logs: bool,
     /// True if Milena has written the metadata log. The caller sets this for a directory without that log.
     pub is_from_milena: bool,
@@ -99,17 +99,16 @@ impl Evidence {
         if evidence.marker.is_none_or(|it| it.state == RunState::Running) {
             evidence.add_last_segments(disk, dir)?;
         }
-        // `cp copy/* data/` or the copy of one log leaves the hidden files of the last shutdown in place.
-        if evidence
-            .marker
-            .is_some_and(|it| it.state == RunState::Closed && it.run == evidence.last_registration())
+        // `cp copy/* data/` or the copy of one log leaves the hidden files of the last run in place.
+        if let Some(marker) =
+            evidence.marker.filter(|it| it.run.broker_epoch == evidence.last_registration().broker_epoch)
         {
-            let is_changed = evidence.is_copy() || evidence.changes.properties;
+            let is_closed = marker.state == RunState::Closed;
+            let is_changed = evidence.is_copy() || is_closed && evidence.changes.properties;
             // An earlier version has not written its marker last.
-            let shutdown =
-                evidence.marked_at.filter(|_| !is_changed && evidence.marker.is_some_and(|it| it.number > 0));
-            evidence.has_other_logs =
-                (is_changed || shutdown.is_some()) && leftovers::has_other_logs(disk, dir, shutdown)?;
+            let marked_at = evidence.marked_at.filter(|_| !is_changed && marker.number > 0);
+            evidence.has_other_logs = (is_changed && is_closed || marked_at.is_some())
+                && leftovers::has_other_logs(disk, dir, marked_at, is_closed)?;
         }
         Ok(evidence)
     }
@@ -151,7 +150,7 @@ impl Evidence {
             _ if is_declared => (Restored, "it was found or declared to be restored, and has not rejoined"),
             Some(Running) if is_copy => (Restored, "it is a copy of a node that was running or killed"),
             _ if is_copy && has_later_end => (Restored, "it is a copy, with the files of a later shutdown"),
-            _ if self.has_other_logs => (Restored, "its logs differ from those of its last shutdown"),
+            _ if self.has_other_logs => (Restored, "its logs differ from those of its last run"),
             _ if has_older_metadata => (Restored, "its metadata log is older than its last run"),
             _ if has_ended && is_copy => (Clean, "it is a copy of a node that had shut down"),
             _ if has_ended => (Clean, "the node has shut down"),

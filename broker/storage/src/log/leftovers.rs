@@ -47,30 +47,53 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, state: RunState) -> Result<Vec<L
     Ok(found)
 }
 
-/// Returns true if a log differs from that of the last shutdown. With the time of that `shutdown`, checks only the logs in which a
-/// tool has changed files since. A copy can have the same size, but then lacks the last segment, which `chown` would change too.
+/// Returns true if a tool has put another state of a log into the directory. `marked_at` is the last write of the run marker, unless
+/// the whole directory is a copy. `is_closed` is true after a shutdown, which stores the sizes of the logs.
 pub(crate) fn has_other_logs(
     disk: &dyn Disk,
     dir: &Path,
-    shutdown: Option<SystemTime>,
+    marked_at: Option<SystemTime>,
+    is_closed: bool,
 ) -> Result<bool, StorageError> {
-    let differs = |(key, bytes): (&PartitionKey, &u64)| {
-        let dir = dir.join(key.to_string());
-        let changed =
-            |path: &Path| disk.file_times(path).filter(|it| shutdown.is_some_and(|at| it.changed > at));
-        // `rsync` skips `partition.metadata`, but keeps the older time.
-        let is_copied = changed(&dir.join(EPOCHS_FILE)).is_some_and(|it| {
-            Some(it.modified) < shutdown || changed(&dir.join("partition.metadata")).is_some()
-        });
-        if shutdown.is_some() && !is_copied {
-            return Ok(false);
-        }
-        let segments = segments_in(disk, &dir)?;
-        let is_kept = |it: &ListedSegment| changed(&segment_path(&dir, it.base_offset, "log")).is_none();
-        Ok(segments.iter().map(|it| it.log_bytes).sum::<u64>() != *bytes
-            || is_copied && segments.last().is_some_and(is_kept))
+    let logs: Vec<_> = if is_closed {
+        read_log_sizes(disk, dir)?.into_iter().map(|(key, bytes)| (key, Some(bytes))).collect()
+    } else {
+        let entries = disk.list(dir).context("list", dir)?;
+        entries.iter().filter_map(|it| Some((PartitionKey::from_dir_name(&it.name)?, None))).collect()
     };
-    read_log_sizes(disk, dir)?.iter().map(differs).find(|it| !matches!(it, Ok(false))).unwrap_or(Ok(false))
+    let mut results =
+        logs.iter().map(|(key, bytes)| differs(disk, &dir.join(key.to_string()), marked_at, *bytes));
+    results.find(|it| !matches!(it, Ok(false))).unwrap_or(Ok(false))
+}
+
+/// A copy that is written over a log changes its earlier segments, but lacks the last one, which `chown` would change too. A killed
+/// broker has also changed files after `marked_at`, but it never sets the times of a directory, and writes `partition.metadata` once.
+fn differs(
+    disk: &dyn Disk,
+    dir: &Path,
+    marked_at: Option<SystemTime>,
+    bytes: Option<u64>,
+) -> Result<bool, StorageError> {
+    let changed =
+        |path: &Path| disk.file_times(path).filter(|it| marked_at.is_some_and(|at| it.changed > at));
+    let has_set_times = |path: &Path| changed(path).is_some_and(|it| it.changed != it.modified);
+    let is_rewritten =
+        changed(&dir.join("partition.metadata")).is_some_and(|it| Some(it.modified) > marked_at);
+    let has_old_epochs = changed(&dir.join(EPOCHS_FILE)).is_some_and(|it| Some(it.modified) < marked_at);
+    let keeps_times = has_set_times(dir) || bytes.is_some() && has_old_epochs;
+    if marked_at.is_some() && !is_rewritten && !keeps_times {
+        return Ok(false);
+    }
+    let segments = segments_in(disk, dir)?;
+    let path = |listed: &ListedSegment, extension| segment_path(dir, listed.base_offset, extension);
+    let is_written_over = match &segments[..] {
+        [] | [_] => false,
+        [earlier @ .., last] if keeps_times => {
+            !has_set_times(&path(last, "log")) && earlier.iter().any(|it| has_set_times(&path(it, "index")))
+        }
+        [.., last] => is_rewritten && changed(&path(last, "log")).is_none(),
+    };
+    Ok(is_written_over || bytes.is_some_and(|it| it != segments.iter().map(|it| it.log_bytes).sum::<u64>()))
 }
 
 fn segments_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<ListedSegment>, StorageError> {

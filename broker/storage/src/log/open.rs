@@ -108,10 +108,8 @@ pub(super) fn open(
     } else if checks_aborts {
         log.repair_aborted_index(recovery_point)?;
     }
-    if lacks_start
-        || options.is_restored
-        || options.size_bytes.is_some_and(|it| options.clean && it != log.size_bytes())
-    {
+    let has_other_size = options.size_bytes.is_some_and(|it| options.clean && it != log.size_bytes());
+    if lacks_start || options.is_restored || has_other_size {
         log.report_incomplete()?;
     }
     Ok(log)

@@ -72,10 +72,6 @@ impl Log {
             now.ms_since(*since.get_or_insert(now)) >= delay_ms
         };
         let mut due: Vec<_> = self.pending_deletes.lock().extract_if(.., is_due).collect();
-        let log_end = self.end_offset();
-        due.extend(
-            self.replaced.lock().extract_if(.., |(_, end)| *end <= log_end).map(|(path, _)| (path, None)),
-        );
         while let Some((path, _)) = due.last() {
             if let Err(error) = self.close_unless_transient(|| remove_if_exists(&*self.disk, path)) {
                 self.pending_deletes.lock().append(&mut due);

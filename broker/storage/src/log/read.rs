@@ -49,6 +49,8 @@ struct Span<'a> {
     to: u32,
     /// For checked batches: their end offset, and whether any is transactional.
     checked: Option<(Offset, bool)>,
+    /// True if compaction has emptied all its batches.
+    is_emptied: bool,
     /// Unchecked batches, which were found in the page cache.
     records: Option<Records>,
 }
@@ -67,10 +69,20 @@ impl Log {
     /// `OutOfRange` if `from` is below the local start or after the log end. Also disk errors and `Corrupt`.
     pub fn read(&self, from: Offset, limits: ReadLimits) -> Result<Records, StorageError> {
         let segments = self.segments.load_full();
-        self.locate(&segments, from, limits)?.map_or(Ok(Records::EMPTY), Span::into_records)
+        self.locate(&segments, from, limits, false)?.map_or(Ok(Records::EMPTY), Span::into_records)
     }
 
-    /// Like [`Log::read`], and also returns the aborted transactions among the records, sorted by first offset.
+    /// Like [`Log::read`], but skips segments that have only empty batches, unless nothing follows them. librdkafka doubles its fetch
+    /// size after each response without a record, and fails after about ten.
+    ///
+    /// # Errors
+    /// The same as [`Log::read`].
+    pub fn read_uncommitted(&self, from: Offset, limits: ReadLimits) -> Result<Records, StorageError> {
+        let segments = self.segments.load_full();
+        self.locate(&segments, from, limits, true)?.map_or(Ok(Records::EMPTY), Span::into_records)
+    }
+
+    /// Like [`Log::read_uncommitted`], and also returns the aborted transactions among the records, sorted by first offset.
     ///
     /// # Errors
     /// The same as [`Log::read`].
@@ -84,7 +96,7 @@ impl Log {
         let is_pending = || from.0 < self.pending_start.load(Ordering::Acquire);
         let was_below_start = from < self.start_offset() || is_pending();
         let segments = self.segments.load_full();
-        let span = self.locate(&segments, from, limits)?;
+        let span = self.locate(&segments, from, limits, true)?;
         if was_below_start || is_pending() || from < self.start_offset() {
             return Err(self.out_of_range(from));
         }
@@ -148,6 +160,7 @@ impl Log {
         segments: &'a [Arc<Segment>],
         from: Offset,
         limits: ReadLimits,
+        skips_emptied: bool,
     ) -> Result<Option<Span<'a>>, StorageError> {
         self.check_open()?;
         let end = segments.last().map_or(Offset(0), |segment| segment.end().offset);
@@ -172,12 +185,18 @@ impl Log {
                 Some(Err(_)) | None => later[0].forget_recent(),
             }
         }
+        let mut skipped = None;
         for segment in later.iter().take_while(|it| it.base_offset < limits.end_offset) {
-            if let Some(span) = self.checked_span(segments, segment, from, limits)? {
-                return Ok((span.to > span.from).then_some(span));
+            match self.checked_span(segments, segment, from, limits)? {
+                Some(span) if span.to == span.from => break,
+                Some(span) if skips_emptied && span.is_emptied && span.to == span.segment_end.position => {
+                    skipped = Some(span)
+                }
+                Some(span) => return Ok(Some(span)),
+                None => {}
             }
         }
-        Ok(None)
+        Ok(skipped)
     }
 
     pub(super) fn checker(
@@ -220,6 +239,7 @@ impl Log {
                 from: position,
                 to: position,
                 checked: None,
+                is_emptied: true,
                 records: None,
             };
             let bytes = span.as_ref().map_or(0, |it| position - it.from);
@@ -247,6 +267,7 @@ impl Log {
             {
                 break;
             }
+            span.is_emptied &= header.count == 0;
             is_transactional |= header.attributes.is_transactional();
             (span.to, span.checked) = (batches.at.position, Some((batches.at.offset, is_transactional)));
         }
@@ -345,7 +366,7 @@ fn unchecked_span(
     let is_beyond = header.base_offset >= limits.end_offset;
     let to = if is_beyond { position } else { end_of_read(segment, position, &header, segment_end, limits)? };
     let records = (to > position).then(|| segment.slice(position, to)).transpose()?;
-    Ok(Some(Span { segment, segment_end, from: position, to, checked: None, records }))
+    Ok(Some(Span { segment, segment_end, from: position, to, checked: None, is_emptied: false, records }))
 }
 
 /// Returns the position after the last batch of a read whose first batch is at `position`.

@@ -111,24 +111,7 @@ impl Log {
         self.lock_and_empty_at(offset, None)
     }
 
-    /// Like [`Log::truncate_fully`], for a log that is copied again from a replica that can be damaged. Each segment stays as a side
-    /// file of the time `now` until the log has reached its end again. [`Log::sweep`] then removes it, unless the log was reopened.
-    ///
-    /// # Errors
-    /// The same as [`Log::truncate_fully`].
-    pub fn truncate_to_replace(&self, offset: Offset, now: Timestamp) -> Result<(), StorageError> {
-        let (mut side_files, segments) =
-            (SideFiles::new(&*self.disk, &self.dir, now), self.segments.load_full());
-        self.lock_and_empty_at(offset, Some(&mut side_files))?;
-        let files = segments
-            .iter()
-            .filter(|it| it.end().position > 0)
-            .map(|it| (side_files.path(it.base_offset, 0), it.end().offset));
-        self.replaced.lock().extend(files);
-        Ok(())
-    }
-
-    fn lock_and_empty_at(
+    pub(super) fn lock_and_empty_at(
         &self,
         offset: Offset,
         side_files: Option<&mut SideFiles<'_>>,

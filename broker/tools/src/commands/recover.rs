@@ -57,9 +57,8 @@ pub(super) fn run(arguments: Arguments, format: Format, out: &mut Out) -> Result
     }
     let file = arguments.config.as_deref().or(Some(Path::new(DEFAULT_CONFIG)).filter(|it| it.exists()));
     let config = Config::load(file, &[], std::env::vars()).map_err(failed)?;
-    let is_created = matches!(arguments.action, Some(Action::Import(_)))
-        && StoppedNode::create_metadata_dir(&config).map_err(failed)?;
-    let node = StoppedNode::open(config, arguments.dir.as_deref()).map_err(failed)?;
+    let is_import = matches!(arguments.action, Some(Action::Import(_)));
+    let node = StoppedNode::open(config, arguments.dir.as_deref(), is_import).map_err(failed)?;
     node.missing_dirs()
         .iter()
         .for_each(|it| eprintln!("{} is not a directory, and is left out", it.display()));
@@ -84,9 +83,6 @@ pub(super) fn run(arguments: Arguments, format: Format, out: &mut Out) -> Result
     if confirm.confirm("make these changes")? {
         node.perform(steps).map_err(failed)?;
         eprintln!("Done. Start the node.");
-    } else if is_created {
-        drop(steps);
-        node.remove_metadata_dir().map_err(failed)?;
     }
     Ok(())
 }

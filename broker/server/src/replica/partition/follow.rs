@@ -344,7 +344,11 @@ impl Partition {
         let (end, truncated) = match target {
             TruncationTarget::All(_) if self.following.is_unconfirmed() => {
                 let kept = later.map_or(Ok(true), |it| log.truncate_to_side_files(it, now()));
-                (offset, kept.and_then(|_| log.truncate_to_replace(offset, now())).map(|()| true))
+                (
+                    offset,
+                    kept.and_then(|_| log.truncate_to_replace(offset, self.high_watermark(), now()))
+                        .map(|()| true),
+                )
             }
             TruncationTarget::All(_) => (offset, log.truncate_fully(offset).map(|()| true)),
             TruncationTarget::Resume(resume) => (offset, log.resume(&resume).map(|()| true)),

@@ -291,9 +291,8 @@ fn with_records(read: Read, log: &Log, request: &ReadRequest) -> Result<Read, St
     };
     let found = match request.isolation {
         Isolation::Committed => log.read_committed(request.offset, limits),
-        Isolation::LogEnd | Isolation::Uncommitted => {
-            log.read(request.offset, limits).map(|it| (it, Vec::new()))
-        }
+        Isolation::Uncommitted => log.read_uncommitted(request.offset, limits).map(|it| (it, Vec::new())),
+        Isolation::LogEnd => log.read(request.offset, limits).map(|it| (it, Vec::new())),
     };
     let (records, aborted) = match found {
         // Check the limit too, because the last stable offset of a new replica can be in the remote part.

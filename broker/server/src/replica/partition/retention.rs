@@ -111,9 +111,14 @@ impl Partition {
     /// Removes the files of deleted segments after `file.delete.delay.ms`, or at once if the disk is full.
     pub(crate) fn sweep(&self) -> Result<(), Failure> {
         let is_full = self.dir().health.is_full();
-        self.with_dir_lock(|| {
-            self.change_log(|log| if is_full { log.sweep_now() } else { log.sweep(now()) })
+        let side_files = self.with_dir_lock(|| {
+            self.change_log(|log| {
+                if is_full { log.sweep_now() } else { log.sweep(now()) }.and_then(|()| log.remove_replaced())
+            })
         })?;
+        if let Some(side_files) = side_files.filter(|it| !it.is_empty()) {
+            tracing::error!(partition = %self.name(), ?side_files, "truncated committed records that the leader lacks");
+        }
         if self.producer_count() > 0 && self.log().lacks_snapshot() {
             // On a full disk, the producer snapshot fits only after these files are removed.
             self.checkpoint()?;
