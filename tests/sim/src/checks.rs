@@ -200,7 +200,8 @@ impl Checks {
             // A follower that is behind the leader's local start discards its log, and a failed call can interrupt that.
             // A damaged follower can reopen its log, and recovery then truncates it.
             // A follower that has lost writes can empty a compacted log, to copy it again.
-            let is_emptied = replica.log_end == replica.local_start && before.is_some_and(|(.., was_unconfirmed)| was_unconfirmed);
+            let is_emptied = replica.log_end == replica.local_start
+                && before.is_some_and(|(.., was_unconfirmed)| was_unconfirmed);
             let may_go_back =
                 |before| before <= extent.local_start || is_emptied || node.has_damaged(&replica.topic);
             if let Some((before_epoch, before, _)) = before
