@@ -30,6 +30,7 @@ const REPLICATED: [(&str, &str); 4] = [
     ("offsets.topic.num.partitions", "1"),
     ("log.retention.ms", "-1"),
 ];
+const ELECT: &str = r#"kafka-leader-election --bootstrap-server "$server" --election-type unclean --topic orders --partition 0"#;
 /// Commands that leave the current data in `data`.
 const MOVES: [&str; 9] = [
     "mv data old; mkdir data; mv old/* old/.[!.]* data",
@@ -120,7 +121,12 @@ fn copy_older_than_the_delete_retention_brings_no_key_back() {
         (true, false, rsync),
         (false, false, "rsync -a --delete --modify-window=-1 copy/orders-0/ data/orders-0/"),
         (true, false, "rsync -a copy/orders-0/ data/orders-0/"),
-        (true, true, "cp -a copy/orders-0 data"),
+        (true, true, r#"cp -a copy/orders-0 data; chown -R "$(id -u)" data/orders-0"#),
+        (
+            true,
+            true,
+            r#"cp -r copy/orders-0/*.log data/orders-0; milena recover restored --config "$config" --yes"#,
+        ),
     ] {
         let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
         create_topic(&cluster, PARTITION.0, &COMPACTED);
@@ -136,7 +142,7 @@ fn copy_older_than_the_delete_retention_brings_no_key_back() {
             (1..=3).all(|id| !has_text(cluster.node(id), "deleted")).then_some(())
         });
         end(&mut cluster, 3, is_killed);
-        shell(cluster.node(3), command);
+        run(cluster.node(3), command, &[]).unwrap();
         cluster.start_all().unwrap();
         leave_third(&mut cluster);
         assert_eq!(
@@ -200,7 +206,7 @@ fn copy_of_a_running_log_leaves_no_gap_before_the_newer_segments() {
 }
 
 #[test]
-fn overwritten_log_with_the_last_record_does_not_lead_and_keeps_that_record() {
+fn overwritten_follower_keeps_the_record_that_an_unclean_election_has_lost() {
     let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
     create_topic(&cluster, PARTITION.0, &COMPACTED);
     copy_before_a_deletion(&cluster);
@@ -208,16 +214,51 @@ fn overwritten_log_with_the_last_record_does_not_lead_and_keeps_that_record() {
     produce(&cluster, "only-on-the-third", Some("value"));
     cluster.stop(3);
     shell(cluster.node(3), "cp -r copy/orders-0 data");
-    cluster.start_all().unwrap();
-    let elect = r#"kafka-leader-election --bootstrap-server "$server" --election-type unclean --topic orders --partition 0"#;
-    eventually("a leader or a reason", TIMEOUT, || {
-        let is_explained = warnings(cluster.node(3)).iter().any(|it| it.contains("kafka-leader-election"));
-        (is_explained || cluster.leader(PARTITION).is_some()).then_some(())
+    [1, 2].into_iter().for_each(|id| cluster.restart(id).unwrap());
+    await_output(cluster.node(1), ELECT, |_| cluster.leader(PARTITION));
+    produce(&cluster, "other", Some("value"));
+    cluster.restart(3).unwrap();
+    eventually("an error", TIMEOUT, || {
+        warnings(cluster.node(3)).into_iter().find(|it| it.contains("truncated committed records"))
     });
-    await_output(cluster.node(1), elect, |_| cluster.leader(PARTITION));
-    await_isr(&cluster, 3);
-    assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
     run(cluster.node(3), "grep -q only-on-the-third data/orders-0/*.truncated", &[]).unwrap();
+}
+
+#[test]
+fn copy_of_another_topic_leaves_the_longest_compacted_log_in_the_lead() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50")]);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    create_topic(&cluster, "visits", &[]);
+    append(&cluster, ("visits", 0), 0..1);
+    [2, 3].into_iter().for_each(|id| save(cluster.node(id)));
+    append(&cluster, ("visits", 0), 1..2);
+    produce(&cluster, "same", Some("replaced"));
+    eventually("a compaction", TIMEOUT, || {
+        produce(&cluster, "same", Some("value"));
+        (1..=3).all(|id| !has_text(cluster.node(id), "replaced")).then_some(())
+    });
+    cluster.stop(1);
+    produce(&cluster, "last", Some("value"));
+    for id in [2, 3] {
+        cluster.stop(id);
+        shell(cluster.node(id), "rm -r data/visits-0; cp -a copy/visits-0 data");
+    }
+    cluster.start_all().unwrap();
+    assert_eq!(keys(&cluster), ["last", "same"].map(str::to_owned).into());
+}
+
+#[test]
+fn new_permissions_after_a_kill_during_compaction_are_no_restore() {
+    let mut cluster = TestCluster::start(1, &[("log.cleaner.backoff.ms", "50")]).unwrap();
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    produce(&cluster, "same", Some("replaced"));
+    eventually("a compaction", TIMEOUT, || {
+        produce(&cluster, "same", Some("value"));
+        (!has_text(cluster.node(1), "replaced")).then_some(())
+    });
+    cluster.kill(1);
+    let shown = run(cluster.node(1), r#"chmod g+w data/*/; milena recover --config "$config""#, &[]).unwrap();
+    assert!(shown.contains("data: killed"), "{shown}");
 }
 
 #[test]
@@ -272,8 +313,7 @@ fn forced_election_takes_the_longest_log_and_followers_keep_what_they_truncate()
         cluster.stop(id);
     }
     [1, 2].into_iter().for_each(|id| cluster.restart(id).unwrap());
-    let elect = r#"kafka-leader-election --bootstrap-server "$server" --election-type unclean --topic orders --partition 0"#;
-    await_output(cluster.node(1), elect, |_| cluster.leader(PARTITION));
+    await_output(cluster.node(1), ELECT, |_| cluster.leader(PARTITION));
     assert_eq!(read(&cluster, PARTITION).len(), 2);
     cluster.restart(3).unwrap();
     await_isr(&cluster, 3);

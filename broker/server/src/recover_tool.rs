@@ -198,8 +198,7 @@ impl StoppedNode {
         let (disk, mut steps) = (&*self.disk, Vec::new());
         for (dir, evidence) in self.dirs() {
             let leftovers = evidence.leftovers(disk, dir)?;
-            let is_mixed = !leftovers.is_empty();
-            if is_mixed {
+            if !leftovers.is_empty() {
                 let text = format!(
                     "turn the segments in {} that are not part of the copy into .truncated files; their records are no longer served",
                     dir.display()
@@ -219,7 +218,7 @@ impl StoppedNode {
                 "declare {} restored; it catches up from the other nodes, which lose nothing",
                 dir.display()
             );
-            steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored, is_mixed));
+            steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored, true));
         }
         Ok(steps)
     }
@@ -282,14 +281,14 @@ impl StoppedNode {
         dir: &'a Path,
         run: BrokerRun,
         doubt: Doubt,
-        is_mixed: bool,
+        may_be_mixed: bool,
     ) -> Step<'a> {
         let next = self.examined.evidence[dir].next_marker(self.examined.last_number());
         let marker = RunMarker {
             run,
             doubt,
             state: RunState::Stopped,
-            is_overwritten: is_mixed || next.is_overwritten,
+            is_overwritten: may_be_mixed || next.is_overwritten,
             ..next
         };
         Step::new(text, move || {

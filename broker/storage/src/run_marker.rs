@@ -16,7 +16,7 @@
 //! | 11 | `gaps` if another program or an earlier version has written logs |
 //! | 12 | `unchecked` until the logs of a copy were opened |
 //! | 13 | the committed end of the metadata log, if it is in this directory |
-//! | 14 | `overwritten` until logs that were written over are in sync again |
+//! | 14 | `overwritten` until logs that may have been written over are in sync again |
 //! | 15 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
 //! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 14. [`crate::verdict`]
@@ -109,7 +109,7 @@ pub struct RunMarker {
     pub has_old_gaps: bool,
     /// True if a tool has copied the logs, and no start has checked them since.
     pub is_unchecked: bool,
-    /// True if a tool has written old segments over the logs, so that the checkpoint files can describe another state.
+    /// True if a tool may have written old segments over the logs, so that the checkpoint files can describe another state.
     pub is_overwritten: bool,
 }
 

@@ -16,7 +16,7 @@ use crate::run_marker::{BrokerRun, COMMITTED_END, Changes, Doubt, RunMarker, Run
 mod earlier;
 
 /// A truncation keeps the modification time of a segment, but rounds it down to this unit.
-const ROUNDING: Duration = Duration::from_millis(1);
+pub(crate) const ROUNDING: Duration = Duration::from_millis(1);
 /// Twice the interval at which a broker renews its markers.
 const MARKER_AGE_MAX: Duration = Duration::from_secs(10);
 

@@ -11,10 +11,11 @@ use super::copy::read_end;
 use super::listing;
 use super::side_files::SideFiles;
 use crate::dir::{EPOCHS_FILE, PartitionKey, RECOVERY_POINTS, read_log_sizes, read_offsets};
-use crate::disk::Disk;
+use crate::disk::{Disk, FileTimes};
 use crate::error::{Context, StorageError};
 use crate::run_marker::RunState;
 use crate::segment::{ListedSegment, Segment, segment_path};
+use crate::verdict::ROUNDING;
 
 /// A segment that is not part of the copy in its directory.
 #[derive(Debug, derive_more::Display)]
@@ -66,8 +67,8 @@ pub(crate) fn has_other_logs(
     results.find(|it| !matches!(it, Ok(false))).unwrap_or(Ok(false))
 }
 
-/// A copy that is written over a log changes its earlier segments, but lacks the last one, which `chown` would change too. A killed
-/// broker has also changed files after `marked_at`, but it never sets the times of a directory, and writes `partition.metadata` once.
+/// A copy that is written over a log lacks its last segment, which `chown` would change too. A killed broker has also changed files
+/// after `marked_at`, but it sets the times of none of these.
 fn differs(
     disk: &dyn Disk,
     dir: &Path,
@@ -76,24 +77,27 @@ fn differs(
 ) -> Result<bool, StorageError> {
     let changed =
         |path: &Path| disk.file_times(path).filter(|it| marked_at.is_some_and(|at| it.changed > at));
-    let has_set_times = |path: &Path| changed(path).is_some_and(|it| it.changed != it.modified);
+    let touched = |path: &Path| changed(path).filter(|it| it.changed != it.modified);
+    let has_old_epochs = changed(&dir.join(EPOCHS_FILE)).is_some_and(|it| Some(it.modified) < marked_at);
     let is_rewritten =
         changed(&dir.join("partition.metadata")).is_some_and(|it| Some(it.modified) > marked_at);
-    let has_old_epochs = changed(&dir.join(EPOCHS_FILE)).is_some_and(|it| Some(it.modified) < marked_at);
-    let keeps_times = has_set_times(dir) || bytes.is_some() && has_old_epochs;
-    if marked_at.is_some() && !is_rewritten && !keeps_times {
+    let dir_time = touched(dir).map(|it| it.modified + ROUNDING);
+    if marked_at.is_some() && !has_old_epochs && !is_rewritten && dir_time.is_none() {
         return Ok(false);
     }
     let segments = segments_in(disk, dir)?;
-    let path = |listed: &ListedSegment, extension| segment_path(dir, listed.base_offset, extension);
-    let is_written_over = match &segments[..] {
-        [] | [_] => false,
-        [earlier @ .., last] if keeps_times => {
-            !has_set_times(&path(last, "log")) && earlier.iter().any(|it| has_set_times(&path(it, "index")))
-        }
-        [.., last] => is_rewritten && changed(&path(last, "log")).is_none(),
+    let is_written_over = |last: &ListedSegment| {
+        let last = segment_path(dir, last.base_offset, "log");
+        // The creation of a segment raises the time of its directory, unless a tool sets that time back.
+        let is_newer = |it: FileTimes| {
+            dir_time.is_some_and(|at| it.created > Some(at) && it.created <= Some(it.modified))
+        };
+        has_old_epochs && touched(&last).is_none()
+            || is_rewritten && changed(&last).is_none()
+            || disk.file_times(&last).is_some_and(is_newer)
     };
-    Ok(is_written_over || bytes.is_some_and(|it| it != segments.iter().map(|it| it.log_bytes).sum::<u64>()))
+    Ok(segments.iter().skip(1).next_back().is_some_and(is_written_over)
+        || bytes.is_some_and(|it| it != segments.iter().map(|it| it.log_bytes).sum::<u64>()))
 }
 
 fn segments_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<ListedSegment>, StorageError> {

@@ -8,7 +8,6 @@
 //!
 //! An old copy that is written over a compacted log leaves later segments, from which tombstones may have been removed. Such a mixed
 //! log has gaps above the copy's checkpoints. A comparison counts only its records before them, and it is copied again to follow.
-//! If the checkpoints may be the later ones, each gap counts, and the partition waits unless another log has all committed records.
 //!
 //! A log that has lost writes can be a snapshot of any age, so it gets the same rules as a restored one.
 
@@ -66,14 +65,10 @@ impl Trust {
         let compacted =
             |from: Option<Offset>| log.first_compacted(from.unwrap_or_default()).unwrap_or(unreadable);
         let trusted_end = cleaned_to.min(high_watermark).filter(|_| !self.is_overwritten);
-        let first = compacted(trusted_end);
-        if log.has_accepted_gap() || first.is_some() {
+        if log.has_accepted_gap() || compacted(trusted_end).is_some() {
             // One checkpoint can lag behind the log, but a gap above both is from a later state.
             let is_certain = self.is_restored && high_watermark.is_some();
-            let later = match self.is_overwritten {
-                true => first,
-                false => is_certain.then(|| compacted(cleaned_to.max(high_watermark))).flatten(),
-            };
+            let later = is_certain.then(|| compacted(cleaned_to.max(high_watermark))).flatten();
             following.set_mixed(later.unwrap_or(log.end_offset()));
         }
     }
@@ -148,11 +143,10 @@ impl Partitions {
     }
 }
 
-/// Returns the stored high watermark of a copy from which recovery has removed batches, or that was written over a compacted log.
+/// Returns the stored high watermark of a copy from which recovery has removed batches.
 fn truncated_end(partition: &Partition) -> Option<Offset> {
     let dir = partition.dir();
-    let is_truncated = dir.doubt() >= Doubt::Copied && partition.log().has_lost_batches()
-        || dir.evidence.is_overwritten() && Following::of(partition).mixed_after().is_some();
+    let is_truncated = dir.doubt() >= Doubt::Copied && partition.log().has_lost_batches();
     let stored = dir.checkpoints().offset(File::HighWatermarks, partition.name());
     stored.filter(|it| is_truncated && *it != BEYOND_ANY_END)
 }
