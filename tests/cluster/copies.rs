@@ -121,6 +121,7 @@ fn copy_older_than_the_delete_retention_brings_no_key_back() {
         (true, false, rsync),
         (false, false, "rsync -a --delete --modify-window=-1 copy/orders-0/ data/orders-0/"),
         (true, false, "rsync -a copy/orders-0/ data/orders-0/"),
+        (true, false, "rsync -r copy/orders-0 data"),
         (true, true, r#"cp -a copy/orders-0 data; chown -R "$(id -u)" data/orders-0"#),
         (
             true,

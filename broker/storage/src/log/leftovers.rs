@@ -82,22 +82,28 @@ fn differs(
     let is_rewritten =
         changed(&dir.join("partition.metadata")).is_some_and(|it| Some(it.modified) > marked_at);
     let dir_time = touched(dir).map(|it| it.modified + ROUNDING);
-    if marked_at.is_some() && !has_old_epochs && !is_rewritten && dir_time.is_none() {
+    let is_touched = marked_at.is_none() || has_old_epochs || is_rewritten || dir_time.is_some();
+    if !is_touched && changed(dir).is_none() {
         return Ok(false);
     }
     let segments = segments_in(disk, dir)?;
-    let is_written_over = |last: &ListedSegment| {
-        let last = segment_path(dir, last.base_offset, "log");
+    let path = |it: &ListedSegment| segment_path(dir, it.base_offset, "log");
+    let is_written_over = |(last, earlier): (&ListedSegment, &[ListedSegment])| {
+        let (last, times) = (path(last), disk.file_times(&path(last)));
         // The creation of a segment raises the time of its directory, unless a tool sets that time back.
         let is_newer = |it: FileTimes| {
             dir_time.is_some_and(|at| it.created > Some(at) && it.created <= Some(it.modified))
         };
+        // `rsync -r` sets no times, but the cleaner does.
+        let is_replaced = |it: FileTimes| it.created > marked_at && it.created <= Some(it.modified);
         has_old_epochs && touched(&last).is_none()
             || is_rewritten && changed(&last).is_none()
-            || disk.file_times(&last).is_some_and(is_newer)
+            || times.is_some_and(is_newer)
+            || times.is_some_and(|it| it.created <= marked_at)
+                && earlier.iter().filter_map(|it| changed(&path(it))).any(is_replaced)
     };
-    Ok(segments.iter().skip(1).next_back().is_some_and(is_written_over)
-        || bytes.is_some_and(|it| it != segments.iter().map(|it| it.log_bytes).sum::<u64>()))
+    Ok(segments.split_last().filter(|_| segments.len() > 1).is_some_and(is_written_over)
+        || is_touched && bytes.is_some_and(|it| it != segments.iter().map(|it| it.log_bytes).sum::<u64>()))
 }
 
 fn segments_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<ListedSegment>, StorageError> {
