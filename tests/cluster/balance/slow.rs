@@ -42,12 +42,15 @@ fn move_ends_although_the_producer_is_faster_than_its_rate() {
     eventually("a running move", TIMEOUT, || {
         run(&cluster, "milena balance plan").contains("true").then_some(())
     });
-    let (bytes, changed_at) = ((1..=3).map(|id| stored_bytes(&cluster, id)).sum::<i64>(), Instant::now());
+    let is_drained = || {
+        counts(&cluster, "orders")[..3].iter().all(|(replicas, _)| *replicas == 4)
+            && stored_bytes(&cluster, 4) == 0
+    };
+    assert!(!is_drained(), "the drain has ignored its rate");
+    let changed_at = Instant::now();
     run(&cluster, "milena balance rate 1Gi");
-    let has_grown =
-        || ((1..=3).map(|id| stored_bytes(&cluster, id)).sum::<i64>() > bytes + 15_000_000).then_some(());
-    eventually("the new rate", TIMEOUT, has_grown);
-    eprintln!("15 MB were copied {:?} after the rate changed from 1 KiB/s", changed_at.elapsed());
+    eventually("the new rate", TIMEOUT, || is_drained().then_some(()));
+    eprintln!("the drain ended {:?} after the rate changed from 1 KiB/s", changed_at.elapsed());
 }
 
 /// `MILENA_BALANCE_MIB` is the size of the records.
