@@ -18,7 +18,7 @@ mod earlier;
 /// A truncation keeps the modification time of a segment, but rounds it down to this unit.
 pub(crate) const ROUNDING: Duration = Duration::from_millis(1);
 /// Twice the interval at which a broker renews its markers.
-const MARKER_AGE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const MARKER_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The state of a directory at the start of its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]

@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use milena_protocol::{Offset, Timestamp};
 
@@ -15,7 +15,7 @@ use crate::disk::{Disk, FileTimes};
 use crate::error::{Context, StorageError};
 use crate::run_marker::RunState;
 use crate::segment::{ListedSegment, Segment, segment_path};
-use crate::verdict::ROUNDING;
+use crate::verdict::{MARKER_AGE_MAX, ROUNDING};
 
 /// A segment that is not part of the copy in its directory.
 #[derive(Debug, derive_more::Display)]
@@ -78,7 +78,10 @@ fn differs(
     let changed =
         |path: &Path| disk.file_times(path).filter(|it| marked_at.is_some_and(|at| it.changed > at));
     let touched = |path: &Path| changed(path).filter(|it| it.changed != it.modified);
-    let has_old_epochs = changed(&dir.join(EPOCHS_FILE)).is_some_and(|it| Some(it.modified) < marked_at);
+    // A running broker can write this file before the marker, and rename it afterwards.
+    let margin = if bytes.is_some() { Duration::ZERO } else { MARKER_AGE_MAX };
+    let has_old_epochs =
+        changed(&dir.join(EPOCHS_FILE)).is_some_and(|it| Some(it.modified + margin) < marked_at);
     let is_rewritten =
         changed(&dir.join("partition.metadata")).is_some_and(|it| Some(it.modified) > marked_at);
     let dir_time = touched(dir).map(|it| it.modified + ROUNDING);
@@ -173,6 +176,20 @@ mod tests {
             find(&FsDisk, dir.path(), RunState::Closed),
             Err(StorageError::Io { action: "list", .. })
         ));
+    }
+
+    #[test]
+    fn epochs_that_a_killed_broker_has_renamed_after_its_marker_are_no_copy() {
+        let dir = tempfile::tempdir().unwrap();
+        for offset in [0, 3] {
+            std::fs::write(segment_path(dir.path(), Offset(offset), "log"), "").unwrap();
+        }
+        let marked_at = SystemTime::now() - Duration::from_secs(1);
+        let epochs = std::fs::File::create(dir.path().join(EPOCHS_FILE)).unwrap();
+        for (age_seconds, is_copy) in [(2, false), (60, true)] {
+            epochs.set_modified(marked_at - Duration::from_secs(age_seconds)).unwrap();
+            assert_eq!(differs(&FsDisk, dir.path(), Some(marked_at), None).unwrap(), is_copy);
+        }
     }
 
     #[test]
