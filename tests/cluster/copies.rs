@@ -531,6 +531,30 @@ fn voter_with_an_old_metadata_log_beside_its_current_hidden_files_waits_for_all_
 }
 
 #[test]
+fn joined_voter_with_a_damaged_metadata_log_elects_no_lagging_voter() {
+    let mut cluster = TestCluster::prepare_growing(1, &[Role::Combined; 3], &[]).unwrap();
+    cluster.start_all().unwrap();
+    [2, 3].into_iter().for_each(|id| crate::voters::add(&cluster, id));
+    cluster.stop(1);
+    let create = r#"milena topic create late --replicas 2 -b "$server""#;
+    await_output(cluster.node(2), create, |_| Some(()));
+    [3, 2].into_iter().for_each(|id| cluster.stop(id));
+    // Its committed end is then unknown, so the log of the lagging voter counts as a replacement.
+    shell(cluster.node(2), "rm data/__cluster_metadata-0/.milena_committed");
+    backup::damage(
+        &cluster.node(2).dir().join("data/__cluster_metadata-0/00000000000000000000.log"),
+        |size| size / 2,
+    );
+    [1, 2].into_iter().for_each(|id| cluster.launch(id).unwrap());
+    eventually("a leader or a reason", TIMEOUT, || {
+        let mut lines = cluster.node(2).lines().into_iter().skip_while(|it| !it.contains("moving aside"));
+        lines.find(|it| it.contains("broker registered") || it.contains("this node is not ready"))
+    });
+    cluster.launch(3).unwrap();
+    append(&cluster, ("late", 0), 0..1);
+}
+
+#[test]
 fn restored_cluster_keeps_its_logs_without_the_hidden_files() {
     let mut tiered = backup::start(directory(), 1, &[]);
     tiered.create_with(PARTITION.0, 1, &[]);

@@ -42,7 +42,7 @@ enum LogExtent {
 pub struct Survey {
     /// True if this node may become a candidate.
     pub may_lead: bool,
-    /// The end of the longest log, if all have responded. A candidate outside the voter set must have it.
+    /// The end of the longest log, if all have responded. A candidate must have it, unless the voter set has both nodes.
     pub longest: Option<LogEnd>,
 }
 
@@ -129,8 +129,10 @@ impl Raft {
         if is_empty(request.log_end) {
             return is_empty(self.log_end) && !self.has_seen_records(recovering);
         }
-        let survey =
-            recovering.survey.filter(|_| self.voters.current().by_id(request.candidate.id).is_none());
+        let is_outdated = [request.candidate.id, self.settings.local.id]
+            .iter()
+            .any(|id| self.voters.current().by_id(*id).is_none());
+        let survey = recovering.survey.filter(|_| is_outdated);
         if survey.is_some_and(|it| it.longest.is_none_or(|end| !request.log_end.is_up_to_date_with(end))) {
             return false;
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_core::raft::{Input, Survey};
 use milena_protocol::{Offset, Uuid};
-use milena_storage::Disk;
+use milena_storage::{Disk, Verdict};
 
 use super::format::LogDir;
 use super::node::Node;
@@ -44,7 +44,8 @@ pub(super) async fn open(
     {
         channels.publisher.publish_blocked(Some(history::replaced_directory(voter.key)));
     }
-    let needs_survey = survey::is_needed(&node.config, &node.state());
+    let needs_survey =
+        survey::is_needed(&node.config, &node.state(), dir.evidence.verdict().0 == Verdict::New);
     if needs_survey {
         node.raft.set_survey(Survey::default());
     }

@@ -39,10 +39,12 @@ pub(super) struct Surveyor {
 }
 
 /// Returns true if a survey can show more than Raft's pre-votes.
-pub(super) fn is_needed(config: &Config, state: &ReplicaState) -> bool {
+pub(super) fn is_needed(config: &Config, state: &ReplicaState, is_new_dir: bool) -> bool {
+    // The log of a voter that has joined the quorum can lack that change, but the others still accept its vote.
+    let may_be_voter = config.roles.is_controller && !is_new_dir;
     let needs_voters = config.restore_needs_all_voters() && state.log_end.offset == Offset::ZERO;
     state.is_recovering
-        && state.voters.by_id(config.node_id).is_some()
+        && (may_be_voter || state.voters.by_id(config.node_id).is_some())
         && controllers(config, state).into_values().any(|is_voter| needs_voters || !is_voter)
 }
 
@@ -62,6 +64,8 @@ impl Surveyor {
         while self.replica.borrow().is_recovering {
             let (longest, blocked) = self.survey(&mut has_backup).await;
             let survey = Survey { may_lead: blocked.is_none(), longest };
+            let blocked =
+                blocked.filter(|_| self.replica.borrow().voters.by_id(self.config.node_id).is_some());
             let Some(mailbox) = self.mailbox.upgrade() else { return };
             if mailbox.send(Command::Survey { survey, blocked }).await.is_err() {
                 return;
