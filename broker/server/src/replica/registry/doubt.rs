@@ -57,6 +57,10 @@ impl Trust {
         }
         let (following, log) = (Following::of(partition), partition.log());
         following.require_confirmation();
+        // The leader epochs of a copy can lack those of the later chunks, which would then count as invalid.
+        if self.is_overwritten && partition.log_start_offset() < partition.local_start_offset() {
+            following.set_mixed(log.end_offset());
+        }
         if !partition.config().cleanup_compact && cleaned_to.is_none() {
             return;
         }
