@@ -14,7 +14,11 @@ use crate::histories::await_isr;
 use crate::mirror::data::{append, await_committed, commit, create_topic, read};
 use crate::recovery::{await_output, run};
 use crate::retried::retry;
+use crate::tiered::fixture::recent;
 use crate::volumes::{CP, await_not_ready, put_back, save, wipe};
+
+mod overwritten;
+mod voters;
 
 const PARTITION: (&str, i32) = ("orders", 0);
 /// An index of this size is always full, so each append rolls a segment.
@@ -94,158 +98,10 @@ fn end(cluster: &mut TestCluster, id: i32, is_killed: bool) {
     if is_killed { cluster.kill(id) } else { cluster.stop(id) }
 }
 
-/// Writes a key and its tombstone with a copy of broker 3 between them, and waits until no broker has either.
-fn copy_before_a_deletion(cluster: &TestCluster) {
-    ["first", "kept-by-the-copy", "deleted", "other"]
-        .into_iter()
-        .for_each(|key| produce(cluster, key, Some("value")));
-    save(cluster.node(3));
-    produce(cluster, "deleted", None);
-    eventually("the end of the tombstone", TIMEOUT, || {
-        produce(cluster, "other", Some("value"));
-        (1..=3).all(|id| !has_text(cluster.node(id), "deleted")).then_some(())
-    });
-}
-
 /// Makes broker 3 the leader, once all replicas are in sync.
 fn leave_third(cluster: &mut TestCluster) {
     await_isr(cluster, 3);
     [1, 2].into_iter().for_each(|id| cluster.stop(id));
-}
-
-#[test]
-fn copy_older_than_the_delete_retention_brings_no_key_back() {
-    let rsync = "rsync -a --delete --modify-window=-1 copy/ data/";
-    for (is_hot, is_killed, command) in [
-        (false, false, rsync),
-        (true, false, rsync),
-        (false, false, "rsync -a --delete --modify-window=-1 copy/orders-0/ data/orders-0/"),
-        (true, false, "rsync -a copy/orders-0/ data/orders-0/"),
-        (true, false, "rsync -r copy/orders-0 data"),
-        (true, true, r#"cp -a copy/orders-0 data; chown -R "$(id -u)" data/orders-0"#),
-        (
-            true,
-            true,
-            r#"cp -r copy/orders-0/*.log data/orders-0; milena recover restored --config "$config" --yes"#,
-        ),
-    ] {
-        let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
-        create_topic(&cluster, PARTITION.0, &COMPACTED);
-        ["deleted", "other"].into_iter().for_each(|key| produce(&cluster, key, Some("value")));
-        if !is_hot {
-            cluster.stop(3);
-        }
-        save(cluster.node(3));
-        cluster.start_all().unwrap();
-        produce(&cluster, "deleted", None);
-        eventually("the end of the tombstone", TIMEOUT, || {
-            produce(&cluster, "other", Some("value"));
-            (1..=3).all(|id| !has_text(cluster.node(id), "deleted")).then_some(())
-        });
-        end(&mut cluster, 3, is_killed);
-        run(cluster.node(3), command, &[]).unwrap();
-        cluster.start_all().unwrap();
-        leave_third(&mut cluster);
-        assert_eq!(
-            keys(&cluster),
-            ["other".to_owned()].into(),
-            "hot: {is_hot}, killed: {is_killed}, {command}"
-        );
-    }
-}
-
-#[test]
-fn restored_follower_keeps_its_old_log_until_the_leader_has_replaced_it() {
-    let settings =
-        [("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1"), ("log.scrub.bytes.per.second", "0")];
-    let mut cluster = start_brokers(&settings);
-    create_topic(&cluster, PARTITION.0, &COMPACTED);
-    copy_before_a_deletion(&cluster);
-    [3, 2, 1].into_iter().for_each(|id| cluster.stop(id));
-    let path = segment(cluster.node(1), 1);
-    let intact = std::fs::read(&path).unwrap();
-    backup::damage(&path, |size| size - 3);
-    shell(cluster.node(3), "rsync -a --delete --modify-window=-1 copy/ data/");
-    [1, 3].into_iter().for_each(|id| cluster.restart(id).unwrap());
-    eventually("the damage", TIMEOUT, || {
-        warnings(cluster.node(1)).into_iter().find(|it| it.contains("cannot repair"))
-    });
-    run(cluster.node(3), "grep -q kept-by-the-copy data/orders-0/*.truncated", &[]).unwrap();
-
-    cluster.stop(1);
-    std::fs::write(&path, intact).unwrap();
-    cluster.start_all().unwrap();
-    await_isr(&cluster, 3);
-    eventually("the removal of the old log", TIMEOUT, || {
-        run(cluster.node(3), "test -z \"$(find data/orders-0 -name '*.truncated')\"", &[]).ok()
-    });
-    leave_third(&mut cluster);
-    assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
-}
-
-#[test]
-fn copy_of_a_running_log_leaves_no_gap_before_the_newer_segments() {
-    for is_killed in [false, true] {
-        let mut cluster = start_brokers(&[("min.insync.replicas", "1")]);
-        create_topic(&cluster, PARTITION.0, &[("segment.bytes", "1048576")]);
-        let write = |cluster: &TestCluster, count| {
-            (0..count).for_each(|_| _ = cluster.append(PARTITION, &["x".repeat(300_000)]))
-        };
-        write(&cluster, 4);
-        save(cluster.node(3));
-        write(&cluster, 6);
-        // The recovery point is then above the gap.
-        cluster.stop(3);
-        cluster.restart(3).unwrap();
-        await_isr(&cluster, 3);
-        end(&mut cluster, 3, is_killed);
-        shell(cluster.node(3), "rsync -aX --exclude leader-epoch-checkpoint copy/orders-0/ data/orders-0/");
-        cluster.start_all().unwrap();
-        leave_third(&mut cluster);
-        assert_eq!(read(&cluster, PARTITION).len(), 10, "killed: {is_killed}");
-    }
-}
-
-#[test]
-fn overwritten_follower_keeps_the_record_that_an_unclean_election_has_lost() {
-    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
-    create_topic(&cluster, PARTITION.0, &COMPACTED);
-    copy_before_a_deletion(&cluster);
-    leave_third(&mut cluster);
-    produce(&cluster, "only-on-the-third", Some("value"));
-    cluster.stop(3);
-    shell(cluster.node(3), "cp -r copy/orders-0 data");
-    [1, 2].into_iter().for_each(|id| cluster.restart(id).unwrap());
-    await_output(cluster.node(1), ELECT, |_| cluster.leader(PARTITION));
-    produce(&cluster, "other", Some("value"));
-    cluster.restart(3).unwrap();
-    eventually("an error", TIMEOUT, || {
-        warnings(cluster.node(3)).into_iter().find(|it| it.contains("truncated committed records"))
-    });
-    run(cluster.node(3), "grep -q only-on-the-third data/orders-0/*.truncated", &[]).unwrap();
-}
-
-#[test]
-fn copy_of_another_topic_leaves_the_longest_compacted_log_in_the_lead() {
-    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50")]);
-    create_topic(&cluster, PARTITION.0, &COMPACTED);
-    create_topic(&cluster, "visits", &[]);
-    append(&cluster, ("visits", 0), 0..1);
-    [2, 3].into_iter().for_each(|id| save(cluster.node(id)));
-    append(&cluster, ("visits", 0), 1..2);
-    produce(&cluster, "same", Some("replaced"));
-    eventually("a compaction", TIMEOUT, || {
-        produce(&cluster, "same", Some("value"));
-        (1..=3).all(|id| !has_text(cluster.node(id), "replaced")).then_some(())
-    });
-    cluster.stop(1);
-    produce(&cluster, "last", Some("value"));
-    for id in [2, 3] {
-        cluster.stop(id);
-        shell(cluster.node(id), "rm -r data/visits-0; cp -a copy/visits-0 data");
-    }
-    cluster.start_all().unwrap();
-    assert_eq!(keys(&cluster), ["last", "same"].map(str::to_owned).into());
 }
 
 #[test]
@@ -478,87 +334,11 @@ fn whole_cluster_keeps_its_records_after_each_tool() {
     assert_eq!(read(&cluster, PARTITION).len(), 2 * MOVES.len());
 }
 
-/// Returns three voters, of which 1 runs and 2 was killed after 3 had stopped.
-fn one_of_three_voters() -> TestCluster {
-    let mut cluster = TestCluster::start(3, &REPLICATED).unwrap();
-    create_topic(&cluster, PARTITION.0, &[]);
-    cluster.stop(3);
-    append(&cluster, PARTITION, 0..3);
-    // A leader would keep its role for a moment.
-    [2, 1].into_iter().for_each(|id| cluster.kill(id));
-    cluster.launch(1).unwrap();
-    cluster
-}
-
-#[test]
-fn killed_voter_with_a_new_owner_forms_a_majority() {
-    let mut cluster = one_of_three_voters();
-    shell(cluster.node(2), MOVES[7]);
-    cluster.launch(2).unwrap();
-    assert_eq!(append(&cluster, PARTITION, 3..6), 3);
-}
-
-#[test]
-fn copied_voter_names_the_command_that_ends_its_wait() {
-    let mut cluster = one_of_three_voters();
-    save(cluster.node(2));
-    wipe(cluster.node(2));
-    put_back(CP, cluster.node(2));
-    cluster.launch(2).unwrap();
-    await_not_ready(cluster.node(2), "it is a copy of a node that was running or killed");
-    eventually("the reason in the log", TIMEOUT, || {
-        warnings(cluster.node(2)).into_iter().find(|it| it.contains("milena recover current"))
-    });
-    cluster.stop(2);
-    run(cluster.node(2), r#"milena recover current --config "$config" --yes"#, &[]).unwrap();
-    cluster.launch(2).unwrap();
-    assert_eq!(append(&cluster, PARTITION, 3..6), 3);
-}
-
-#[test]
-fn voter_with_an_old_metadata_log_beside_its_current_hidden_files_waits_for_all_voters() {
-    let mut cluster = TestCluster::start(3, &REPLICATED).unwrap();
-    save(cluster.node(3));
-    cluster.stop(1);
-    let create = r#"milena topic create late --replicas 2 -b "$server""#;
-    await_output(cluster.node(2), create, |_| Some(()));
-    [3, 2].into_iter().for_each(|id| cluster.stop(id));
-    shell(cluster.node(3), "cp -r copy/__cluster_metadata-0 data");
-    [3, 1].into_iter().for_each(|id| cluster.launch(id).unwrap());
-    await_not_ready(cluster.node(3), "its metadata log is older than its last run");
-    cluster.start_all().unwrap();
-    append(&cluster, ("late", 0), 0..1);
-}
-
-#[test]
-fn joined_voter_with_a_damaged_metadata_log_elects_no_lagging_voter() {
-    let mut cluster = TestCluster::prepare_growing(1, &[Role::Combined; 3], &[]).unwrap();
-    cluster.start_all().unwrap();
-    [2, 3].into_iter().for_each(|id| crate::voters::add(&cluster, id));
-    cluster.stop(1);
-    let create = r#"milena topic create late --replicas 2 -b "$server""#;
-    await_output(cluster.node(2), create, |_| Some(()));
-    [3, 2].into_iter().for_each(|id| cluster.stop(id));
-    // Its committed end is then unknown, so the log of the lagging voter counts as a replacement.
-    shell(cluster.node(2), "rm data/__cluster_metadata-0/.milena_committed");
-    backup::damage(
-        &cluster.node(2).dir().join("data/__cluster_metadata-0/00000000000000000000.log"),
-        |size| size / 2,
-    );
-    [1, 2].into_iter().for_each(|id| cluster.launch(id).unwrap());
-    eventually("a leader or a reason", TIMEOUT, || {
-        let mut lines = cluster.node(2).lines().into_iter().skip_while(|it| !it.contains("moving aside"));
-        lines.find(|it| it.contains("broker registered") || it.contains("this node is not ready"))
-    });
-    cluster.launch(3).unwrap();
-    append(&cluster, ("late", 0), 0..1);
-}
-
 #[test]
 fn restored_cluster_keeps_its_logs_without_the_hidden_files() {
     let mut tiered = backup::start(directory(), 1, &[]);
     tiered.create_with(PARTITION.0, 1, &[]);
-    tiered.append(PARTITION, 0..10, crate::tiered::fixture::recent);
+    tiered.append(PARTITION, 0..10, recent);
     tiered.await_backup();
     tiered.lose_disks();
     tiered.start_all();

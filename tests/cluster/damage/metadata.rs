@@ -73,6 +73,28 @@ fn metadata_segments(node: &Node) -> Vec<PathBuf> {
 }
 
 #[test]
+fn first_leader_after_a_start_sends_a_snapshot_instead_of_its_damaged_records() {
+    let mut cluster =
+        TestCluster::start(3, &[("metadata.log.max.record.bytes.between.snapshots", "1")]).unwrap();
+    cluster.stop(3);
+    for topic in ["a", "b", "c"] {
+        let create = format!(r#"milena topic create {topic} --replicas 2 -b "$server""#);
+        crate::recovery::await_output(cluster.node(1), &create, |_| Some(()));
+    }
+    [2, 1].into_iter().for_each(|id| cluster.stop(id));
+    let latest = "ls data/__cluster_metadata-0 | grep 'checkpoint$' | grep ^0 | tail -1 | cut -d- -f1";
+    let latest = run(cluster.node(1), latest, &[]).unwrap();
+    for pair in metadata_segments(cluster.node(1)).windows(2) {
+        if pair[1].file_stem().unwrap() <= latest.trim() {
+            damage(&pair[0], |size| size - 2);
+        }
+    }
+    [1, 3].into_iter().for_each(|id| cluster.launch(id).unwrap());
+    cluster.await_brokers(3, &[1, 3]);
+    append(&cluster, ("c", 0), 0..1);
+}
+
+#[test]
 fn only_node_does_not_start_without_its_last_committed_batch() {
     let mut cluster = TestCluster::start(1, &[]).unwrap();
     create_topic(&cluster, PARTITION.0, &[]);

@@ -102,7 +102,9 @@ impl Controller {
             && (!own.is_damaged || partition.replicas.iter().all(has_lost));
         let leader =
             self.longest_log(id, partition, |_| is_decided).filter(|it| self.image.is_active(*it))?;
-        let end = self.report(leader, id, partition)?.end;
+        let ReportedLog { end, is_mixed, .. } = *self.report(leader, id, partition)?;
+        // A mixed log waits only for the replicas that can follow when it is elected.
+        (!is_mixed || partition.replicas.iter().all(|it| self.image.is_active(*it))).then_some(())?;
         let mut reports = partition.replicas.iter().filter_map(|node| self.report(*node, id, partition));
         reports.all(|it| it.truncated_end <= end).then_some(())?;
         let view = self.view();

@@ -15,12 +15,13 @@ use super::snapshot;
 /// Reads the records or the snapshot chunk that a response refers to, and adds them to the response. If they are damaged, the
 /// follower retries until it gets the snapshot that replaces them.
 pub(super) fn fill(response: PeerResponse, node: &mut Node) -> anyhow::Result<PeerResponse> {
+    let replayed = node.image().next_offset();
     let (log, disk, dir) = (&mut node.log, &*node.disk, &node.dir.metadata);
     let bytes_max = |key| usize::try_from(node.config.properties.int(key)).unwrap_or(1);
     Ok(match response {
         PeerResponse::Fetch { mut status, high_watermark, content: FetchContent::ReadFrom(from) } => {
             let bytes = match log.read_flushed(from, bytes_max(&quorum::CONTROLLER_QUORUM_FETCH_MAX_BYTES)) {
-                Err(error) if is_damage(&error, dir) && from < node.raft.committed() => {
+                Err(error) if is_damage(&error, dir) && from < replayed => {
                     report(log, &error);
                     status.error = ErrorCode::KafkaStorageError;
                     Bytes::new()

@@ -14,7 +14,7 @@ use milena_backup::Backup;
 use milena_bucket::Bucket;
 use milena_client::address;
 use milena_core::metadata::history::MetadataHistory;
-use milena_core::raft::{Address, LogEnd, Survey};
+use milena_core::raft::{Address, Survey};
 use milena_protocol::Offset;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -62,10 +62,7 @@ impl Surveyor {
     pub(super) async fn run(self) {
         let mut has_backup = None;
         while self.replica.borrow().is_recovering {
-            let (longest, blocked) = self.survey(&mut has_backup).await;
-            let survey = Survey { may_lead: blocked.is_none(), longest };
-            let blocked =
-                blocked.filter(|_| self.replica.borrow().voters.by_id(self.config.node_id).is_some());
+            let (survey, blocked) = self.survey(&mut has_backup).await;
             let Some(mailbox) = self.mailbox.upgrade() else { return };
             if mailbox.send(Command::Survey { survey, blocked }).await.is_err() {
                 return;
@@ -74,8 +71,8 @@ impl Surveyor {
         }
     }
 
-    /// Returns [`Survey::longest`], and the reason why this node may not lead.
-    async fn survey(&self, has_backup: &mut Option<bool>) -> (Option<LogEnd>, Option<String>) {
+    /// Also returns the reason why this node waits.
+    async fn survey(&self, has_backup: &mut Option<bool>) -> (Survey, Option<String>) {
         let controllers = controllers(&self.config, &self.replica.borrow());
         let responses = join_all(controllers.keys().map(|to| self.peers.describe_history(to))).await;
         let history = MetadataHistory::of(self.replica.borrow().replayed.loader.published());
@@ -120,7 +117,14 @@ impl Surveyor {
                  that are not voters from controller.quorum.bootstrap.servers"
             ))
         };
-        (absent.is_empty().then_some(longest), blocked)
+        let survey = Survey { may_lead: blocked.is_none(), longest: absent.is_empty().then_some(longest) };
+        if self.replica.borrow().voters.by_id(self.config.node_id).is_some() {
+            return (survey, blocked);
+        }
+        let reason = format!(
+            "this controller's log is empty or restored, so it does not vote until {absent:?} respond; start them"
+        );
+        (survey, (!absent.is_empty()).then_some(reason))
     }
 
     /// `known` keeps the result of the first successful listing. The search for the backup reports the bucket's errors later.

@@ -40,6 +40,7 @@ mod damage;
 mod failure;
 mod flush;
 mod follow;
+mod following;
 #[cfg(feature = "simulation")]
 mod injected_bug;
 mod listed_ends;
@@ -62,8 +63,8 @@ pub(crate) use append::{Appended, PendingAppend, ProduceOptions};
 pub(crate) use append_at::padding::is_padding;
 pub(crate) use compact::{CleanerGuard, CleaningLimits, CompactionStats};
 pub(crate) use damage::{Copied, LogRewrite};
-pub(crate) use follow::Following;
 pub(crate) use follow::TruncationTarget;
+pub(crate) use following::Following;
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
 pub(crate) use listed_ends::{ClientKey, ListedEnds};
@@ -118,7 +119,7 @@ pub(crate) struct Partition {
     /// Traffic metrics, shared by all partitions of the topic.
     traffic: Arc<Traffic>,
     unreported: UnreportedBytes,
-    following: follow::Following,
+    following: Following,
     log: ArcSwap<Log>,
     dir: ArcSwap<LogDir>,
     /// This lock is never held during a disk call.

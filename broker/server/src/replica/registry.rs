@@ -368,7 +368,11 @@ impl Inner {
         let is_successor = assigned.leader != self.node_id
             && assigned.is_reassigning()
             && assigned.target().eq([self.node_id]);
-        Following::of(partition).store(assigned.isr.contains(&self.node_id), is_successor);
+        let is_in_sync = assigned.isr.contains(&self.node_id);
+        Following::of(partition).store(is_in_sync, is_successor);
+        if is_in_sync {
+            self.confirm_or_hand_over(image, partition, assigned);
+        }
         if assigned.leader == self.node_id {
             if !self.truncate_before_leading(partition) {
                 return;

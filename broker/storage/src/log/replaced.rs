@@ -13,6 +13,7 @@ use crate::error::StorageError;
 #[derive(Debug, Clone)]
 pub(super) struct Replaced {
     path: PathBuf,
+    first: Offset,
     end: Offset,
     /// The last committed offset in the file or before it, with its epoch.
     last: Offset,
@@ -36,6 +37,7 @@ impl Log {
             let last = it.end().offset.min(high_watermark) + -1;
             Replaced {
                 path: side_files.path(it.base_offset, 0),
+                first: it.base_offset,
                 end: it.end().offset,
                 last,
                 epoch: self.epoch_of(last),
@@ -48,7 +50,7 @@ impl Log {
     }
 
     /// Removes the side files of [`Log::truncate_to_replace`] whose records the log has again. Keeps and returns those at whose
-    /// offsets it has other records.
+    /// offsets it has other records, or only chunks that it has not read.
     ///
     /// # Errors
     /// Disk errors. The next call removes the remaining files.
@@ -57,7 +59,8 @@ impl Log {
         let due: Vec<_> = self.replaced.lock().iter().filter(|it| it.end <= end).cloned().collect();
         let (copied, lost): (Vec<_>, Vec<_>) = due.iter().partition(|it| {
             it.last < self.start_offset()
-                || it.epoch.is_none_or(|epoch| self.epoch_of(it.last) == Some(epoch))
+                || it.first.max(self.start_offset()) >= self.local_start_offset()
+                    && it.epoch.is_none_or(|epoch| self.epoch_of(it.last) == Some(epoch))
         });
         for file in copied {
             self.close_unless_transient(|| remove_if_exists(&*self.disk, &file.path))?;

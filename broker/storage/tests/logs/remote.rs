@@ -276,6 +276,20 @@ fn interrupted_resume_leaves_a_prefix_an_empty_log_or_the_result() {
 }
 
 #[test]
+fn replaced_segments_stay_if_only_the_bucket_has_their_records() {
+    let (disk, log) = mk_tiered();
+    log.truncate_to_replace(Offset(2), Offset(20), Timestamp(1)).unwrap();
+    let epochs = EPOCHS.map(|(epoch, at)| EpochStart { epoch: LeaderEpoch(epoch), start_offset: Offset(at) });
+    log.resume(&Resume { log_start: Offset(2), epochs: epochs.to_vec(), producers: mk_producers(18) })
+        .unwrap();
+    (18..20).for_each(|offset| _ = append(&log, &mk_plain(offset), 3).unwrap());
+    let kept = log.remove_replaced().unwrap();
+    let names = disk.list(Path::new(LOG_DIR)).unwrap().into_iter().map(|it| Path::new(LOG_DIR).join(it.name));
+    assert_eq!(Vec::from_iter(names.filter(|it| it.extension().is_some_and(|it| it == "truncated"))), kept);
+    assert!(matches!(&kept[..], [path] if path.to_string_lossy().contains("0012")), "{kept:?}");
+}
+
+#[test]
 fn invalid_resume_changes_nothing() {
     let (_, log) = mk_tiered();
     for resume in [

@@ -17,10 +17,6 @@ use super::source::{Source, TIMEOUT_MAX_MS};
 use crate::mirror::MirrorError;
 use crate::rpc::broker_channel::BrokerChannel;
 
-/// The timestamp with which ListOffsets returns the high watermark.
-pub(super) const LATEST: i64 = -1;
-/// The timestamp with which ListOffsets returns the log start.
-pub(super) const EARLIEST: i64 = -2;
 /// The last version of Fetch that needs no topic ids.
 const FETCH_BY_NAME_VERSION: i16 = 12;
 /// The time that a leader gets to read records from a bucket.

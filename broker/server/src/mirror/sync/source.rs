@@ -16,10 +16,11 @@ use milena_core::mirror::sync::{Copies, SourceTopics};
 use milena_core::mirror::{MirrorSettings, TopicState};
 use milena_protocol::messages::describe_acls::DescribeAclsResource;
 use milena_protocol::messages::describe_configs::DescribeConfigsResource;
+use milena_protocol::messages::list_offsets::LATEST;
 use milena_protocol::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
 use milena_protocol::{ErrorCode, NodeId};
 
-use super::side::{LATEST, Side};
+use super::side::Side;
 use crate::mirror::MirrorError;
 use crate::mirror::source::{addresses, dial, first_success, metadata, options};
 

@@ -15,6 +15,7 @@ use milena_core::mirror::sync::compare::{Comparison, Differences, PartitionSizes
 use milena_core::mirror::sync::share_groups::{describe_request, start_offsets};
 use milena_core::mirror::sync::{Copies, SourceTopic, SourceTopics, copies, describe, source_topics, topics};
 use milena_core::mirror::verify::{BLOCKER, INFO, OffsetRange, PENDING, VerifyMirrorResponse};
+use milena_protocol::messages::list_offsets::{EARLIEST, LATEST};
 use milena_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use milena_protocol::messages::{
     DescribeLogDirsRequest, ListGroupsRequest, MetadataResponse, OffsetFetchRequest,
@@ -22,7 +23,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ErrorCode, NodeId, Offset, PartitionIndex};
 use tokio::time::Instant;
 
-use super::side::{EARLIEST, LATEST, Side};
+use super::side::Side;
 use super::source::Source;
 use super::source_groups::{self, GROUPS_PER_REQUEST_MAX};
 use super::{SyncContext, rounds};

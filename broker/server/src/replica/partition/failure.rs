@@ -165,6 +165,15 @@ impl Partition {
         self.close_after_failure(CloseCause { message: reason.to_owned(), is_damage: false })
     }
 
+    /// Like [`Partition::close_for`], for a step that is no failure.
+    pub(crate) fn close_to_reopen(&self, reason: &str) {
+        if self.failures.close_cause.set(CloseCause { message: reason.to_owned(), is_damage: false }).is_ok()
+        {
+            tracing::info!(topic = %self.topic, partition = self.index.0, reason, "reopening log");
+            self.close_for(reason);
+        }
+    }
+
     fn close_after_failure(&self, cause: CloseCause) -> Failure {
         let (dir, error) = (self.dir(), cause.message.clone());
         if self.failures.close_cause.set(cause).is_ok() && dir.is_online() {

@@ -4,14 +4,14 @@
 //! nothing if the replica has since become the leader or follows in another epoch.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_core::fetcher::truncation::{self, EpochEnd};
 use milena_core::fetcher::{FetchedRecords, Position, StepError};
 use milena_protocol::records::{BatchError, RecordBatch, batches};
 use milena_protocol::{LeaderEpoch, Offset, Records};
-use milena_storage::log::{Resume, gaps};
+use milena_storage::log::Resume;
 use milena_storage::{AssignedBatch, Log, StorageError};
 use tokio::sync::oneshot;
 
@@ -37,68 +37,6 @@ pub(crate) enum TruncationTarget {
     ToHighWatermarkIfNoEpochs,
     /// Delete all local records, and continue at the end of a chunk in the bucket.
     Resume(Arc<Resume>),
-}
-
-/// The facts of the metadata that a follower needs.
-#[derive(Debug, Default)]
-pub(crate) struct Following {
-    is_in_sync: AtomicBool,
-    is_successor: AtomicBool,
-    /// True while the log may be older than the tombstones and markers that the leader has removed.
-    is_unconfirmed: AtomicBool,
-    /// Set if an old copy may have been written over segments without tombstones. The log is consistent up to this offset.
-    mixed_after: OnceLock<Offset>,
-}
-
-impl Following {
-    pub(crate) fn of(partition: &Partition) -> &Self {
-        &partition.following
-    }
-
-    /// `is_successor` is true if a reassignment will leave this replica as the only one.
-    pub(crate) fn store(&self, is_in_sync: bool, is_successor: bool) {
-        self.is_in_sync.store(is_in_sync, Ordering::Relaxed);
-        self.is_successor.store(is_successor, Ordering::Relaxed);
-        self.is_unconfirmed.fetch_and(!is_in_sync, Ordering::Relaxed);
-    }
-
-    pub(crate) fn require_confirmation(&self) {
-        self.is_unconfirmed.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_unconfirmed(&self) -> bool {
-        self.is_unconfirmed.load(Ordering::Relaxed)
-    }
-
-    /// Returns an offset if the log must be copied again before it follows a leader.
-    pub(crate) fn mixed_after(&self) -> Option<Offset> {
-        self.mixed_after.get().copied().filter(|_| self.is_unconfirmed())
-    }
-
-    pub(crate) fn set_mixed(&self, after: Offset) {
-        self.mixed_after.get_or_init(|| after);
-    }
-
-    /// Returns true if the log must be copied again, because it may have records whose tombstones or markers `fetched` lacks. A log
-    /// that has reached the high watermark is confirmed, because the leader can add it to the ISR.
-    pub(crate) fn is_outdated_by(&self, fetched: &FetchedRecords) -> bool {
-        if !self.is_unconfirmed() {
-            return false;
-        }
-        let is_behind = fetched.offset < fetched.high_watermark;
-        self.is_unconfirmed.store(is_behind, Ordering::Relaxed);
-        let Records::Bytes(bytes) = &fetched.records else { return false };
-        let end = batches(bytes.clone()).map_while(Result::ok).last().map(|it| it.header().next_offset());
-        is_behind && end.is_some_and(|end| !gaps(bytes, fetched.offset..end).is_empty())
-    }
-
-    pub(crate) fn is_in_sync(&self) -> bool {
-        self.is_in_sync.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn is_successor(&self) -> bool {
-        self.is_successor.load(Ordering::Relaxed)
-    }
 }
 
 impl Partition {
@@ -358,7 +296,7 @@ impl Partition {
             _ => (log.end_after_truncation(offset)?, log.truncate_to(offset)),
         };
         if truncated.is_ok() && log.start_offset() == log.end_offset() {
-            self.following.is_unconfirmed.store(false, Ordering::Relaxed);
+            self.following.confirm_unless(|_| false);
         }
         if !matches!(truncated, Ok(true)) && !log.is_closed() {
             return truncated.map(drop);

@@ -158,6 +158,10 @@ impl Partition {
             return Err(ErrorCode::KafkaStorageError);
         }
         self.check_reader(request.current_leader_epoch, request.leader_only)?;
+        let continues_a_log = request.isolation == Isolation::LogEnd && request.last_fetched_epoch.0 >= 0;
+        if !continues_a_log && self.following.awaits_replica() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         Ok(Read {
             records: Records::EMPTY,
             high_watermark: progress.high_watermark,

@@ -103,6 +103,13 @@ impl Partition {
         Ok((Read { high_watermark, last_stable_offset: self.last_stable_offset(&state), ..read }, proposal))
     }
 
+    /// Records that a follower has no records that could replace those of this log.
+    pub(crate) fn on_empty_follower(&self, node: NodeId) {
+        if self.progress().is_leader {
+            self.following.confirm_unless(|it| *it != node);
+        }
+    }
+
     /// Returns an ISR proposal for the controller if followers have lagged for too long.
     pub(crate) fn shrink_isr(&self) -> Option<IsrProposal> {
         let mut state = self.lock();

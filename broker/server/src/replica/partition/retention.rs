@@ -117,7 +117,7 @@ impl Partition {
             })
         })?;
         if let Some(side_files) = side_files.filter(|it| !it.is_empty()) {
-            tracing::error!(partition = %self.name(), ?side_files, "truncated committed records that the leader lacks");
+            tracing::error!(partition = %self.name(), ?side_files, "truncated committed records that the leader may lack");
         }
         if self.producer_count() > 0 && self.log().lacks_snapshot() {
             // On a full disk, the producer snapshot fits only after these files are removed.

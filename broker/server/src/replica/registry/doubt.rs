@@ -6,8 +6,10 @@
 //! | has no leader, and this replica led last | is offline until the controller has compared it with the other logs |
 //! | the same, but only writes were lost after the ISR had shrunk to this replica | leads, because a single in-sync replica syncs its records |
 //!
-//! An old copy that is written over a compacted log leaves later segments, from which tombstones may have been removed. Such a mixed
-//! log has gaps above the copy's checkpoints. A comparison counts only its records before them, and it is copied again to follow.
+//! An old copy that is written over a log can leave it *mixed*: a compacted log then has values without their tombstones, and a
+//! tiered log lacks the leader epochs of its later chunks. A mixed log is copied again to follow. A comparison counts only its records
+//! before a gap above the copy's checkpoints. If a mixed copy is still the longest, it serves only the followers that have a log. The
+//! first of them to reach its end replaces it as the leader.
 //!
 //! A log that has lost writes can be a snapshot of any age, so it gets the same rules as a restored one.
 
@@ -16,15 +18,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_core::controller::ReportedLog;
+use milena_core::metadata::directory::INCOMPLETE;
 use milena_core::metadata::{BrokerImage, MetadataImage, PartitionImage};
 use milena_core::remote::awaits_first_leader;
 use milena_protocol::{NodeId, Offset};
-use milena_storage::{Doubt, Verdict};
+use milena_storage::{Doubt, Log, Verdict};
 
 use super::hosting::BEYOND_ANY_END;
 use super::lost::is_electable;
 use super::offline::State;
-use super::{Inner, LogDir, Partitions};
+use super::{Inner, LogDir, Partitions, live_replica};
 use crate::replica::log_dir::File;
 use crate::replica::partition::{Following, Partition};
 use crate::rpc::update_queue::Key;
@@ -45,37 +48,57 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Marks an opened log, given its checkpointed offsets.
+    /// Marks an opened log, given its checkpointed offsets and the other replicas.
     pub(super) fn apply(
         self,
         partition: &Partition,
         cleaned_to: Option<Offset>,
         high_watermark: Option<Offset>,
+        others: impl Iterator<Item = NodeId>,
     ) {
         if !self.is_unconfirmed || partition.log_start_offset() == partition.log_end_offset() {
             return;
         }
         let (following, log) = (Following::of(partition), partition.log());
         following.require_confirmation();
-        // The leader epochs of a copy can lack those of the later chunks, which would then count as invalid.
-        if self.is_overwritten && partition.log_start_offset() < partition.local_start_offset() {
-            following.set_mixed(log.end_offset());
+        let is_compacted = partition.config().cleanup_compact || cleaned_to.is_some();
+        let compacted = is_compacted.then(|| self.mixed_after(&log, cleaned_to, high_watermark)).flatten();
+        let tiered = (self.is_overwritten && may_lack_epochs(&log)).then(|| log.end_offset());
+        if let Some(after) = compacted.or(tiered) {
+            following.set_mixed(after, others.filter(|_| self.is_restored || self.is_overwritten).collect());
         }
-        if !partition.config().cleanup_compact && cleaned_to.is_none() {
-            return;
-        }
+    }
+
+    /// Returns the offset up to which a compacted log is consistent, if it may be mixed.
+    fn mixed_after(
+        self,
+        log: &Log,
+        cleaned_to: Option<Offset>,
+        high_watermark: Option<Offset>,
+    ) -> Option<Offset> {
         // Damage in a copy can hide a gap. In any other log, it is left to the repair.
         let unreadable = self.is_restored.then(|| log.end_offset());
         let compacted =
             |from: Option<Offset>| log.first_compacted(from.unwrap_or_default()).unwrap_or(unreadable);
         let trusted_end = cleaned_to.min(high_watermark).filter(|_| !self.is_overwritten);
-        if log.has_accepted_gap() || compacted(trusted_end).is_some() {
+        (log.has_accepted_gap() || compacted(trusted_end).is_some()).then(|| {
             // One checkpoint can lag behind the log, but a gap above both is from a later state.
             let is_certain = self.is_restored && high_watermark.is_some();
-            let later = is_certain.then(|| compacted(cleaned_to.max(high_watermark))).flatten();
-            following.set_mixed(later.unwrap_or(log.end_offset()));
-        }
+            is_certain
+                .then(|| compacted(cleaned_to.max(high_watermark)))
+                .flatten()
+                .unwrap_or(log.end_offset())
+        })
     }
+}
+
+/// Returns true unless the local batches of a tiered log continue the last leader epoch of its chunks.
+fn may_lack_epochs(log: &Log) -> bool {
+    let local_start = log.local_start_offset();
+    log.start_offset() < local_start
+        && (local_start == log.end_offset()
+            || log.epoch_of(local_start + -1) != log.epoch_of(local_start)
+            || !log.suspects(true).is_empty())
 }
 
 impl Partitions {
@@ -176,6 +199,28 @@ impl Inner {
                 && assigned.replicas.len() > 1
                 && !led_alone
                 && !awaits_first_leader(image, assigned),
+        }
+    }
+
+    /// Confirms the log of an in-sync replica. Closes a mixed copy instead, once another replica can lead.
+    pub(super) fn confirm_or_hand_over(
+        &self,
+        image: &MetadataImage,
+        partition: &Partition,
+        assigned: &PartitionImage,
+    ) {
+        let following = Following::of(partition);
+        let can_follow = |node: &NodeId| {
+            live_replica(image, assigned, *node).is_some()
+                || image.is_active(*node) && assigned.directory(*node) == Some(INCOMPLETE)
+        };
+        if following.awaits_replica() && self.can_another_lead(image, assigned) {
+            return partition
+                .close_to_reopen("it may have old segments, and another replica has all its records");
+        }
+        following.confirm_unless(|node| assigned.leader != self.node_id || can_follow(node));
+        if following.awaits_replica() && assigned.leader == self.node_id {
+            tracing::info!(partition = %partition.name(), "the log may have old segments; reads wait until another replica is in sync");
         }
     }
 

@@ -26,7 +26,7 @@ use super::checkpoints::store_offsets;
 use super::hosting::{LogToOpen, Recovery};
 use super::{Inner, LogDir, lost};
 use crate::replica::log_dir::File;
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Following, Partition};
 use crate::rpc::update_queue::Key;
 
 /// Maximum backoff between two attempts to open a log, in ticks of the periodic task that reopens logs.
@@ -87,8 +87,15 @@ impl Inner {
     ) -> Option<Arc<Partition>> {
         let (id, key, mut recovery) = ((log.topic.id, log.index), log.key(), log.recovery);
         let failures = self.offline.lock().remove(&id).map_or(0, |before| before.failures);
+        // A mixed log is emptied to follow, so the controller must first stop counting on its records.
+        let is_doubted = |partition: &Partition| {
+            let is_one_of_several =
+                |it| lost::is_electable(self.node_id, it) && lost::has_other_electable(self.node_id, it);
+            log.trust.awaits_comparison
+                || Following::of(partition).awaits_replica() && log.assigned().is_some_and(is_one_of_several)
+        };
         let state = match opened {
-            Ok(partition) if log.trust.awaits_comparison && !log.has_lost_records(&partition) => {
+            Ok(partition) if is_doubted(&partition) && !log.has_lost_records(&partition) => {
                 State::Incomplete(Arc::new(partition))
             }
             Ok(partition) if !log.has_lost_records(&partition) => {

@@ -190,10 +190,9 @@ impl Inner {
         }
         let is_recovered = |dir: &&Arc<LogDir>| {
             let _changes = self.changes.lock();
-            // Only the check of a copy finds such a gap, so the next start must repeat it.
-            let has_gap =
-                |it: &Arc<Partition>| Following::of(it).is_unconfirmed() && it.log().has_accepted_gap();
-            !self.has_offline_in(dir) && !self.hosted.load_full().partitions().any(has_gap)
+            // Only the check of a copy finds that a log is mixed, so the next start must repeat it.
+            let is_mixed = |it: &Arc<Partition>| Following::of(it).mixed_after().is_some();
+            !self.has_offline_in(dir) && !self.hosted.load_full().partitions().any(is_mixed)
         };
         for dir in
             self.dirs.online().filter(|dir| dir.has_power_loss() || dir.is_unchecked()).filter(is_recovered)

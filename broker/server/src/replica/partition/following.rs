@@ -1,0 +1,88 @@
+//! What a replica knows of its place among the others: whether it is in sync, and whether its log may be old. `registry::doubt` has
+//! the rules.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use milena_core::fetcher::FetchedRecords;
+use milena_protocol::records::batches;
+use milena_protocol::{NodeId, Offset, Records};
+use milena_storage::log::gaps;
+use milena_sync::Mutex;
+
+use super::Partition;
+
+#[derive(Debug, Default)]
+pub(crate) struct Following {
+    is_in_sync: AtomicBool,
+    is_successor: AtomicBool,
+    /// True while the log may be older than the tombstones and markers that the leader has removed.
+    is_unconfirmed: AtomicBool,
+    /// Set if an old copy may have been written over segments without tombstones. The log is consistent up to this offset.
+    mixed_after: OnceLock<Offset>,
+    /// For a mixed copy, the replicas whose logs may be right where this one is not.
+    awaited: Mutex<Vec<NodeId>>,
+}
+
+impl Following {
+    pub(crate) fn of(partition: &Partition) -> &Self {
+        &partition.following
+    }
+
+    /// `is_successor` is true if a reassignment will leave this replica as the only one.
+    pub(crate) fn store(&self, is_in_sync: bool, is_successor: bool) {
+        self.is_in_sync.store(is_in_sync, Ordering::Relaxed);
+        self.is_successor.store(is_successor, Ordering::Relaxed);
+    }
+
+    /// Confirms the log, unless it awaits a replica for which `is_awaited` returns true.
+    pub(crate) fn confirm_unless(&self, is_awaited: impl Fn(&NodeId) -> bool) {
+        let mut awaited = self.awaited.lock();
+        awaited.retain(is_awaited);
+        self.is_unconfirmed.fetch_and(!awaited.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Returns true if this log leads only until another replica has its later records.
+    pub(crate) fn awaits_replica(&self) -> bool {
+        self.is_unconfirmed() && !self.awaited.lock().is_empty()
+    }
+
+    pub(crate) fn require_confirmation(&self) {
+        self.is_unconfirmed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    /// Returns an offset if the log must be copied again before it follows a leader.
+    pub(crate) fn mixed_after(&self) -> Option<Offset> {
+        self.mixed_after.get().copied().filter(|_| self.is_unconfirmed())
+    }
+
+    pub(crate) fn set_mixed(&self, after: Offset, awaited: Vec<NodeId>) {
+        self.mixed_after.get_or_init(|| after);
+        *self.awaited.lock() = awaited;
+    }
+
+    /// Returns true if the log must be copied again, because it may have records whose tombstones or markers `fetched` lacks. A log
+    /// that has reached the high watermark is confirmed, because the leader can add it to the ISR.
+    pub(crate) fn is_outdated_by(&self, fetched: &FetchedRecords) -> bool {
+        if !self.is_unconfirmed() {
+            return false;
+        }
+        let is_behind = fetched.offset < fetched.high_watermark;
+        self.is_unconfirmed.store(is_behind, Ordering::Relaxed);
+        let Records::Bytes(bytes) = &fetched.records else { return false };
+        let end = batches(bytes.clone()).map_while(Result::ok).last().map(|it| it.header().next_offset());
+        is_behind && end.is_some_and(|end| !gaps(bytes, fetched.offset..end).is_empty())
+    }
+
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.is_in_sync.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_successor(&self) -> bool {
+        self.is_successor.load(Ordering::Relaxed)
+    }
+}
