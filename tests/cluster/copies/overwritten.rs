@@ -58,7 +58,7 @@ fn copy_older_than_the_delete_retention_brings_no_key_back() {
 }
 
 #[test]
-fn restored_follower_keeps_its_old_log_until_the_leader_has_replaced_it() {
+fn restored_follower_keeps_its_old_log_if_the_leader_is_damaged() {
     let settings =
         [("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1"), ("log.scrub.bytes.per.second", "0")];
     let mut cluster = start_brokers(&settings);
@@ -73,17 +73,17 @@ fn restored_follower_keeps_its_old_log_until_the_leader_has_replaced_it() {
     eventually("the damage", TIMEOUT, || {
         warnings(cluster.node(1)).into_iter().find(|it| it.contains("cannot repair"))
     });
-    run(cluster.node(3), "grep -q kept-by-the-copy data/orders-0/*.truncated", &[]).unwrap();
+    eventually("the names of the side files", TIMEOUT, || {
+        warnings(cluster.node(3)).into_iter().find(|it| it.contains("keeping the old segments"))
+    });
 
     cluster.stop(1);
     std::fs::write(&path, intact).unwrap();
     cluster.start_all().unwrap();
     await_isr(&cluster, 3);
-    eventually("the removal of the old log", TIMEOUT, || {
-        run(cluster.node(3), "test -z \"$(find data/orders-0 -name '*.truncated')\"", &[]).ok()
-    });
     leave_third(&mut cluster);
     assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
+    run(cluster.node(3), "grep -q kept-by-the-copy data/orders-0/*.truncated", &[]).unwrap();
 }
 
 #[test]
@@ -154,8 +154,57 @@ fn longest_log_with_old_segments_supplies_only_its_newest_record() {
             let is_right = |node| has_text(node, "newest") && !has_text(node, "deleted");
             cluster.nodes()[..3].iter().all(is_right).then_some(())
         });
+        eventually("the removal of the old log", TIMEOUT, || {
+            let find = "find data/orders-0 -name '*.truncated' -o -name .milena_mixed";
+            run(cluster.node(3), find, &[]).ok().filter(String::is_empty)
+        });
         leave_third(&mut cluster);
         assert_eq!(keys(&cluster), expected, "{command}");
+    }
+}
+
+#[test]
+fn longest_log_with_a_hole_supplies_only_the_next_longest_also_after_a_restart() {
+    for is_restarted in [false, true] {
+        let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
+        create_topic(&cluster, PARTITION.0, &COMPACTED);
+        ["deleted", "other"].into_iter().for_each(|key| produce(&cluster, key, Some("value")));
+        // A gap then counts as compaction.
+        cluster.stop(3);
+        shell(cluster.node(3), MOVES[1]);
+        cluster.restart(3).unwrap();
+        await_isr(&cluster, 3);
+        save(cluster.node(3));
+        cluster.stop(1);
+        (0..5).for_each(|key| produce(&cluster, &key.to_string(), Some("value")));
+        produce(&cluster, "deleted", None);
+        cluster.stop(2);
+        produce(&cluster, "newest", Some("value"));
+        eventually("a compaction", TIMEOUT, || {
+            produce(&cluster, "other", Some("value"));
+            let first = std::fs::read(segment(cluster.node(3), 0)).ok()?;
+            (!first.windows(5).any(|it| it == b"value")).then_some(())
+        });
+        cluster.stop(3);
+        shell(cluster.node(3), "rsync -a copy/orders-0 data");
+        remove_segment(&segment(cluster.node(3), 4));
+        [3, 1].into_iter().for_each(|id| cluster.restart(id).unwrap());
+        cluster.launch(2).unwrap();
+        if is_restarted {
+            eventually("the election", TIMEOUT, || {
+                cluster.node(3).lines().into_iter().find(|it| it.contains("reads wait"))
+            });
+            [2, 1, 3].into_iter().for_each(|id| cluster.kill(id));
+            [3, 1, 2].into_iter().for_each(|id| cluster.restart(id).unwrap());
+        }
+        let expected = ["0", "1", "2", "3", "4", "newest", "other"].map(str::to_owned).into();
+        assert_eq!(keys(&cluster), expected, "restarted: {is_restarted}");
+        eventually("the new copy", TIMEOUT, || {
+            run(cluster.node(3), "test ! -e data/orders-0/.milena_mixed", &[]).ok()
+        });
+        await_isr(&cluster, 3);
+        [2, 3].into_iter().for_each(|id| cluster.stop(id));
+        assert_eq!(keys(&cluster), expected, "restarted: {is_restarted}");
     }
 }
 
@@ -178,7 +227,7 @@ fn overwritten_tiered_follower_reads_the_chunks_of_later_leaders() {
     run(tiered.cluster.node(3), r#"milena recover restored --config "$config" --yes"#, &[]).unwrap();
     tiered.restart(3);
     await_isr(&tiered.cluster, 3);
-    let reassign = r#"kafka-reassign-partitions --bootstrap-server "$server" --execute --reassignment-json-file <(
+    let reassign = r#"milena kafka-reassign-partitions --bootstrap-server "$server" --execute --reassignment-json-file <(
         echo '{"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [3]}]}')"#;
     run(tiered.cluster.node(3), reassign, &[]).unwrap();
     eventually("the third as the leader", TIMEOUT, || {

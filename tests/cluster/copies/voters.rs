@@ -72,7 +72,7 @@ fn joined_voter_with_a_damaged_metadata_log_elects_no_lagging_voter() {
     [1, 2].into_iter().for_each(|id| cluster.launch(id).unwrap());
     eventually("a leader or a reason", TIMEOUT, || {
         let mut lines = cluster.node(2).lines().into_iter().skip_while(|it| !it.contains("moving aside"));
-        lines.find(|it| it.contains("broker registered") || it.contains("this node is not ready"))
+        lines.find(|it| it.contains("broker registered") || it.contains("it does not vote until"))
     });
     cluster.launch(3).unwrap();
     append(&cluster, ("late", 0), 0..1);

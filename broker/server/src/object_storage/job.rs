@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use super::catalogs::Entry;
 use super::{Backoff, RemoteStorage, TaskError};
 use crate::object_storage::deletion::ChunkDeleter;
-use crate::replica::partition::{CleanerGuard, Partition, RemotePart, TierState};
+use crate::replica::partition::{CleanerGuard, Following, Partition, RemotePart, TierState};
 use crate::replica::throttle::Throttle;
 use crate::runtime::clock::now;
 
@@ -154,8 +154,11 @@ impl Job {
         Arc::ptr_eq(&self.entry, entry)
     }
 
-    /// Runs each step that is due.
+    /// Runs each step that is due. A log that may be mixed with an old copy changes nothing in the bucket.
     pub(super) async fn run(&mut self, partition: &Arc<Partition>) -> Outcome {
+        if Following::of(partition).awaits_replica() {
+            return Outcome::Done;
+        }
         self.run_steps(&STEPS, partition).await
     }
 

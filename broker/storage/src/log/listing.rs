@@ -9,6 +9,7 @@ use super::clean::swap;
 use super::loss::LOSS_MARKER;
 use super::open::REBUILD_MARKER;
 use super::remote::REMOTE_FILE;
+use super::replaced::MIXED_MARKER;
 use crate::disk::{DirEntry, Disk, remove_if_exists};
 use crate::error::{Context, StorageError};
 use crate::producers;
@@ -23,6 +24,7 @@ pub(super) struct Listing {
     pub(super) snapshots: BTreeSet<Offset>,
     pub(super) has_rebuild_marker: bool,
     pub(super) has_loss_marker: bool,
+    pub(super) has_mixed_marker: bool,
     pub(super) has_remote_file: bool,
 }
 
@@ -49,6 +51,7 @@ impl Listing {
                 .collect(),
             has_rebuild_marker: entries.iter().any(|entry| entry.name == REBUILD_MARKER),
             has_loss_marker: entries.iter().any(|entry| entry.name == LOSS_MARKER),
+            has_mixed_marker: entries.iter().any(|entry| entry.name == MIXED_MARKER),
             has_remote_file: entries.iter().any(|entry| entry.name == REMOTE_FILE),
         })
     }

@@ -85,6 +85,7 @@ pub(super) fn open(
         repair: repair.map(Box::new),
         has_lost_batches,
         has_accepted_gap,
+        is_marked_mixed: AtomicBool::new(listing.has_mixed_marker),
         pending_deletes: Mutex::default(),
         replaced: Mutex::default(),
         syncs: Mutex::default(),

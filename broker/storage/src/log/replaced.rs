@@ -1,14 +1,19 @@
 //! A log that is copied again from its leader keeps each old segment as a side file until it has those records again, because the
-//! leader can be damaged or lack them. The files also stay if the log is reopened before that.
+//! leader can be damaged or lack them. The files also stay if the log is reopened before that. A marker file can record that a log
+//! must be copied again.
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use super::Log;
+use super::loss::create_marker;
 use super::side_files::SideFiles;
 use crate::disk::remove_if_exists;
 use crate::error::StorageError;
+
+pub(super) const MIXED_MARKER: &str = ".milena_mixed";
 
 #[derive(Debug, Clone)]
 pub(super) struct Replaced {
@@ -21,6 +26,24 @@ pub(super) struct Replaced {
 }
 
 impl Log {
+    /// Returns the last value of [`Log::mark_mixed`], also that of an earlier run.
+    pub fn is_marked_mixed(&self) -> bool {
+        self.is_marked_mixed.load(Ordering::Acquire)
+    }
+
+    /// Stores whether the log may have the segments of an old copy.
+    ///
+    /// # Errors
+    /// Disk errors. The call can be repeated.
+    pub fn mark_mixed(&self, is_mixed: bool) -> Result<(), StorageError> {
+        match is_mixed {
+            true => create_marker(&*self.disk, &self.dir, MIXED_MARKER)?,
+            false => remove_if_exists(&*self.disk, &self.dir.join(MIXED_MARKER))?,
+        }
+        self.is_marked_mixed.store(is_mixed, Ordering::Release);
+        Ok(())
+    }
+
     /// Like [`Log::truncate_fully`], but turns the segments into side files of the time `now`.
     ///
     /// # Errors
@@ -49,23 +72,30 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the side files of [`Log::truncate_to_replace`] whose records the log has again. Keeps and returns those at whose
-    /// offsets it has other records, or only chunks that it has not read.
+    /// Keeps and returns the side files of [`Log::truncate_to_replace`] that end after the log.
+    pub fn keep_replaced(&self) -> Vec<PathBuf> {
+        let end = self.end_offset();
+        self.replaced.lock().extract_if(.., |it| it.end > end).map(|it| it.path).collect()
+    }
+
+    /// Removes the side files of [`Log::truncate_to_replace`] whose records the log has again. Keeps and returns the others below
+    /// its end. The value is true if the log has other records at their offsets, and false if it has only chunks that it has not read.
     ///
     /// # Errors
     /// Disk errors. The next call removes the remaining files.
-    pub fn remove_replaced(&self) -> Result<Vec<PathBuf>, StorageError> {
-        let end = self.end_offset();
+    pub fn remove_replaced(&self) -> Result<Vec<(PathBuf, bool)>, StorageError> {
+        let (start, end, mut kept) = (self.start_offset(), self.end_offset(), Vec::new());
         let due: Vec<_> = self.replaced.lock().iter().filter(|it| it.end <= end).cloned().collect();
-        let (copied, lost): (Vec<_>, Vec<_>) = due.iter().partition(|it| {
-            it.last < self.start_offset()
-                || it.first.max(self.start_offset()) >= self.local_start_offset()
-                    && it.epoch.is_none_or(|epoch| self.epoch_of(it.last) == Some(epoch))
-        });
-        for file in copied {
-            self.close_unless_transient(|| remove_if_exists(&*self.disk, &file.path))?;
+        for file in due {
+            let is_remote = file.first.max(start) < self.local_start_offset();
+            let differs = file.epoch.is_some_and(|epoch| self.epoch_of(file.last) != Some(epoch));
+            if file.last >= start && (is_remote || differs) {
+                kept.push((file.path, !is_remote));
+            } else {
+                self.close_unless_transient(|| remove_if_exists(&*self.disk, &file.path))?;
+            }
         }
         self.replaced.lock().retain(|it| it.end > end);
-        Ok(lost.into_iter().map(|it| it.path.clone()).collect())
+        Ok(kept)
     }
 }

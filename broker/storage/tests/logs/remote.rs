@@ -283,7 +283,8 @@ fn replaced_segments_stay_if_only_the_bucket_has_their_records() {
     log.resume(&Resume { log_start: Offset(2), epochs: epochs.to_vec(), producers: mk_producers(18) })
         .unwrap();
     (18..20).for_each(|offset| _ = append(&log, &mk_plain(offset), 3).unwrap());
-    let kept = log.remove_replaced().unwrap();
+    let (kept, differs): (Vec<_>, Vec<_>) = log.remove_replaced().unwrap().into_iter().unzip();
+    assert_eq!(differs, [false]);
     let names = disk.list(Path::new(LOG_DIR)).unwrap().into_iter().map(|it| Path::new(LOG_DIR).join(it.name));
     assert_eq!(Vec::from_iter(names.filter(|it| it.extension().is_some_and(|it| it == "truncated"))), kept);
     assert!(matches!(&kept[..], [path] if path.to_string_lossy().contains("0012")), "{kept:?}");

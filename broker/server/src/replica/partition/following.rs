@@ -1,6 +1,7 @@
 //! What a replica knows of its place among the others: whether it is in sync, and whether its log may be old. `registry::doubt` has
 //! the rules.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,8 +21,10 @@ pub(crate) struct Following {
     is_unconfirmed: AtomicBool,
     /// Set if an old copy may have been written over segments without tombstones. The log is consistent up to this offset.
     mixed_after: OnceLock<Offset>,
-    /// For a mixed copy, the replicas whose logs may be right where this one is not.
-    awaited: Mutex<Vec<NodeId>>,
+    /// For a mixed copy, the replicas whose logs may be right where this one is not, with their ends. An unknown end is the largest.
+    awaited: Mutex<BTreeMap<NodeId, Offset>>,
+    /// True until a log leads that only a comparison or an unclean election can choose.
+    pub(crate) awaits_election: AtomicBool,
 }
 
 impl Following {
@@ -36,10 +39,22 @@ impl Following {
     }
 
     /// Confirms the log, unless it awaits a replica for which `is_awaited` returns true.
-    pub(crate) fn confirm_unless(&self, is_awaited: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn confirm_unless(&self, is_awaited: impl Fn(NodeId) -> bool) {
         let mut awaited = self.awaited.lock();
-        awaited.retain(is_awaited);
+        awaited.retain(|node, _| is_awaited(*node));
         self.is_unconfirmed.fetch_and(!awaited.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Returns true if a follower may copy this leader's records. `end` is `None` if it has none. While replicas are awaited, only
+    /// the one with the longest log may, so that it takes only the records that no other replica has.
+    pub(super) fn admits(&self, node: NodeId, end: Option<Offset>) -> bool {
+        if !self.awaits_replica() {
+            return true;
+        }
+        self.confirm_unless(|it| it != node || end.is_some());
+        let mut awaited = self.awaited.lock();
+        let own = awaited.get_mut(&node).zip(end).map(|(known, end)| *known = end).and(end);
+        awaited.values().all(|it| Some(*it) <= own)
     }
 
     /// Returns true if this log leads only until another replica has its later records.
@@ -60,9 +75,9 @@ impl Following {
         self.mixed_after.get().copied().filter(|_| self.is_unconfirmed())
     }
 
-    pub(crate) fn set_mixed(&self, after: Offset, awaited: Vec<NodeId>) {
+    pub(crate) fn set_mixed(&self, after: Offset, awaited: impl Iterator<Item = NodeId>) {
         self.mixed_after.get_or_init(|| after);
-        *self.awaited.lock() = awaited;
+        *self.awaited.lock() = awaited.map(|node| (node, Offset(i64::MAX))).collect();
     }
 
     /// Returns true if the log must be copied again, because it may have records whose tombstones or markers `fetched` lacks. A log
@@ -84,5 +99,14 @@ impl Following {
 
     pub(super) fn is_successor(&self) -> bool {
         self.is_successor.load(Ordering::Relaxed)
+    }
+}
+
+impl Partition {
+    /// Removes the marker of a mixed log once it is confirmed. The next change of the partition repeats a failed call. Blocks.
+    pub(crate) fn unmark_mixed(&self) {
+        if self.log().is_marked_mixed() && !self.following.is_unconfirmed() {
+            self.with_dir_lock(|| self.change_log(|log| log.mark_mixed(false))).ok();
+        }
     }
 }

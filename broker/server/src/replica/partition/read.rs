@@ -158,8 +158,7 @@ impl Partition {
             return Err(ErrorCode::KafkaStorageError);
         }
         self.check_reader(request.current_leader_epoch, request.leader_only)?;
-        let continues_a_log = request.isolation == Isolation::LogEnd && request.last_fetched_epoch.0 >= 0;
-        if !continues_a_log && self.following.awaits_replica() {
+        if request.isolation != Isolation::LogEnd && self.following.awaits_replica() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         Ok(Read {

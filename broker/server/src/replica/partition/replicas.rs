@@ -95,19 +95,16 @@ impl Partition {
         }
         let FollowerPosition { follower, log_start, offset, leader_epoch } = position;
         let (FollowerId { node, broker_epoch }, leader_end) = (follower, read.log_end);
+        if !self.following.admits(node, Some(offset).filter(|it| *it > log_start.max(read.log_start_offset)))
+        {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         let fetch = FollowerFetch { node, broker_epoch, offset, log_start, leader_end, leader_epoch };
         let mut state = self.lock();
         let proposal = state.on_follower_fetch(&fetch, now())?;
         self.publish(&state);
         let high_watermark = state.high_watermark();
         Ok((Read { high_watermark, last_stable_offset: self.last_stable_offset(&state), ..read }, proposal))
-    }
-
-    /// Records that a follower has no records that could replace those of this log.
-    pub(crate) fn on_empty_follower(&self, node: NodeId) {
-        if self.progress().is_leader {
-            self.following.confirm_unless(|it| *it != node);
-        }
     }
 
     /// Returns an ISR proposal for the controller if followers have lagged for too long.

@@ -116,8 +116,15 @@ impl Partition {
                 if is_full { log.sweep_now() } else { log.sweep(now()) }.and_then(|()| log.remove_replaced())
             })
         })?;
-        if let Some(side_files) = side_files.filter(|it| !it.is_empty()) {
-            tracing::error!(partition = %self.name(), ?side_files, "truncated committed records that the leader may lack");
+        for (side_file, differs) in side_files.into_iter().flatten() {
+            match differs {
+                true => {
+                    tracing::error!(partition = %self.name(), ?side_file, "truncated committed records that the leader lacks")
+                }
+                false => {
+                    tracing::info!(partition = %self.name(), ?side_file, "kept an old segment whose offsets are now only in the bucket")
+                }
+            }
         }
         if self.producer_count() > 0 && self.log().lacks_snapshot() {
             // On a full disk, the producer snapshot fits only after these files are removed.

@@ -8,13 +8,14 @@
 //!
 //! An old copy that is written over a log can leave it *mixed*: a compacted log then has values without their tombstones, and a
 //! tiered log lacks the leader epochs of its later chunks. A mixed log is copied again to follow. A comparison counts only its records
-//! before a gap above the copy's checkpoints. If a mixed copy is still the longest, it serves only the followers that have a log. The
-//! first of them to reach its end replaces it as the leader.
+//! before a gap above the copy's checkpoints. If a mixed copy is still the longest, it serves only the follower with the longest log,
+//! which then replaces it as the leader. A marker file keeps that rule across restarts.
 //!
 //! A log that has lost writes can be a snapshot of any age, so it gets the same rules as a restored one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_core::controller::ReportedLog;
@@ -22,7 +23,7 @@ use milena_core::metadata::directory::INCOMPLETE;
 use milena_core::metadata::{BrokerImage, MetadataImage, PartitionImage};
 use milena_core::remote::awaits_first_leader;
 use milena_protocol::{NodeId, Offset};
-use milena_storage::{Doubt, Log, Verdict};
+use milena_storage::{Doubt, Log, StorageError, Verdict};
 
 use super::hosting::BEYOND_ANY_END;
 use super::lost::is_electable;
@@ -48,24 +49,32 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Marks an opened log, given its checkpointed offsets and the other replicas.
+    /// Marks an opened log, given its checkpointed offsets.
     pub(super) fn apply(
         self,
         partition: &Partition,
+        (node, assigned): (NodeId, &PartitionImage),
         cleaned_to: Option<Offset>,
         high_watermark: Option<Offset>,
-        others: impl Iterator<Item = NodeId>,
-    ) {
-        if !self.is_unconfirmed || partition.log_start_offset() == partition.log_end_offset() {
-            return;
-        }
+    ) -> Result<(), StorageError> {
         let (following, log) = (Following::of(partition), partition.log());
+        if !self.is_unconfirmed && !log.is_marked_mixed() || log.start_offset() == log.end_offset() {
+            return Ok(());
+        }
         following.require_confirmation();
         let is_compacted = partition.config().cleanup_compact || cleaned_to.is_some();
         let compacted = is_compacted.then(|| self.mixed_after(&log, cleaned_to, high_watermark)).flatten();
-        let tiered = (self.is_overwritten && may_lack_epochs(&log)).then(|| log.end_offset());
-        if let Some(after) = compacted.or(tiered) {
-            following.set_mixed(after, others.filter(|_| self.is_restored || self.is_overwritten).collect());
+        let is_mixed = log.is_marked_mixed() || self.is_overwritten && may_lack_epochs(&log);
+        let Some(after) = compacted.or(is_mixed.then(|| log.end_offset())) else { return Ok(()) };
+        let is_copy = self.is_restored || self.is_overwritten || log.is_marked_mixed();
+        following.set_mixed(after, assigned.replicas.iter().copied().filter(|it| is_copy && *it != node));
+        following
+            .awaits_election
+            .store(self.awaits_comparison || !is_electable(node, assigned), Ordering::Relaxed);
+        // A full directory must still open.
+        match following.awaits_replica().then(|| log.mark_mixed(true)) {
+            Some(Err(error)) if !error.is_full() => Err(error),
+            _ => Ok(()),
         }
     }
 
@@ -209,26 +218,37 @@ impl Inner {
         partition: &Partition,
         assigned: &PartitionImage,
     ) {
-        let following = Following::of(partition);
-        let can_follow = |node: &NodeId| {
-            live_replica(image, assigned, *node).is_some()
-                || image.is_active(*node) && assigned.directory(*node) == Some(INCOMPLETE)
+        let (following, name) = (Following::of(partition), partition.name());
+        let can_follow = |node| {
+            live_replica(image, assigned, node).is_some()
+                || image.is_active(node) && assigned.directory(node) == Some(INCOMPLETE)
         };
-        if following.awaits_replica() && self.can_another_lead(image, assigned) {
-            return partition
-                .close_to_reopen("it may have old segments, and another replica has all its records");
+        if !following.awaits_replica() {
+            following.confirm_unless(|_| false);
+        } else if self.can_another_lead(image, assigned) {
+            partition.close_to_reopen("it may have old segments, and another replica has all its records");
+        } else if assigned.leader == self.node_id {
+            // Only an unclean election leaves replicas out.
+            let is_elected = following.awaits_election.swap(false, Ordering::Relaxed);
+            following.confirm_unless(|node| {
+                can_follow(node) || !is_elected && assigned.target().any(|it| it == node)
+            });
+            if !following.awaits_replica() {
+                tracing::warn!(partition = %name, "no other replica can replace this restored log; if it has old segments, their deleted keys return");
+            } else if assigned.replicas.iter().all(|it| *it == self.node_id || can_follow(*it)) {
+                tracing::info!(partition = %name, "the log may have old segments; reads wait until another replica is in sync");
+            } else {
+                tracing::warn!(partition = %name, "the log may have old segments, so reads wait; start the other replicas, or reassign the partition");
+            }
         }
-        following.confirm_unless(|node| assigned.leader != self.node_id || can_follow(node));
-        if following.awaits_replica() && assigned.leader == self.node_id {
-            tracing::info!(partition = %partition.name(), "the log may have old segments; reads wait until another replica is in sync");
-        }
+        partition.unmark_mixed();
     }
 
     fn renew_marker(&self, dir: &Arc<LogDir>) {
         if dir.has_power_loss() {
             self.clear_power_losses();
         }
-        if dir.doubt() == Doubt::Unconfirmed && self.is_recovered.load(std::sync::atomic::Ordering::Acquire) {
+        if dir.doubt() == Doubt::Unconfirmed && self.is_recovered.load(Ordering::Acquire) {
             let _changes = self.changes.lock();
             let hosted = self.hosted.load_full();
             if !self.has_offline_in(dir) && !hosted.partitions().any(|it| Following::of(it).is_unconfirmed())

@@ -234,8 +234,10 @@ impl Inner {
         let cleaned_to = log_dir.checkpoints().offset(File::CleanerOffsets, &key);
         // Any log that has gone back can have missed tombstones.
         let is_unconfirmed = log.trust.is_unconfirmed || log.has_lost_records(&partition);
-        let others = log.assigned().into_iter().flat_map(|it| &it.replicas).filter(|it| **it != self.node_id);
-        Trust { is_unconfirmed, ..log.trust }.apply(&partition, cleaned_to, high_watermark, others.copied());
+        if let Some(assigned) = log.assigned() {
+            let trust = Trust { is_unconfirmed, ..log.trust };
+            trust.apply(&partition, (self.node_id, assigned), cleaned_to, high_watermark)?;
+        }
         partition
             .cleaner()
             .resume(cleaned_to.map_or(Offset::NONE, |offset| offset.min(partition.log_end_offset())));

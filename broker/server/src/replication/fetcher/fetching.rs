@@ -233,6 +233,7 @@ impl FetcherTask {
                 () = self.is_interrupted(opened + wait_max) => return Ok(()),
             };
             backoff.reset(Duration::ZERO);
+            self.keep_replaced(&response);
             let steps = self.state.lock().fetcher.on_response(now(), response);
             self.do_steps(steps).await;
         }

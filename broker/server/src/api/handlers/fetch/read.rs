@@ -47,9 +47,6 @@ impl Fetch<'_> {
             offset: request.offset,
             leader_epoch: partition.progress().leader_epoch,
         });
-        if let Some(position) = position.filter(|_| request.last_fetched_epoch.0 < 0) {
-            partition.on_empty_follower(position.follower.node);
-        }
         let mut read = Read { preferred, ..partition.read_async(&request).await? };
         if let Some(position) = position {
             let proposal;

@@ -6,7 +6,9 @@
 //! - A late truncation could remove records that were appended and reported in the meantime. The partition is therefore paused
 //!   until its truncation has ended. No truncation starts in a stalled directory, so a stall holds one thread per fetcher.
 
-use milena_core::fetcher::{Action, Step, StepError};
+use milena_core::fetcher::{Action, Key, Step, StepError};
+use milena_protocol::messages::FetchResponse;
+use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
 
 use super::{FetcherTask, follows_in};
 use crate::replica::log_dir::LogDir;
@@ -54,6 +56,27 @@ impl FetcherTask {
             turn.step().await;
             let position = append.await;
             self.state.lock().on_position(&partition, leader_epoch, position);
+        }
+    }
+
+    /// Keeps the old segments of each log whose new copy the leader cannot read, because it may never repair that damage.
+    pub(super) fn keep_replaced(&self, response: &FetchResponse) {
+        for topic in &response.responses {
+            for data in
+                topic.partitions.iter().filter(|it| it.error_code == ErrorCode::KafkaStorageError.code())
+            {
+                let key = Key {
+                    topic_id: TopicId(topic.topic_id),
+                    partition: PartitionIndex(data.partition_index),
+                };
+                let Some(partition) = self.state.lock().targets.partitions.get(&key).cloned() else {
+                    continue;
+                };
+                let side_files = partition.log().keep_replaced();
+                if !side_files.is_empty() {
+                    tracing::warn!(partition = %partition.name(), ?side_files, "the leader's log is damaged; keeping the old segments of this replica");
+                }
+            }
         }
     }
 
