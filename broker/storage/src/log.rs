@@ -238,6 +238,7 @@ pub struct Log {
     repair: Option<Box<Repair>>,
     has_lost_batches: AtomicBool,
     has_accepted_gap: bool,
+    has_rebuilt_epochs: bool,
     is_marked_mixed: AtomicBool,
     /// True if a segment became suspect or damaged since [`Log::take_report`].
     has_report: AtomicBool,

@@ -209,6 +209,47 @@ fn longest_log_with_a_hole_supplies_only_the_next_longest_also_after_a_restart()
 }
 
 #[test]
+fn longest_log_that_has_lost_an_epoch_truncates_no_follower() {
+    for configs in [&COMPACTED[..1], &COMPACTED] {
+        let mut cluster =
+            start_brokers(&[("log.cleaner.backoff.ms", "3600000"), ("min.insync.replicas", "1")]);
+        create_topic(&cluster, PARTITION.0, configs);
+        produce(&cluster, "first", Some("value"));
+        leave_third(&mut cluster);
+        save(cluster.node(3));
+        cluster.start_all().unwrap();
+        await_isr(&cluster, 3);
+        // Offset 1 is the only one of its epoch.
+        cluster.stop(3);
+        produce(&cluster, "second", Some("value"));
+        cluster.start_all().unwrap();
+        leave_third(&mut cluster);
+        produce(&cluster, "newest", Some("value"));
+        cluster.stop(3);
+        shell(cluster.node(3), "rsync -a copy/orders-0 data");
+        remove_segment(&segment(cluster.node(3), 1));
+        cluster.start_all().unwrap();
+        assert_eq!(keys(&cluster), ["first", "newest", "second"].map(str::to_owned).into(), "{configs:?}");
+    }
+}
+
+#[test]
+fn replicas_that_are_restored_as_the_manual_says_correct_an_overwritten_leader() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    copy_before_a_deletion(&cluster);
+    leave_third(&mut cluster);
+    cluster.stop(3);
+    shell(cluster.node(3), "cp -r copy/orders-0 data");
+    shell(cluster.node(2), MOVES[6]);
+    for id in 1..=3 {
+        run(cluster.node(id), r#"milena recover restored --config "$config" --yes"#, &[]).unwrap();
+    }
+    cluster.start_all().unwrap();
+    assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
+}
+
+#[test]
 fn overwritten_tiered_follower_reads_the_chunks_of_later_leaders() {
     let mut tiered = Tiered::start(3, &[("min.insync.replicas", "1")]);
     tiered.create_offloaded(PARTITION.0, 10);

@@ -6,7 +6,7 @@ use milena_protocol::Offset;
 
 use super::damage::has_all_records;
 use super::listing::Listing;
-use super::{Log, LogOpenOptions, OnGap};
+use super::{Log, LogOpenOptions, OnGap, ReadLimits};
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd};
@@ -15,6 +15,22 @@ impl Log {
     /// Returns true if this copy was opened with a gap between two segments that counts as compaction, but can be a missing file.
     pub fn has_accepted_gap(&self) -> bool {
         self.has_accepted_gap
+    }
+
+    /// Returns true if the leader epochs are those of the batches, and can lack some that were only in missing segments.
+    pub fn may_lack_epochs(&self) -> bool {
+        self.has_rebuilt_epochs && !self.suspects(true).is_empty()
+    }
+
+    /// Returns true if the local log has no readable batch with `offset`.
+    ///
+    /// # Errors
+    /// Disk errors other than damage.
+    pub fn lacks(&self, offset: Offset) -> Result<bool, StorageError> {
+        match self.read(offset, ReadLimits { end_offset: offset + 1, bytes_max: 1, at_least_one: true }) {
+            Err(error) if error.is_damage() || matches!(error, StorageError::OutOfRange { .. }) => Ok(true),
+            read => read.map(|it| it.is_empty()),
+        }
     }
 
     /// Returns the start of the first batch or gap at or after `from` from which compaction has removed a record.

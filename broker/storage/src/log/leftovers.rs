@@ -67,6 +67,25 @@ pub(crate) fn has_other_logs(
     results.find(|it| !matches!(it, Ok(false))).unwrap_or(Ok(false))
 }
 
+/// Returns true if an inactive segment in a log directory has changed after `time`.
+pub(crate) fn has_changed_since(disk: &dyn Disk, dir: &Path, time: SystemTime) -> Result<bool, StorageError> {
+    for log in disk
+        .list(dir)
+        .context("list", dir)?
+        .iter()
+        .filter(|it| PartitionKey::from_dir_name(&it.name).is_some())
+    {
+        let log = dir.join(&log.name);
+        let is_changed = |it: &ListedSegment| {
+            disk.file_times(&segment_path(&log, it.base_offset, "log")).is_none_or(|it| it.changed > time)
+        };
+        if segments_in(disk, &log)?.iter().rev().skip(1).any(is_changed) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// A copy that is written over a log lacks its last segment, which `chown` would change too. A killed broker has also changed files
 /// after `marked_at`, but it sets the times of none of these.
 fn differs(

@@ -35,6 +35,7 @@ struct Recovered<'a> {
     end: Offset,
     epochs: Vec<EpochStart>,
     has_stale_epochs: bool,
+    has_rebuilt_epochs: bool,
 }
 
 pub(super) fn open(
@@ -49,7 +50,7 @@ pub(super) fn open(
     let padding_from = padding_from(&listing, &options);
     let Plan { options, rebuilds, has_accepted_gap } = plan(&*disk, dir, &listing, options, lacks_start)?;
     let stored_start = StoredStart::read(&*disk, dir, &listing, config.is_tiered)?;
-    let Recovered { recovery, start_offset, end, epochs, has_stale_epochs } =
+    let Recovered { recovery, start_offset, end, epochs, has_stale_epochs, has_rebuilt_epochs } =
         recover(&*disk, dir, config, options, &listing, &stored_start, padding_from)?;
     let has_lost_batches = AtomicBool::new(listing.has_loss_marker || recovery.has_lost_batches);
     let Recovery { segments, repair, scanned_bytes, has_scanned_marker, lacks_aborts, indexer, .. } =
@@ -85,6 +86,7 @@ pub(super) fn open(
         repair: repair.map(Box::new),
         has_lost_batches,
         has_accepted_gap,
+        has_rebuilt_epochs,
         is_marked_mixed: AtomicBool::new(listing.has_mixed_marker),
         pending_deletes: Mutex::default(),
         replaced: Mutex::default(),
@@ -228,7 +230,7 @@ fn recover<'a>(
         (_, Some(start)) => start.min(local_start),
     };
     let has_stale_epochs = epochs != stored_epochs;
-    Ok(Recovered { recovery, start_offset, end, epochs, has_stale_epochs })
+    Ok(Recovered { recovery, start_offset, end, epochs, has_stale_epochs, has_rebuilt_epochs: rebuilds })
 }
 
 /// Returns the stored epochs that recovery starts from.

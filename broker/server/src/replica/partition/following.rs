@@ -45,18 +45,6 @@ impl Following {
         self.is_unconfirmed.fetch_and(!awaited.is_empty(), Ordering::Relaxed);
     }
 
-    /// Returns true if a follower may copy this leader's records. `end` is `None` if it has none. While replicas are awaited, only
-    /// the one with the longest log may, so that it takes only the records that no other replica has.
-    pub(super) fn admits(&self, node: NodeId, end: Option<Offset>) -> bool {
-        if !self.awaits_replica() {
-            return true;
-        }
-        self.confirm_unless(|it| it != node || end.is_some());
-        let mut awaited = self.awaited.lock();
-        let own = awaited.get_mut(&node).zip(end).map(|(known, end)| *known = end).and(end);
-        awaited.values().all(|it| Some(*it) <= own)
-    }
-
     /// Returns true if this log leads only until another replica has its later records.
     pub(crate) fn awaits_replica(&self) -> bool {
         self.is_unconfirmed() && !self.awaited.lock().is_empty()
@@ -103,6 +91,26 @@ impl Following {
 }
 
 impl Partition {
+    /// Like [`Following::confirm_unless`], for a leader that awaits a replica.
+    pub(crate) fn await_only(&self, is_awaited: impl Fn(NodeId) -> bool) {
+        self.following.confirm_unless(is_awaited);
+        if !self.following.awaits_replica() {
+            tracing::warn!(partition = %self.name(), "no other replica can replace this restored log; if it has old segments, their deleted keys return");
+        }
+    }
+
+    /// Returns true if a follower may copy this leader's records. `end` is `None` if it has none. While replicas are awaited, only
+    /// the one with the longest log may, so that it takes only the records that no other replica has.
+    pub(super) fn admits(&self, node: NodeId, end: Option<Offset>) -> bool {
+        if !self.following.awaits_replica() {
+            return true;
+        }
+        self.await_only(|it| it != node || end.is_some());
+        let mut awaited = self.following.awaited.lock();
+        let own = awaited.get_mut(&node).zip(end).map(|(known, end)| *known = end).and(end);
+        awaited.values().all(|it| Some(*it) <= own)
+    }
+
     /// Removes the marker of a mixed log once it is confirmed. The next change of the partition repeats a failed call. Blocks.
     pub(crate) fn unmark_mixed(&self) {
         if self.log().is_marked_mixed() && !self.following.is_unconfirmed() {

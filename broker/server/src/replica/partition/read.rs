@@ -279,9 +279,16 @@ impl Partition {
 }
 
 /// Adds the records to the result of [`Partition::begin_read`].
-fn with_records(read: Read, log: &Log, request: &ReadRequest) -> Result<Read, StorageError> {
-    if read.diverged.is_some() {
-        return Ok(read);
+fn with_records(mut read: Read, log: &Log, request: &ReadRequest) -> Result<Read, StorageError> {
+    if let Some(diverged) = read.diverged {
+        // A mixed log can have lost the reader's last epoch together with its batches.
+        if !(log.is_marked_mixed()
+            && diverged.end_offset >= request.offset
+            && log.lacks(request.offset + -1)?)
+        {
+            return Ok(read);
+        }
+        read.diverged = None;
     }
     let limits = ReadLimits {
         end_offset: match request.isolation {

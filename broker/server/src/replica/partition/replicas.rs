@@ -95,9 +95,14 @@ impl Partition {
         }
         let FollowerPosition { follower, log_start, offset, leader_epoch } = position;
         let (FollowerId { node, broker_epoch }, leader_end) = (follower, read.log_end);
-        if !self.following.admits(node, Some(offset).filter(|it| *it > log_start.max(read.log_start_offset)))
-        {
-            return Err(ErrorCode::NotLeaderOrFollower);
+        if !self.admits(node, Some(offset).filter(|it| *it > log_start.max(read.log_start_offset))) {
+            // The follower then keeps its old segments.
+            let is_damaged = self.damage().is_known_or_suspected();
+            return Err(if is_damaged {
+                ErrorCode::KafkaStorageError
+            } else {
+                ErrorCode::NotLeaderOrFollower
+            });
         }
         let fetch = FollowerFetch { node, broker_epoch, offset, log_start, leader_end, leader_epoch };
         let mut state = self.lock();

@@ -16,7 +16,7 @@ use milena_protocol::{PartitionIndex, TopicId};
 
 use super::hosting::LogToOpen;
 use super::{HostedPartitions, Inner, LogDir, Partitions, live_replica};
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Following, Partition};
 use crate::rpc::update_queue::Key;
 
 /// Maximum number of new logs that are published together.
@@ -174,6 +174,10 @@ impl Inner {
             for partition in hosted.partitions().filter(|it| it.is_in(dir) && it.progress().is_leader) {
                 let assignment = self.assignment(image, &partition.id());
                 partition.update_live_brokers(&|node| live_replica(image, assignment?.1, node));
+                if let Some((_, assigned)) = assignment.filter(|_| Following::of(partition).awaits_replica())
+                {
+                    self.confirm_or_hand_over(image, partition, assigned);
+                }
             }
         }
         for topic in updates.configured.iter().filter_map(|id| hosted.by_id.get(id)) {

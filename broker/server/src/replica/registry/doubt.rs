@@ -6,8 +6,8 @@
 //! | has no leader, and this replica led last | is offline until the controller has compared it with the other logs |
 //! | the same, but only writes were lost after the ISR had shrunk to this replica | leads, because a single in-sync replica syncs its records |
 //!
-//! An old copy that is written over a log can leave it *mixed*: a compacted log then has values without their tombstones, and a
-//! tiered log lacks the leader epochs of its later chunks. A mixed log is copied again to follow. A comparison counts only its records
+//! An old copy that is written over a log can leave it *mixed*: a compacted log then has values without their tombstones, and any
+//! log can lack the leader epochs of later records. A mixed log is copied again to follow. A comparison counts only its records
 //! before a gap above the copy's checkpoints. If a mixed copy is still the longest, it serves only the follower with the longest log,
 //! which then replaces it as the leader. A marker file keeps that rule across restarts.
 //!
@@ -64,7 +64,9 @@ impl Trust {
         following.require_confirmation();
         let is_compacted = partition.config().cleanup_compact || cleaned_to.is_some();
         let compacted = is_compacted.then(|| self.mixed_after(&log, cleaned_to, high_watermark)).flatten();
-        let is_mixed = log.is_marked_mixed() || self.is_overwritten && may_lack_epochs(&log);
+        let is_mixed = log.is_marked_mixed()
+            || self.is_restored && log.may_lack_epochs()
+            || self.is_overwritten && may_lack_remote_epochs(&log);
         let Some(after) = compacted.or(is_mixed.then(|| log.end_offset())) else { return Ok(()) };
         let is_copy = self.is_restored || self.is_overwritten || log.is_marked_mixed();
         following.set_mixed(after, assigned.replicas.iter().copied().filter(|it| is_copy && *it != node));
@@ -102,7 +104,7 @@ impl Trust {
 }
 
 /// Returns true unless the local batches of a tiered log continue the last leader epoch of its chunks.
-fn may_lack_epochs(log: &Log) -> bool {
+fn may_lack_remote_epochs(log: &Log) -> bool {
     let local_start = log.local_start_offset();
     log.start_offset() < local_start
         && (local_start == log.end_offset()
@@ -230,15 +232,20 @@ impl Inner {
         } else if assigned.leader == self.node_id {
             // Only an unclean election leaves replicas out.
             let is_elected = following.awaits_election.swap(false, Ordering::Relaxed);
-            following.confirm_unless(|node| {
-                can_follow(node) || !is_elected && assigned.target().any(|it| it == node)
+            partition.await_only(|node| {
+                assigned.target().any(|it| it == node) && (!is_elected || can_follow(node))
             });
-            if !following.awaits_replica() {
-                tracing::warn!(partition = %name, "no other replica can replace this restored log; if it has old segments, their deleted keys return");
-            } else if assigned.replicas.iter().all(|it| *it == self.node_id || can_follow(*it)) {
-                tracing::info!(partition = %name, "the log may have old segments; reads wait until another replica is in sync");
-            } else {
-                tracing::warn!(partition = %name, "the log may have old segments, so reads wait; start the other replicas, or reassign the partition");
+            match (
+                following.awaits_replica(),
+                assigned.replicas.iter().all(|it| *it == self.node_id || can_follow(*it)),
+            ) {
+                (true, true) => {
+                    tracing::info!(partition = %name, "the log may have old segments; reads wait until another replica is in sync")
+                }
+                (true, false) => {
+                    tracing::warn!(partition = %name, "the log may have old segments, so reads wait; start the other replicas, or reassign the partition")
+                }
+                (false, _) => {}
             }
         }
         partition.unmark_mixed();
