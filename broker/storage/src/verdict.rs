@@ -194,7 +194,7 @@ impl Evidence {
         self.has_other_logs && !self.is_copy() || self.marker.is_some_and(|it| it.is_overwritten)
     }
 
-    /// Returns true if single segments may have been replaced. The checkpoints of a whole copy show later segments anyway.
+    /// Returns true if single files of a log may have been replaced. The checkpoints of a whole copy show later segments anyway.
     pub fn may_have_old_segments(&self, disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
         self.marked_at
             .map_or(Ok(true), |at| Ok(!self.is_copy() && leftovers::has_changed_since(disk, dir, at)?))

@@ -31,7 +31,7 @@ use super::election_file::ElectionFile;
 use super::snapshot::{Contents, Snapshot, control_records, metadata_records, push_record, push_voters};
 use super::snapshots::{Limits, Snapshots, WrittenSnapshot};
 use super::unsynced::Unsynced;
-use super::voters;
+use super::{new_log, voters};
 
 /// Bytes read at a time while the log is replayed.
 const REPLAY_READ_BYTES: usize = 1 << 20;
@@ -73,10 +73,11 @@ impl MetadataLog {
         let mut snapshots = Snapshots::open(disk.clone(), dir, Limits::new(properties), now)?;
         let unsynced = Unsynced::new(disk.clone(), dir);
         // Each epoch is stored in `quorum-state` before any of its batches is written, so no valid batch has a higher epoch. If
-        // the file is missing, the epoch is 0 and no limit applies.
+        // the file is missing, the epoch is 0 and no limit applies. A copy can have put an old file beside later batches.
         let epoch = ElectionFile::new(disk.clone(), dir).read()?.epoch;
+        let may_be_old = disk.check_exists(&dir.join(new_log::MARKER_FILE)).is_ok();
         let opening = LogOpenOptions {
-            leader_epoch_max: (epoch > LeaderEpoch(0)).then_some(epoch),
+            leader_epoch_max: (epoch > LeaderEpoch(0) && !may_be_old).then_some(epoch),
             recovery_point: snapshots.latest().map(|id| id.offset),
             now,
             one_unsynced_batch: true,
@@ -542,6 +543,22 @@ mod tests {
         let path = format!("/memory/{:020}.log", 0);
         let file = disk.open(path.as_ref(), milena_storage::Open::Existing).unwrap();
         file.write_all_at(&[&[67]], file.len().unwrap() / 2 + 15).unwrap();
+        assert_eq!(try_open(&disk).unwrap().end(), log.end());
+    }
+
+    #[test]
+    fn old_quorum_state_of_a_copy_hides_no_epoch() {
+        let (disk, dir) = (MemDisk::new(), Path::new("/memory"));
+        disk.create_dir_all(dir).unwrap();
+        let mut log = try_open(&disk).unwrap();
+        for epoch in [1, 2].map(LeaderEpoch) {
+            log.append_records(&[NoOpRecord {}.into()], 30, epoch, Timestamp(1)).unwrap();
+            log.flush(Timestamp(1)).unwrap();
+        }
+        let election = br#"{"leaderId":1,"leaderEpoch":1,"votedId":-1,"data_version":1}"#;
+        disk.replace(&dir.join("quorum-state"), election, true).unwrap();
+        disk.replace(&dir.join("leader-epoch-checkpoint"), b"0\n1\n1 0\n", true).unwrap();
+        new_log::mark(&disk, dir).unwrap();
         assert_eq!(try_open(&disk).unwrap().end(), log.end());
     }
 

@@ -67,19 +67,18 @@ pub(crate) fn has_other_logs(
     results.find(|it| !matches!(it, Ok(false))).unwrap_or(Ok(false))
 }
 
-/// Returns true if an inactive segment in a log directory has changed after `time`.
+/// Returns true if a file of a log has changed after `time`. Those of its last segment do not count.
 pub(crate) fn has_changed_since(disk: &dyn Disk, dir: &Path, time: SystemTime) -> Result<bool, StorageError> {
-    for log in disk
-        .list(dir)
-        .context("list", dir)?
-        .iter()
-        .filter(|it| PartitionKey::from_dir_name(&it.name).is_some())
-    {
+    let entries = disk.list(dir).context("list", dir)?;
+    for log in entries.iter().filter(|it| PartitionKey::from_dir_name(&it.name).is_some()) {
         let log = dir.join(&log.name);
-        let is_changed = |it: &ListedSegment| {
-            disk.file_times(&segment_path(&log, it.base_offset, "log")).is_none_or(|it| it.changed > time)
+        let Some(last) = segments_in(disk, &log)?.pop().map(|it| format!("{:020}.", it.base_offset.0)) else {
+            continue;
         };
-        if segments_in(disk, &log)?.iter().rev().skip(1).any(is_changed) {
+        let mut names = disk.list(&log).context("list", &log)?.into_iter().map(|it| it.name);
+        if names.any(|it| {
+            !it.starts_with(&last) && disk.file_times(&log.join(it)).is_none_or(|it| it.changed > time)
+        }) {
             return Ok(true);
         }
     }

@@ -224,7 +224,11 @@ fn recover<'a>(
     }
     let mut epochs = stored_start.complete_epochs(std::mem::take(&mut recovery.epochs.starts), local_start);
     epochs.retain(|start| start.start_offset < end);
-    correct_stored_epochs(disk, dir, stored_epochs, &epochs, end)?;
+    // The next recovery would not read the batches that show the missing epochs.
+    let lacks_epochs = rebuilds && loaded.is_some();
+    if lacks_epochs || contradicts(stored_epochs, &epochs, end) {
+        rewrite_epochs(disk, dir, &epochs, lacks_epochs)?;
+    }
     let start_offset = match (stored_start, options.start_offset) {
         (StoredStart::Local, _) | (_, None) => local_start,
         (_, Some(start)) => start.min(local_start),
@@ -248,22 +252,22 @@ fn trusted_epochs(stored: &[EpochStart], listing: &Listing, options: &LogOpenOpt
     RecoveredEpochs::new(trusted, stored.to_vec(), options.leader_epoch_max)
 }
 
-/// Rewrites the checkpoint file if it contradicts the recovered epochs. This is needed because a recovery after a process crash
-/// trusts that file. Every recovery corrects two differences, so they need no rewrite: the file lacks the newest epochs, or it
-/// has extra epochs that start at or after the log end.
-fn correct_stored_epochs(
-    disk: &dyn Disk,
-    dir: &Path,
-    stored: &[EpochStart],
-    recovered: &[EpochStart],
-    end: Offset,
-) -> Result<(), StorageError> {
+/// Returns true if the checkpoint file must be rewritten, because a recovery after a process crash trusts it. Every recovery corrects
+/// two differences, so they need no rewrite: the file lacks the newest epochs, or it has extra epochs that start at or after the log
+/// end.
+fn contradicts(stored: &[EpochStart], recovered: &[EpochStart], end: Offset) -> bool {
     let has_only_unused_extras =
         stored.strip_prefix(recovered).is_some_and(|extras| extras.iter().all(|it| it.start_offset >= end));
-    if recovered.starts_with(stored) || has_only_unused_extras {
-        return Ok(());
-    }
-    match epochs::save(disk, dir, recovered, false) {
+    !recovered.starts_with(stored) && !has_only_unused_extras
+}
+
+fn rewrite_epochs(
+    disk: &dyn Disk,
+    dir: &Path,
+    epochs: &[EpochStart],
+    syncs: bool,
+) -> Result<(), StorageError> {
+    match epochs::save(disk, dir, epochs, syncs) {
         // The file cannot be rewritten now, so remove it. The next recovery then reads the epochs from the batches.
         Err(error) if error.is_transient() => remove_if_exists(disk, &dir.join(EPOCHS_FILE)),
         saved => saved,
