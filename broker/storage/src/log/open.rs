@@ -111,11 +111,9 @@ pub(super) fn open(
     } else if checks_aborts {
         log.repair_aborted_index(recovery_point)?;
     }
-    let has_other_size = options.size_bytes.is_some_and(|it| options.clean && it != log.size_bytes());
-    if lacks_start || options.is_restored || has_other_size {
-        log.report_incomplete()?;
-    }
-    Ok(log)
+    let has_other_size = |it| options.clean && it != log.size_bytes();
+    let may_lack_files = lacks_start || options.is_restored || options.size_bytes.is_some_and(has_other_size);
+    if may_lack_files { log.report_incomplete().map(|()| log) } else { Ok(log) }
 }
 
 struct Plan {
