@@ -218,8 +218,7 @@ impl StoppedNode {
                 "declare {} restored; it catches up from the other nodes, which lose nothing",
                 dir.display()
             );
-            let may_be_mixed = !leftovers.is_empty() || evidence.may_have_old_segments(disk, dir)?;
-            steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored, may_be_mixed));
+            steps.push(self.declare(text, dir, BrokerRun::NONE, Doubt::Restored, true));
         }
         Ok(steps)
     }

@@ -194,12 +194,6 @@ impl Evidence {
         self.has_other_logs && !self.is_copy() || self.marker.is_some_and(|it| it.is_overwritten)
     }
 
-    /// Returns true if single files of a log may have been replaced. The checkpoints of a whole copy show later segments anyway.
-    pub fn may_have_old_segments(&self, disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
-        self.marked_at
-            .map_or(Ok(true), |at| Ok(!self.is_copy() && leftovers::has_changed_since(disk, dir, at)?))
-    }
-
     /// See [`RunMarker::has_old_gaps`].
     pub fn has_old_gaps(&self) -> bool {
         let Some(marker) = self.marker else { return self.has_logs || self.has_marker };

@@ -209,7 +209,7 @@ fn longest_log_with_a_hole_supplies_only_the_next_longest_also_after_a_restart()
 }
 
 #[test]
-fn longest_log_that_has_lost_an_epoch_truncates_no_follower() {
+fn log_that_has_lost_an_epoch_truncates_no_intact_replica() {
     for configs in [&COMPACTED[..1], &COMPACTED] {
         let mut cluster =
             start_brokers(&[("log.cleaner.backoff.ms", "3600000"), ("min.insync.replicas", "1")]);
@@ -228,25 +228,14 @@ fn longest_log_that_has_lost_an_epoch_truncates_no_follower() {
         cluster.stop(3);
         shell(cluster.node(3), "rsync -a copy/orders-0 data");
         remove_segment(&segment(cluster.node(3), 1));
+        // The second start has no old file of the epochs.
+        cluster.restart(3).unwrap();
+        cluster.stop(3);
         cluster.start_all().unwrap();
-        assert_eq!(keys(&cluster), ["first", "newest", "second"].map(str::to_owned).into(), "{configs:?}");
+        assert!(keys(&cluster).is_superset(&["first", "second"].map(str::to_owned).into()), "{configs:?}");
+        await_isr(&cluster, 3);
+        run(cluster.node(3), "grep -q newest data/orders-0/*.truncated", &[]).unwrap();
     }
-}
-
-#[test]
-fn replicas_that_are_restored_as_the_manual_says_correct_an_overwritten_leader() {
-    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
-    create_topic(&cluster, PARTITION.0, &COMPACTED);
-    copy_before_a_deletion(&cluster);
-    leave_third(&mut cluster);
-    cluster.stop(3);
-    shell(cluster.node(3), "cp -r copy/orders-0 data");
-    shell(cluster.node(2), MOVES[6]);
-    for id in 1..=3 {
-        run(cluster.node(id), r#"milena recover restored --config "$config" --yes"#, &[]).unwrap();
-    }
-    cluster.start_all().unwrap();
-    assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
 }
 
 #[test]

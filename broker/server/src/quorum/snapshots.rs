@@ -174,6 +174,11 @@ impl Snapshots {
         !std::mem::replace(&mut self.is_damaged, true)
     }
 
+    /// Makes the next cleaning delete all files that the latest snapshot replaces.
+    pub(super) fn expire_older(&mut self) {
+        self.start_min = self.latest().map_or(self.start_min, |id| id.offset);
+    }
+
     /// Returns when the next snapshot is due, or `None` if there are no new records.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         if self.uncovered_bytes >= self.limits.bytes_between {

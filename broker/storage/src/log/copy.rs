@@ -9,7 +9,7 @@ use super::listing::Listing;
 use super::{Log, LogOpenOptions, OnGap, ReadLimits};
 use crate::disk::Disk;
 use crate::error::StorageError;
-use crate::segment::{Indexer, ListedSegment, Segment, SegmentEnd};
+use crate::segment::{Indexer, Segment, SegmentEnd};
 
 impl Log {
     /// Returns true if this copy was opened with a gap between two segments that counts as compaction, but can be a missing file.
@@ -17,9 +17,23 @@ impl Log {
         self.has_accepted_gap
     }
 
-    /// Returns true if the leader epochs are those of the batches, and can lack some that were only in missing segments.
-    pub fn may_lack_epochs(&self) -> bool {
-        self.has_rebuilt_epochs && !self.suspects(true).is_empty()
+    /// Returns the start of the first missing segment, if the leader epochs were read from the batches and one may begin in it.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn unknown_epochs_from(&self) -> Result<Option<Offset>, StorageError> {
+        let (segments, last_start) =
+            (self.segments.load_full(), self.epochs().last().map(|it| it.start_offset));
+        for (segment, next) in
+            segments.iter().zip(segments.iter().skip(1)).filter(|_| self.has_rebuilt_epochs)
+        {
+            let end =
+                read_end(segment, segment.end().position.into())?.map_or(next.base_offset, |it| it.offset);
+            if end < next.base_offset {
+                return Ok(Some(end).filter(|end| last_start > Some(*end)));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns true if the local log has no readable batch with `offset`.
@@ -76,7 +90,7 @@ pub(super) fn check(
         let segment = Segment::listed(disk, dir, listed)?;
         let Ok(position) = listed.log_bytes.try_into() else { continue };
         let whole = SegmentEnd { position, offset: next.base_offset };
-        let end = read_end(&segment, listed)?.map(|it| it.offset);
+        let end = read_end(&segment, listed.log_bytes)?.map(|it| it.offset);
         if segment.is_sealed_at(whole)? {
             // An earlier start can have accepted and sealed this gap.
             has_accepted_gap |= end.is_some_and(|it| it != whole.offset);
@@ -107,11 +121,8 @@ pub(super) fn check(
 }
 
 /// Reads the last batches of a segment. Returns `None` if they are corrupt.
-pub(super) fn read_end(
-    segment: &Segment,
-    listed: &ListedSegment,
-) -> Result<Option<SegmentEnd>, StorageError> {
-    let Ok(size) = listed.log_bytes.try_into() else { return Ok(None) };
+pub(super) fn read_end(segment: &Segment, log_bytes: u64) -> Result<Option<SegmentEnd>, StorageError> {
+    let Ok(size) = log_bytes.try_into() else { return Ok(None) };
     match Indexer::at_end(segment, size) {
         Err(StorageError::Corrupt { .. }) => Ok(None),
         read => read.map(|(_, end)| Some(end)),

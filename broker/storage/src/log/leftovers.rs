@@ -67,24 +67,6 @@ pub(crate) fn has_other_logs(
     results.find(|it| !matches!(it, Ok(false))).unwrap_or(Ok(false))
 }
 
-/// Returns true if a file of a log has changed after `time`. Those of its last segment do not count.
-pub(crate) fn has_changed_since(disk: &dyn Disk, dir: &Path, time: SystemTime) -> Result<bool, StorageError> {
-    let entries = disk.list(dir).context("list", dir)?;
-    for log in entries.iter().filter(|it| PartitionKey::from_dir_name(&it.name).is_some()) {
-        let log = dir.join(&log.name);
-        let Some(last) = segments_in(disk, &log)?.pop().map(|it| format!("{:020}.", it.base_offset.0)) else {
-            continue;
-        };
-        let mut names = disk.list(&log).context("list", &log)?.into_iter().map(|it| it.name);
-        if names.any(|it| {
-            !it.starts_with(&last) && disk.file_times(&log.join(it)).is_none_or(|it| it.changed > time)
-        }) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// A copy that is written over a log lacks its last segment, which `chown` would change too. A killed broker has also changed files
 /// after `marked_at`, but it sets the times of none of these.
 fn differs(
@@ -152,7 +134,9 @@ fn find_in_log(
         if segment.index_bytes.and(segment.time_index_bytes).is_none() {
             continue;
         }
-        let problem = match read_end(&Segment::listed(disk, dir, segment)?, segment)?.map(|it| it.offset) {
+        let problem = match read_end(&Segment::listed(disk, dir, segment)?, segment.log_bytes)?
+            .map(|it| it.offset)
+        {
             Some(end) if end > next.base_offset => "overlaps the previous segment",
             end if end != Some(next.base_offset) => continue,
             _ if next.log_bytes > 0 && shutdown == Some((next.base_offset, bytes)) => {

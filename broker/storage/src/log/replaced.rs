@@ -10,8 +10,9 @@ use milena_protocol::{LeaderEpoch, Offset, Timestamp};
 use super::Log;
 use super::loss::create_marker;
 use super::side_files::SideFiles;
+use crate::dir::read_optional;
 use crate::disk::remove_if_exists;
-use crate::error::StorageError;
+use crate::error::{Context as _, StorageError};
 
 pub(super) const MIXED_MARKER: &str = ".milena_mixed";
 
@@ -26,21 +27,37 @@ pub(super) struct Replaced {
 }
 
 impl Log {
-    /// Returns the last value of [`Log::mark_mixed`], also that of an earlier run.
+    /// Returns true between [`Log::mark_mixed`] and [`Log::unmark_mixed`], also after a restart.
     pub fn is_marked_mixed(&self) -> bool {
         self.is_marked_mixed.load(Ordering::Acquire)
     }
 
-    /// Stores whether the log may have the segments of an old copy.
+    /// Stores that the log may have the segments of an old copy, and that only its records below `proven_end` are proven to be of one
+    /// history. Returns the lowest such offset of all calls.
+    ///
+    /// # Errors
+    /// Disk errors, except a lack of space. The call can be repeated.
+    pub fn mark_mixed(&self, proven_end: Option<Offset>) -> Result<Option<Offset>, StorageError> {
+        let path = self.dir.join(MIXED_MARKER);
+        let stored =
+            read_optional(&*self.disk, &path)?.and_then(|it| String::from_utf8(it).ok()?.parse().ok());
+        let lowest = stored.map(Offset).into_iter().chain(proven_end).min();
+        self.is_marked_mixed.store(true, Ordering::Release);
+        let written = match lowest {
+            Some(end) => self.disk.replace(&path, end.to_string().as_bytes(), true),
+            None => create_marker(&*self.disk, &self.dir, MIXED_MARKER),
+        };
+        written.or_else(|error| if error.is_full() { Ok(()) } else { Err(error) }).map(|()| lowest)
+    }
+
+    /// Removes the marker file durably.
     ///
     /// # Errors
     /// Disk errors. The call can be repeated.
-    pub fn mark_mixed(&self, is_mixed: bool) -> Result<(), StorageError> {
-        match is_mixed {
-            true => create_marker(&*self.disk, &self.dir, MIXED_MARKER)?,
-            false => remove_if_exists(&*self.disk, &self.dir.join(MIXED_MARKER))?,
-        }
-        self.is_marked_mixed.store(is_mixed, Ordering::Release);
+    pub fn unmark_mixed(&self) -> Result<(), StorageError> {
+        remove_if_exists(&*self.disk, &self.dir.join(MIXED_MARKER))?;
+        self.disk.sync_dir(&self.dir).context("sync directory", &self.dir)?;
+        self.is_marked_mixed.store(false, Ordering::Release);
         Ok(())
     }
 
@@ -69,7 +86,8 @@ impl Log {
         let mut replaced = replaced.collect();
         self.lock_and_empty_at(offset, Some(&mut side_files))?;
         self.replaced.lock().append(&mut replaced);
-        Ok(())
+        // The offset in the marker says nothing about the new copy.
+        if self.is_marked_mixed() { self.unmark_mixed().inspect_err(|_| self.abandon()) } else { Ok(()) }
     }
 
     /// Keeps and returns the side files of [`Log::truncate_to_replace`] that end after the log.

@@ -15,6 +15,7 @@ use crate::quorum::election_file::ElectionFile;
 use crate::quorum::examine::MIXED_COPY;
 use crate::quorum::format::LogDir;
 use crate::quorum::log::MetadataLog;
+use crate::quorum::worker::unless_full;
 use crate::quorum::{new_log, voters};
 
 impl Node {
@@ -62,6 +63,11 @@ impl Node {
         }
         let (has_new_log, committed) =
             (new_log::is_marked(&*disk, &dir.metadata)?, loader.current().next_offset());
+        if has_new_log {
+            // In a copy, the files before the latest snapshot can be of another time, and lack epochs that followers have.
+            log.snapshots.expire_older();
+            unless_full(log.clean(now))?;
+        }
         let known = (&*dir.meta.cluster_id, dir.meta.directory_id);
         let base = voters::first(&config, history.base, known, log.end().offset == Offset(0));
         let history = VoterHistory::new(base, history.recorded);

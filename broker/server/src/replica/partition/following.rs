@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use milena_core::fetcher::FetchedRecords;
 use milena_protocol::records::batches;
 use milena_protocol::{NodeId, Offset, Records};
+use milena_storage::Log;
 use milena_storage::log::gaps;
 use milena_sync::Mutex;
 
-use super::Partition;
+use super::{FollowerPosition, Partition};
 
 #[derive(Debug, Default)]
 pub(crate) struct Following {
@@ -99,12 +100,14 @@ impl Partition {
         }
     }
 
-    /// Returns true if a follower may copy this leader's records. `end` is `None` if it has none. While replicas are awaited, only
-    /// the one with the longest log may, so that it takes only the records that no other replica has.
-    pub(super) fn admits(&self, node: NodeId, end: Option<Offset>) -> bool {
+    /// Returns true if a follower may copy this leader's records. While replicas are awaited, only the
+    /// one with the longest log may, so that it takes only the records that no other replica has.
+    pub(crate) fn admits(&self, position: &FollowerPosition) -> bool {
         if !self.following.awaits_replica() {
             return true;
         }
+        let start = position.log_start.max(self.log_start_offset());
+        let (node, end) = (position.follower.node, Some(position.offset).filter(|it| *it > start));
         self.await_only(|it| it != node || end.is_some());
         let mut awaited = self.following.awaited.lock();
         let own = awaited.get_mut(&node).zip(end).map(|(known, end)| *known = end).and(end);
@@ -114,7 +117,7 @@ impl Partition {
     /// Removes the marker of a mixed log once it is confirmed. The next change of the partition repeats a failed call. Blocks.
     pub(crate) fn unmark_mixed(&self) {
         if self.log().is_marked_mixed() && !self.following.is_unconfirmed() {
-            self.with_dir_lock(|| self.change_log(|log| log.mark_mixed(false))).ok();
+            self.with_dir_lock(|| self.change_log(Log::unmark_mixed)).ok();
         }
     }
 }

@@ -95,7 +95,7 @@ impl Partition {
         }
         let FollowerPosition { follower, log_start, offset, leader_epoch } = position;
         let (FollowerId { node, broker_epoch }, leader_end) = (follower, read.log_end);
-        if !self.admits(node, Some(offset).filter(|it| *it > log_start.max(read.log_start_offset))) {
+        if !self.admits(&position) {
             // The follower then keeps its old segments.
             let is_damaged = self.damage().is_known_or_suspected();
             return Err(if is_damaged {

@@ -8,7 +8,7 @@
 //!
 //! An old copy that is written over a log can leave it *mixed*: a compacted log then has values without their tombstones, and any
 //! log can lack the leader epochs of later records. A mixed log is copied again to follow. A comparison counts only its records
-//! before a gap above the copy's checkpoints. If a mixed copy is still the longest, it serves only the follower with the longest log,
+//! before a gap that is above the copy's checkpoints, or can hide an epoch. If a mixed copy is still the longest, it serves only the follower with the longest log,
 //! which then replaces it as the leader. A marker file keeps that rule across restarts.
 //!
 //! A log that has lost writes can be a snapshot of any age, so it gets the same rules as a restored one.
@@ -64,20 +64,19 @@ impl Trust {
         following.require_confirmation();
         let is_compacted = partition.config().cleanup_compact || cleaned_to.is_some();
         let compacted = is_compacted.then(|| self.mixed_after(&log, cleaned_to, high_watermark)).flatten();
-        let is_mixed = log.is_marked_mixed()
-            || self.is_restored && log.may_lack_epochs()
-            || self.is_overwritten && may_lack_remote_epochs(&log);
-        let Some(after) = compacted.or(is_mixed.then(|| log.end_offset())) else { return Ok(()) };
+        let unknown_epochs = if self.is_restored { log.unknown_epochs_from()? } else { None };
+        let is_mixed = log.is_marked_mixed() || self.is_overwritten && may_lack_remote_epochs(&log);
+        let (end, ends) = (log.end_offset(), [compacted, unknown_epochs, is_mixed.then(|| log.end_offset())]);
+        let Some(mut after) = ends.into_iter().flatten().min() else { return Ok(()) };
         let is_copy = self.is_restored || self.is_overwritten || log.is_marked_mixed();
+        if is_copy && assigned.replicas.len() > 1 {
+            after = log.mark_mixed(Some(after).filter(|it| *it < end))?.map_or(end, |it| it.min(end));
+        }
         following.set_mixed(after, assigned.replicas.iter().copied().filter(|it| is_copy && *it != node));
         following
             .awaits_election
             .store(self.awaits_comparison || !is_electable(node, assigned), Ordering::Relaxed);
-        // A full directory must still open.
-        match following.awaits_replica().then(|| log.mark_mixed(true)) {
-            Some(Err(error)) if !error.is_full() => Err(error),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Returns the offset up to which a compacted log is consistent, if it may be mixed.

@@ -47,7 +47,12 @@ impl Fetch<'_> {
             offset: request.offset,
             leader_epoch: partition.progress().leader_epoch,
         });
-        let mut read = Read { preferred, ..partition.read_async(&request).await? };
+        let read = partition.read_async(&request).await;
+        if let (Err(ErrorCode::KafkaStorageError), Some(position)) = (&read, &position) {
+            // The end of this follower's log also decides whether another one is admitted.
+            partition.admits(position);
+        }
+        let mut read = Read { preferred, ..read? };
         if let Some(position) = position {
             let proposal;
             (read, proposal) = partition.on_follower_read(position, read)?;
