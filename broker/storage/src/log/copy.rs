@@ -17,20 +17,23 @@ impl Log {
         self.has_accepted_gap
     }
 
-    /// Returns the start of the first missing segment, if the leader epochs were read from the batches and one may begin in it.
+    /// Returns the start of the first missing segments between two leader epochs, if those were read from the batches.
     ///
     /// # Errors
     /// Disk errors.
     pub fn unknown_epochs_from(&self) -> Result<Option<Offset>, StorageError> {
-        let (segments, last_start) =
-            (self.segments.load_full(), self.epochs().last().map(|it| it.start_offset));
+        let segments = self.segments.load_full();
         for (segment, next) in
             segments.iter().zip(segments.iter().skip(1)).filter(|_| self.has_rebuilt_epochs)
         {
             let end =
                 read_end(segment, segment.end().position.into())?.map_or(next.base_offset, |it| it.offset);
-            if end < next.base_offset {
-                return Ok(Some(end).filter(|end| last_start > Some(*end)));
+            let later = match next.walk(0, next.end().position).next().transpose() {
+                Err(error) if error.is_damage() => None,
+                first => first?.map(|(_, header)| header.leader_epoch),
+            };
+            if end < next.base_offset && later.or(self.last_epoch()) != self.epoch_of(end + -1) {
+                return Ok(Some(end));
             }
         }
         Ok(None)
