@@ -272,7 +272,7 @@ impl Repairs {
             if has_backup { " in a replica or chunk, but a clone of the backup may have them" } else { "" };
         let error = match (describe(partition, "", &attempt.lost).lost_text(), result) {
             (Some(lost), _) => format!(
-                "offsets {lost} have no usable copy{journals}; to let consumers pass them, run: milena check --topic {} --accept-loss",
+                "offsets {lost} have no usable copy{journals}; look for them in the .truncated files of all replicas; to let consumers pass them, run: milena check --topic {} --accept-loss",
                 partition.topic()
             ),
             (None, Err(error)) => format!("{error:#}"),

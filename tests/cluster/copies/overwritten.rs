@@ -239,6 +239,22 @@ fn log_that_has_lost_an_epoch_truncates_no_intact_replica() {
 }
 
 #[test]
+fn replicas_that_are_only_declared_restored_outrank_an_equal_overwritten_one() {
+    let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
+    create_topic(&cluster, PARTITION.0, &COMPACTED);
+    copy_before_a_deletion(&cluster);
+    leave_third(&mut cluster);
+    cluster.stop(3);
+    shell(cluster.node(3), "cp -r copy/orders-0 data");
+    shell(cluster.node(2), MOVES[6]);
+    for id in 1..=3 {
+        run(cluster.node(id), r#"milena recover restored --config "$config" --yes"#, &[]).unwrap();
+    }
+    cluster.start_all().unwrap();
+    assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
+}
+
+#[test]
 fn overwritten_tiered_follower_reads_the_chunks_of_later_leaders() {
     let mut tiered = Tiered::start(3, &[("min.insync.replicas", "1")]);
     tiered.create_offloaded(PARTITION.0, 10);

@@ -48,6 +48,8 @@ pub struct ReportedLog {
     pub may_have_holes: bool,
     /// True if the log may have deleted keys.
     pub is_mixed: bool,
+    /// True if it is mixed, and its directory shows that a tool has written over it.
+    pub is_overwritten: bool,
     /// True if recovery has moved committed records to side files.
     pub is_damaged: bool,
     /// If recovery has truncated an incomplete copy, the end of its committed records. Otherwise 0.
@@ -69,8 +71,15 @@ impl ReportedLog {
     /// A log that retention has emptied can lack epochs.
     fn is_longer_than(&self, other: &Self) -> bool {
         let has_epochs = self.last_epoch.min(other.last_epoch) >= 0;
-        let rank =
-            |it: &Self| (has_epochs.then_some(it.last_epoch), it.end, !it.may_have_holes, !it.is_mixed);
+        let rank = |it: &Self| {
+            (
+                has_epochs.then_some(it.last_epoch),
+                it.end,
+                !it.may_have_holes,
+                !it.is_mixed,
+                !it.is_overwritten,
+            )
+        };
         rank(self) > rank(other)
     }
 }

@@ -100,8 +100,8 @@ impl Partition {
         }
     }
 
-    /// Returns true if a follower may copy this leader's records. While replicas are awaited, only the
-    /// one with the longest log may, so that it takes only the records that no other replica has.
+    /// Returns true if a follower may copy this leader's records. While replicas are awaited, only the one with the longest log may,
+    /// so that it takes only the records that no other replica has.
     pub(crate) fn admits(&self, position: &FollowerPosition) -> bool {
         if !self.following.awaits_replica() {
             return true;

@@ -8,8 +8,8 @@
 //!
 //! An old copy that is written over a log can leave it *mixed*: a compacted log then has values without their tombstones, and any
 //! log can lack the leader epochs of later records. A mixed log is copied again to follow. A comparison counts only its records
-//! before a gap that is above the copy's checkpoints, or can hide an epoch. If a mixed copy is still the longest, it serves only the follower with the longest log,
-//! which then replaces it as the leader. A marker file keeps that rule across restarts.
+//! before a gap that is above the copy's checkpoints, or can hide an epoch. If a mixed copy is still the longest, it serves only the
+//! follower with the longest log, which then replaces it as the leader. A marker file keeps that rule across restarts.
 //!
 //! A log that has lost writes can be a snapshot of any age, so it gets the same rules as a restored one.
 
@@ -171,6 +171,9 @@ impl Partitions {
                     may_have_holes: log
                         .is_some_and(|it| it.log().has_accepted_gap() || !it.log().suspects(true).is_empty()),
                     is_mixed: mixed_after.is_some(),
+                    is_overwritten: mixed_after
+                        .and(log)
+                        .is_some_and(|it| it.dir().evidence.shows_overwrite()),
                     is_damaged,
                     truncated_end: log.and_then(|it| truncated_end(it)).unwrap_or_default(),
                 });
