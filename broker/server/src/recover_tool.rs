@@ -289,7 +289,6 @@ impl StoppedNode {
             doubt,
             state: RunState::Stopped,
             is_overwritten: may_be_mixed || next.is_overwritten,
-            is_declared: next.is_declared || may_be_mixed && !next.is_overwritten,
             ..next
         };
         Step::new(text, move || {

@@ -16,7 +16,7 @@
 //! | 11 | `gaps` if another program or an earlier version has written logs |
 //! | 12 | `unchecked` until the logs of a copy were opened |
 //! | 13 | the committed end of the metadata log, if it is in this directory |
-//! | 14 | `overwritten`, or `declared` without evidence, until logs that may have been written over are in sync again |
+//! | 14 | `overwritten` until logs that may have been written over are in sync again |
 //! | 15 | the CRC-32C of the other fields, because a power loss can leave a mix of two markers |
 //!
 //! Markers of version 0.1.0 end after the second or third field, and those of 0.3.0 lack fields 8 to 14. [`crate::verdict`]
@@ -111,8 +111,6 @@ pub struct RunMarker {
     pub is_unchecked: bool,
     /// True if a tool may have written old segments over the logs, so that the checkpoint files can describe another state.
     pub is_overwritten: bool,
-    /// True if only `milena recover` has set `is_overwritten`.
-    pub is_declared: bool,
 }
 
 /// The fields that differ between a marker and the present.
@@ -138,7 +136,6 @@ impl RunMarker {
         has_old_gaps: false,
         is_unchecked: false,
         is_overwritten: false,
-        is_declared: false,
     };
 
     /// Returns `None` for a damaged or revoked marker.
@@ -160,7 +157,6 @@ impl RunMarker {
             has_old_gaps: word(11).is_some(),
             is_unchecked: word(12).is_some(),
             is_overwritten: word(14).is_some(),
-            is_declared: word(14) == Some("declared"),
         };
         let differs =
             |field, present: Option<String>| word(field).is_some_and(|it| Some(it) != present.as_deref());
@@ -217,7 +213,7 @@ impl RunMarker {
             self.has_old_gaps.then(|| "gaps".to_owned()),
             self.is_unchecked.then(|| "unchecked".to_owned()),
             committed_end(disk, dir).map(|it| it.to_string()),
-            self.is_overwritten.then(|| if self.is_declared { "declared" } else { "overwritten" }.to_owned()),
+            self.is_overwritten.then(|| "overwritten".to_owned()),
         ];
         fields.each_ref().map(|it| it.as_deref().unwrap_or(EMPTY_FIELD)).join(" ")
     }

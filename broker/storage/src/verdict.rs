@@ -186,19 +186,12 @@ impl Evidence {
             has_old_gaps: self.has_old_gaps(),
             is_unchecked: self.is_copy() || self.marker.is_some_and(|it| it.is_unchecked),
             is_overwritten: self.is_overwritten(),
-            is_declared: self.is_overwritten() && !self.shows_overwrite(),
         }
     }
 
     /// See [`RunMarker::is_overwritten`].
     pub fn is_overwritten(&self) -> bool {
-        self.shows_overwrite() || self.marker.is_some_and(|it| it.is_overwritten)
-    }
-
-    /// Like [`Evidence::is_overwritten`], but a declaration does not count.
-    pub fn shows_overwrite(&self) -> bool {
-        self.has_other_logs && !self.is_copy()
-            || self.marker.is_some_and(|it| it.is_overwritten && !it.is_declared)
+        self.has_other_logs && !self.is_copy() || self.marker.is_some_and(|it| it.is_overwritten)
     }
 
     /// See [`RunMarker::has_old_gaps`].

@@ -239,7 +239,7 @@ fn log_that_has_lost_an_epoch_truncates_no_intact_replica() {
 }
 
 #[test]
-fn replicas_that_are_only_declared_restored_outrank_an_equal_overwritten_one() {
+fn smallest_of_equal_restored_logs_leads() {
     let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
     create_topic(&cluster, PARTITION.0, &COMPACTED);
     copy_before_a_deletion(&cluster);
@@ -252,6 +252,33 @@ fn replicas_that_are_only_declared_restored_outrank_an_equal_overwritten_one() {
     }
     cluster.start_all().unwrap();
     assert_eq!(keys(&cluster), ["first", "kept-by-the-copy", "other"].map(str::to_owned).into());
+}
+
+#[test]
+fn restored_follower_fills_the_hole_of_a_longer_restored_log() {
+    for command in [MOVES[2], "mv data old; mkdir data; cp -r old/* data"] {
+        let mut cluster = start_brokers(&[("log.cleaner.backoff.ms", "50"), ("min.insync.replicas", "1")]);
+        create_topic(&cluster, PARTITION.0, &COMPACTED);
+        produce(&cluster, "0", Some("replaced"));
+        (0..5).for_each(|key| produce(&cluster, &key.to_string(), Some("value")));
+        eventually("a compaction", TIMEOUT, || {
+            (1..=3).all(|id| !has_text(cluster.node(id), "replaced")).then_some(())
+        });
+        leave_third(&mut cluster);
+        produce(&cluster, "newest", Some("value"));
+        cluster.stop(3);
+        shell(cluster.node(3), command);
+        remove_segment(&segment(cluster.node(3), 3));
+        for id in 1..=3 {
+            run(cluster.node(id), r#"milena recover restored --config "$config" --yes"#, &[]).unwrap();
+        }
+        cluster.start_all().unwrap();
+        assert_eq!(
+            keys(&cluster),
+            ["0", "1", "2", "3", "4", "newest"].map(str::to_owned).into(),
+            "{command}"
+        );
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! | case | leader |
 //! |---|---|
 //! | all replicas have reported | the longest log; among equal ones, one without holes, then without old segments, then the last leader |
+//! | the longest log is mixed and has holes, which only other mixed logs can fill | none, until one of them has agreed to keep its log |
 //! | the last leader has no log, or damage has removed records that another replica may lack | none, because its files may return |
 //! | an incomplete copy had more committed records than the longest log | none, because a complete copy may be put back |
 //! | an admin requests an unclean election | the longest log on a live broker |
@@ -14,6 +15,7 @@
 
 #![allow(missing_docs, reason = "the names of the fields without a comment say all")]
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use milena_protocol::messages::metadata_records::MetadataRecord;
@@ -44,12 +46,11 @@ pub struct ReportedLog {
     pub last_epoch: i32,
     /// -1 if the log is lost.
     pub end: Offset,
-    /// True if the log may lack records below its end.
-    pub may_have_holes: bool,
+    /// The log may lack records below this offset. 0 if it has no holes.
+    pub holes_end: Offset,
     /// True if the log may have deleted keys.
     pub is_mixed: bool,
-    /// True if it is mixed, and its directory shows that a tool has written over it.
-    pub is_overwritten: bool,
+    pub size_bytes: i64,
     /// True if recovery has moved committed records to side files.
     pub is_damaged: bool,
     /// If recovery has truncated an incomplete copy, the end of its committed records. Otherwise 0.
@@ -62,23 +63,20 @@ pub struct ReportLogEndsResponse {
     pub error_code: i16,
     #[field(nullable, default = null)]
     pub error_message: Option<ByteString>,
+    /// The mixed logs that the broker must not empty, because the next leader needs their records.
+    pub kept: Vec<ReportedLog>,
 }
 
 /// The last report of each broker, with its broker epoch.
 pub(super) type Reports = BTreeMap<NodeId, (i64, BTreeMap<PartitionId, ReportedLog>)>;
 
 impl ReportedLog {
-    /// A log that retention has emptied can lack epochs.
+    /// A log that retention has emptied can lack epochs. Old segments make a mixed log larger, because they are less compacted.
     fn is_longer_than(&self, other: &Self) -> bool {
         let has_epochs = self.last_epoch.min(other.last_epoch) >= 0;
         let rank = |it: &Self| {
-            (
-                has_epochs.then_some(it.last_epoch),
-                it.end,
-                !it.may_have_holes,
-                !it.is_mixed,
-                !it.is_overwritten,
-            )
+            let mixed_bytes = Reverse(it.is_mixed.then_some(it.size_bytes));
+            (has_epochs.then_some(it.last_epoch), it.end, it.holes_end == Offset::ZERO, mixed_bytes)
         };
         rank(self) > rank(other)
     }
@@ -88,7 +86,7 @@ impl Controller {
     pub(super) fn compare_logs(&mut self, request: ReportLogEndsRequest) -> Decision {
         let node = NodeId(request.broker_id);
         if let Err(rejection) = self.check_epoch(node, request.broker_epoch) {
-            return (Vec::new(), ControllerReply::Done(Err(rejection)));
+            return (Vec::new(), ControllerReply::LogsCompared(Err(rejection)));
         }
         let logs = request.logs.into_iter().map(|it| ((TopicId(it.topic_id), it.partition), it));
         let logs = logs.filter(|((topic, index), _)| {
@@ -96,7 +94,21 @@ impl Controller {
         });
         self.log_ends.insert(node, (request.broker_epoch, logs.collect()));
         let records = self.log_ends[&node].1.keys().filter_map(|id| self.elect_longest(*id));
-        (records.collect(), ControllerReply::Done(Ok(())))
+        let kept = self.log_ends[&node].1.iter().filter(|(id, _)| self.needed_mixed_log(**id) == Some(node));
+        (records.collect(), ControllerReply::LogsCompared(Ok(kept.map(|it| it.1.clone()).collect())))
+    }
+
+    /// Returns the broker of a mixed log that alone can fill the holes of the longest one. It would empty that log to follow.
+    fn needed_mixed_log(&self, id: PartitionId) -> Option<NodeId> {
+        let partition = self.image.topic_by_id(id.0)?.partition(id.1)?;
+        let report = |node| self.report(node, id, partition);
+        let logs: Vec<_> = partition.replicas.iter().map(|it| report(*it)).collect::<Option<_>>()?;
+        let longest = report(self.longest_log(id, partition, |_| true)?).filter(|it| it.is_mixed)?;
+        let is_whole = |it: &ReportedLog| it.holes_end == Offset::ZERO;
+        let is_filled = is_whole(longest)
+            || logs.iter().any(|it| !it.is_mixed && is_whole(it) && it.end >= longest.holes_end);
+        let needed = self.longest_log(id, partition, |it| !is_filled && report(it).is_some_and(is_whole))?;
+        report(needed)?.is_mixed.then_some(needed)
     }
 
     fn elect_longest(&self, id: PartitionId) -> Option<MetadataRecord> {
@@ -113,7 +125,8 @@ impl Controller {
             self.longest_log(id, partition, |_| is_decided).filter(|it| self.image.is_active(*it))?;
         let ReportedLog { end, is_mixed, .. } = *self.report(leader, id, partition)?;
         // A mixed log waits only for the replicas that can follow when it is elected.
-        (!is_mixed || partition.replicas.iter().all(|it| self.image.is_active(*it))).then_some(())?;
+        let can_follow = || partition.replicas.iter().all(|it| self.image.is_active(*it));
+        (!is_mixed || can_follow() && self.needed_mixed_log(id).is_none()).then_some(())?;
         let mut reports = partition.replicas.iter().filter_map(|node| self.report(*node, id, partition));
         reports.all(|it| it.truncated_end <= end).then_some(())?;
         let view = self.view();

@@ -22,7 +22,7 @@ use milena_protocol::messages::update_features::FeatureUpdateKey;
 use milena_protocol::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 
 use super::acls::AclFilter;
-use super::{Controller, MoveStep, ReportLogEndsRequest};
+use super::{Controller, MoveStep, ReportLogEndsRequest, ReportedLog};
 use crate::balance::PartitionId;
 use crate::balance::messages::BalanceRequest;
 use crate::machine::{TypedRequest, typed_requests};
@@ -173,7 +173,7 @@ typed_requests! {
     AlterPartitionReassignmentsRequest(it) =>
         ControllerRequest::AlterPartitionReassignments(it), ControllerReply::Partitions(response) => response,
         Result<Vec<TopicResults<(), Rejection>>, Rejection>;
-    ReportLogEndsRequest(it) => ControllerRequest::ReportLogEnds(it), ControllerReply::Done(response) => response, Result<(), Rejection>;
+    ReportLogEndsRequest(it) => ControllerRequest::ReportLogEnds(it), ControllerReply::LogsCompared(response) => response, Result<Vec<ReportedLog>, Rejection>;
     AssignReplicasToDirsRequest(it) =>
         ControllerRequest::AssignReplicasToDirs(it), ControllerReply::ReplicasAssigned(response) => response,
         Result<Vec<DirectoryResults>, Rejection>;
@@ -341,6 +341,8 @@ pub enum ControllerReply {
     TokenChanged(Result<i64, Rejection>),
     TimelineRecorded(()),
     ImportFinished,
+    /// The logs that the broker must keep.
+    LogsCompared(Result<Vec<ReportedLog>, Rejection>),
     Done(Result<(), Rejection>),
     /// No controller is available to handle the request.
     Rejected(Rejection),

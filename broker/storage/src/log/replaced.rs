@@ -11,7 +11,7 @@ use super::Log;
 use super::loss::create_marker;
 use super::side_files::SideFiles;
 use crate::dir::read_optional;
-use crate::disk::remove_if_exists;
+use crate::disk::{Open, remove_if_exists};
 use crate::error::{Context as _, StorageError};
 
 pub(super) const MIXED_MARKER: &str = ".milena_mixed";
@@ -48,6 +48,16 @@ impl Log {
             None => create_marker(&*self.disk, &self.dir, MIXED_MARKER),
         };
         written.or_else(|error| if error.is_full() { Ok(()) } else { Err(error) }).map(|()| lowest)
+    }
+
+    /// Removes the offset from the marker file, because the log gets later records as a leader.
+    ///
+    /// # Errors
+    /// Disk errors. The call can be repeated.
+    pub fn prove_mixed(&self) -> Result<(), StorageError> {
+        let path = self.dir.join(MIXED_MARKER);
+        let file = self.disk.open(&path, Open::Create).context("open", &path)?;
+        file.set_len(0).and_then(|()| file.sync()).context("truncate", &path)
     }
 
     /// Removes the marker file durably.

@@ -100,6 +100,21 @@ fn longest_log_leads_once_all_replicas_have_reported() {
 }
 
 #[test]
+fn mixed_log_with_holes_leads_once_another_replica_keeps_its_log() {
+    let mut cluster = without_candidates();
+    let mixed = |cluster: &Cluster, end| ReportedLog { is_mixed: true, ..reported(cluster, (0, end)) };
+    let logs = [
+        mixed(&cluster, 10),
+        mixed(&cluster, 90),
+        ReportedLog { holes_end: Offset(50), ..mixed(&cluster, 100) },
+    ];
+    (1..).zip(logs).for_each(|(id, log)| send_report(&mut cluster, id, log));
+    assert_eq!(cluster.state(0).0, -1);
+    report(&mut cluster, 2, (0, 90), false);
+    assert_eq!(cluster.state(0).0, 3);
+}
+
+#[test]
 fn report_of_an_earlier_process_does_not_count_and_an_admin_gets_the_longest_known_log() {
     let mut cluster = without_candidates();
     report(&mut cluster, 1, (0, 100), false);

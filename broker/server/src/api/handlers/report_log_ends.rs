@@ -13,9 +13,12 @@ pub(crate) async fn handle(
     _context: &RequestContext,
     request: ReportLogEndsRequest,
 ) -> ReportLogEndsResponse {
-    let rejection = broker.quorum.submit_for_peer(request).await.flatten().err();
-    rejection.map_or_default(|it| ReportLogEndsResponse {
-        error_code: it.code.code(),
-        error_message: it.message.map(Into::into),
-    })
+    match broker.quorum.submit_for_peer(request).await.flatten() {
+        Ok(kept) => ReportLogEndsResponse { kept, ..Default::default() },
+        Err(it) => ReportLogEndsResponse {
+            error_code: it.code.code(),
+            error_message: it.message.map(Into::into),
+            kept: Vec::new(),
+        },
+    }
 }

@@ -2,8 +2,7 @@
 //! the rules.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use milena_core::fetcher::FetchedRecords;
 use milena_protocol::records::batches;
@@ -21,11 +20,13 @@ pub(crate) struct Following {
     /// True while the log may be older than the tombstones and markers that the leader has removed.
     is_unconfirmed: AtomicBool,
     /// Set if an old copy may have been written over segments without tombstones. The log is consistent up to this offset.
-    mixed_after: OnceLock<Offset>,
+    mixed_after: Mutex<Option<Offset>>,
     /// For a mixed copy, the replicas whose logs may be right where this one is not, with their ends. An unknown end is the largest.
     awaited: Mutex<BTreeMap<NodeId, Offset>>,
     /// True until a log leads that only a comparison or an unclean election can choose.
     pub(crate) awaits_election: AtomicBool,
+    /// Counts the fetches that a leader has failed with KAFKA_STORAGE_ERROR.
+    pub(crate) storage_errors: AtomicU8,
 }
 
 impl Following {
@@ -61,12 +62,18 @@ impl Following {
 
     /// Returns an offset if the log must be copied again before it follows a leader.
     pub(crate) fn mixed_after(&self) -> Option<Offset> {
-        self.mixed_after.get().copied().filter(|_| self.is_unconfirmed())
+        self.mixed_after.lock().filter(|_| self.is_unconfirmed())
     }
 
     pub(crate) fn set_mixed(&self, after: Offset, awaited: impl Iterator<Item = NodeId>) {
-        self.mixed_after.get_or_init(|| after);
+        *self.mixed_after.lock() = Some(after);
         *self.awaited.lock() = awaited.map(|node| (node, Offset(i64::MAX))).collect();
+    }
+
+    /// Lets a mixed log follow without a new copy.
+    pub(crate) fn keep(&self) {
+        *self.mixed_after.lock() = None;
+        self.awaited.lock().clear();
     }
 
     /// Returns true if the log must be copied again, because it may have records whose tombstones or markers `fetched` lacks. A log
@@ -112,6 +119,13 @@ impl Partition {
         let mut awaited = self.following.awaited.lock();
         let own = awaited.get_mut(&node).zip(end).map(|(known, end)| *known = end).and(end);
         awaited.values().all(|it| Some(*it) <= own)
+    }
+
+    /// Makes later comparisons count all records of a mixed log that is about to lead. Blocks.
+    pub(crate) fn prove_mixed(&self) {
+        if self.with_dir_lock(|| self.change_log(Log::prove_mixed)).is_err() {
+            self.close_for("cannot change the marker of a restored log");
+        }
     }
 
     /// Removes the marker of a mixed log once it is confirmed. The next change of the partition repeats a failed call. Blocks.

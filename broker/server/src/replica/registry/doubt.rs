@@ -22,7 +22,7 @@ use milena_core::controller::ReportedLog;
 use milena_core::metadata::directory::INCOMPLETE;
 use milena_core::metadata::{BrokerImage, MetadataImage, PartitionImage};
 use milena_core::remote::awaits_first_leader;
-use milena_protocol::{NodeId, Offset};
+use milena_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use milena_storage::{Doubt, Log, StorageError, Verdict};
 
 use super::hosting::BEYOND_ANY_END;
@@ -135,8 +135,11 @@ impl Partitions {
     }
 
     /// Returns the ends of this broker's logs that only an unclean election can choose. Also returns the other brokers of those
-    /// partitions for which this one awaits a comparison.
-    pub(crate) fn log_ends(&self) -> (Vec<ReportedLog>, BTreeSet<NodeId>) {
+    /// partitions for which this one awaits a comparison. The logs in `kept` no longer count as mixed.
+    pub(crate) fn log_ends(
+        &self,
+        kept: &BTreeSet<(TopicId, PartitionIndex, LeaderEpoch)>,
+    ) -> (Vec<ReportedLog>, BTreeSet<NodeId>) {
         let (hosted, node) = (self.0.hosted.load_full(), self.0.node_id);
         let (mut logs, mut awaited) = (Vec::new(), BTreeSet::new());
         for topic in hosted.image.topics() {
@@ -160,6 +163,11 @@ impl Partitions {
                     (None, None) if is_missing => (None, false),
                     _ => continue,
                 };
+                if let Some(log) =
+                    log.filter(|_| kept.contains(&(topic.id, partition, assigned.leader_epoch)))
+                {
+                    Following::of(log).keep();
+                }
                 let mixed_after = log.and_then(|it| Following::of(it).mixed_after());
                 let end = log.map_or(Offset::NONE, |it| mixed_after.unwrap_or(it.log_end_offset()));
                 logs.push(ReportedLog {
@@ -168,12 +176,9 @@ impl Partitions {
                     leader_epoch: assigned.leader_epoch.0,
                     last_epoch: log.and_then(|it| it.log().epoch_of(Offset(end.0 - 1))).map_or(-1, |it| it.0),
                     end,
-                    may_have_holes: log
-                        .is_some_and(|it| it.log().has_accepted_gap() || !it.log().suspects(true).is_empty()),
+                    holes_end: log.and_then(|it| holes_end(&it.log(), end)).unwrap_or_default(),
                     is_mixed: mixed_after.is_some(),
-                    is_overwritten: mixed_after
-                        .and(log)
-                        .is_some_and(|it| it.dir().evidence.shows_overwrite()),
+                    size_bytes: log.map_or(0, |it| it.size_bytes().cast_signed()),
                     is_damaged,
                     truncated_end: log.and_then(|it| truncated_end(it)).unwrap_or_default(),
                 });
@@ -181,6 +186,12 @@ impl Partitions {
         }
         (logs, awaited)
     }
+}
+
+/// Returns an offset below which the log may lack records, given the end that it reports.
+fn holes_end(log: &Log, end: Offset) -> Option<Offset> {
+    let may_have_holes = end < log.end_offset() || log.has_accepted_gap() || !log.suspects(true).is_empty();
+    may_have_holes.then(|| log.active_base_offset().max(Offset(1)))
 }
 
 /// Returns the stored high watermark of a copy from which recovery has removed batches.
@@ -232,6 +243,9 @@ impl Inner {
         } else if self.can_another_lead(image, assigned) {
             partition.close_to_reopen("it may have old segments, and another replica has all its records");
         } else if assigned.leader == self.node_id {
+            if !partition.progress().is_leader {
+                partition.prove_mixed();
+            }
             // Only an unclean election leaves replicas out.
             let is_elected = following.awaits_election.swap(false, Ordering::Relaxed);
             partition.await_only(|node| {

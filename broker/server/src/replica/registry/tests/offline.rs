@@ -82,7 +82,10 @@ async fn earlier_power_loss_does_not_excuse_damage_in_an_electable_replica() {
         let level = FeatureLevelRecord { name: ELIGIBLE_LEADER_REPLICAS_VERSION.into(), feature_level };
         image.replay(image.next_offset(), &level.into()).unwrap();
         let partitions = open(&disk.crash(Survival::All), &image, &[]).await;
-        assert_eq!(Vec::from_iter(partitions.log_ends().0.iter().map(|it| it.is_damaged)), damaged);
+        assert_eq!(
+            Vec::from_iter(partitions.log_ends(&Default::default()).0.iter().map(|it| it.is_damaged)),
+            damaged
+        );
         assert_eq!(reported(&partitions), Vec::from_iter(damaged.iter().map(|_| (0, INCOMPLETE))));
     }
 }
@@ -165,7 +168,7 @@ async fn every_incomplete_replica_reports_its_end_and_waits_for_the_election() {
             }
             let partitions = open(&disk, &image, &[]).await;
             assert!(!run_round(&partitions), "{change:?} {has_lost_power}");
-            assert_eq!(partitions.log_ends().0[0].end, Offset(0));
+            assert_eq!(partitions.log_ends(&Default::default()).0[0].end, Offset(0));
         }
     }
 }

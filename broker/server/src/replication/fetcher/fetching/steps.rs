@@ -6,6 +6,8 @@
 //! - A late truncation could remove records that were appended and reported in the meantime. The partition is therefore paused
 //!   until its truncation has ended. No truncation starts in a stalled directory, so a stall holds one thread per fetcher.
 
+use std::sync::atomic::Ordering;
+
 use milena_core::fetcher::{Action, Key, Step, StepError};
 use milena_protocol::messages::FetchResponse;
 use milena_protocol::{ErrorCode, PartitionIndex, TopicId};
@@ -16,6 +18,9 @@ use crate::replica::partition::{Following, TruncationTarget};
 use crate::replica::registry::{Partitions, Truncation};
 use crate::runtime::task;
 use crate::runtime::turn::Turn;
+
+/// A leader that hands over also fails a few fetches.
+const BRIEF_ERRORS_MAX: u8 = 3;
 
 impl FetcherTask {
     /// Runs the appends, and queues the truncations for [`FetcherTask::truncate`].
@@ -72,6 +77,10 @@ impl FetcherTask {
                 let Some(partition) = self.state.lock().targets.partitions.get(&key).cloned() else {
                     continue;
                 };
+                if Following::of(&partition).storage_errors.fetch_add(1, Ordering::Relaxed) < BRIEF_ERRORS_MAX
+                {
+                    continue;
+                }
                 let side_files = partition.log().keep_replaced();
                 if !side_files.is_empty() {
                     tracing::warn!(partition = %partition.name(), ?side_files, "the leader's log is damaged; keeping the old segments of this replica");
