@@ -19,8 +19,8 @@ use crate::replica::registry::{Partitions, Truncation};
 use crate::runtime::task;
 use crate::runtime::turn::Turn;
 
-/// A leader that hands over also fails a few fetches.
-const BRIEF_ERRORS_MAX: u8 = 3;
+/// A leader that hands over also fails a few fetches. This many take several seconds.
+const BRIEF_ERRORS_MAX: u8 = 10;
 
 impl FetcherTask {
     /// Runs the appends, and queues the truncations for [`FetcherTask::truncate`].
